@@ -7,7 +7,6 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
 import { changeFeed } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
-import type { ChangeEvent, ChangesOptions } from './types.ts';
 import {
   Locks,
   migrate,
@@ -29,28 +28,27 @@ import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { askToken } from './query/statement-runner.ts';
 import { checkCallOptions, settingsOf, type Settings } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
-import { Reserved } from './transactions/transaction.ts';
 import { Retries } from './pool/retries.ts';
 import { SoleCaller } from './pool/sole-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
 import { leftOpen, rejection } from './query/connection-state.ts';
 import { Executor } from './query/executor.ts';
-import { Plan, Plans, type Bound } from './query/plan.ts';
+import { Plan, Plans, impliedStatus, type Bound } from './query/plan.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { StatementRunner } from './query/statement-runner.ts';
+import { askToken, StatementRunner } from './query/statement-runner.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
 import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
-import type { Transaction } from './transactions/transaction.ts';
+import { Reserved, type Transaction } from './transactions/transaction.ts';
 import type { Collected } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
 import { LeaderFinder } from './transport/leader.ts';
-import { impliedStatus } from './query/plan.ts';
 import type {
+  ChangeEvent,
+  ChangesOptions,
   BatchStatement,
   CallOptions,
   ConnectOptions,
@@ -217,7 +215,7 @@ export class Client extends Executor implements AsyncDisposable {
     return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streams.streams.size > 0);
   }
 
-  /** See `hot-reload.ts`. @internal */
+  /** See `replacePrevious` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();
   }
@@ -341,11 +339,7 @@ export class Client extends Executor implements AsyncDisposable {
       return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
-    const inTurn = async (transaction: Transaction): Promise<ExecResult> => {
-      const results: ExecResult[] = [];
-      for (const one of all) results.push(await transaction.collect(one, {}));
-      return resultOf(results, integers);
-    };
+    const inTurn = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
     return this.#pool.traces.transaction(trace => runTransaction(this.#owner, inTurn, options, trace));
   }
 

@@ -50,7 +50,7 @@ const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, nu
   cancelGraceMs: [0, MAX_TIME_MS],
 };
 
-const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
+export const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
   create: [true, false],
   multiplex: [true, false],
   doubleQuotedStrings: [true, false],

@@ -3,7 +3,7 @@
  * waits until the ORM ends the transaction. Savepoints work the same way.
  */
 
-import type { Transaction } from '../client/index.ts';
+import { DqliteError, type Transaction } from '../client/index.ts';
 
 /** A transaction or a savepoint that is open. */
 interface Scope {
@@ -82,4 +82,13 @@ export class Scopes {
       if (scope.name === name) return;
     }
   }
+}
+
+/** The `transactionMode` option of the Kysely and Prisma drivers. */
+export type TransactionMode = 'immediate' | 'lazy' | 'concurrent';
+
+/** Returns the mode, or the default. Throws DqliteError USAGE. */
+export function transactionModeOf(mode: unknown = 'immediate'): TransactionMode {
+  if (mode === 'immediate' || mode === 'lazy' || mode === 'concurrent') return mode;
+  throw new DqliteError('USAGE', `transactionMode must be "immediate", "lazy" or "concurrent", not ${String(mode)}`);
 }

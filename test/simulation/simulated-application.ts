@@ -81,8 +81,8 @@ class Process {
 
   async #call<M extends Method>(method: M, ...values: Values<M>): Promise<ReturnType<Calls[M]>> {
     const opening = { database: this.#database, timeoutMs: TIMEOUT_MS, isReadOnly: false };
-    const { value: id } = await this.#alive((this.#id ??= this.#databases.call({ method: 'open', values: [opening] })));
-    const { value, failed, ...state } = await this.#alive(this.#databases.call({ method, values: [id, ...values] }));
+    const { value: id } = await this.#alive((this.#id ??= this.#databases.call('open', [opening])));
+    const { value, failed, ...state } = await this.#alive(this.#databases.call(method, [id, ...values]));
     this.#state = state;
     if (failed === undefined) return value as ReturnType<Calls[M]>;
     throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);

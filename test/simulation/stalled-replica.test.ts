@@ -27,10 +27,10 @@ async function play(isPrimary: boolean): Promise<void> {
       report: () => {},
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
-    const { value: id } = await databases.call({ method: 'open', values: [opening] });
+    const { value: id } = await databases.call('open', [opening]);
     const call = async (method: keyof Calls, ...values: unknown[]): Promise<Answer & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
-      const answer = await databases.call({ method, values: [id, ...values] });
+      const answer = await databases.call(method, [id, ...values]);
       assert.equal(answer.failed, undefined);
       return { ...answer, waits: Math.round((world.scheduler.nowMs - startMs) / TIMEOUT_MS) };
     };

@@ -15,7 +15,7 @@ import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.t
 import type { CallOptions } from '../types.ts';
 import { Dump } from './dump.ts';
 import { answersReport, askReport } from './requests.ts';
-import { readFrozen, readRights, type ClusterPermissions, type Grant } from './rights.ts';
+import { readFrozen, readRights, parseList, type ClusterPermissions, type Grant } from './rights.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
@@ -200,11 +200,7 @@ export class Cluster {
   /** Lists the databases that this client may read, sorted by name. */
   async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
     const json = await this.#askForJson({ kind: 'databases' }, 'cannot list its databases', options);
-    try {
-      return (JSON.parse(json) as DatabaseSummary[]).toSorted((a, b) => (a.name < b.name ? -1 : 1));
-    } catch (error) {
-      throw new DqliteError('PROTOCOL', 'the server sent an invalid list of databases', { cause: error });
-    }
+    return parseList(json, 'databases', (all: DatabaseSummary[]) => all.toSorted((a, b) => (a.name < b.name ? -1 : 1)));
   }
 
   /**

@@ -33,26 +33,27 @@ export interface ClusterPermissions {
 
 /** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
 export function readRights(json: string): ClusterPermissions {
-  try {
-    const { isOn, grants } = JSON.parse(json) as ClusterPermissions;
-    return {
-      isOn,
-      grants: grants.map(({ client, name, database, right }) => ({
-        ...{ client, right },
-        ...(name === '' ? {} : { name }),
-        ...(database === '' ? {} : { database }),
-      })),
-    };
-  } catch (error) {
-    throw new DqliteError('PROTOCOL', 'the server sent an invalid list of permissions', { cause: error });
-  }
+  return parseList(json, 'permissions', ({ isOn, grants }: ClusterPermissions) => ({
+    isOn,
+    grants: grants.map(({ client, name, database, right }) => ({
+      client,
+      right,
+      ...(name === '' ? {} : { name }),
+      ...(database === '' ? {} : { database }),
+    })),
+  }));
 }
 
 /** Parses the frozen databases in the response to RIGHTS. Undefined for an older server. Throws DqliteError PROTOCOL. */
 export function readFrozen(json: string): string[] | undefined {
+  return parseList(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
+}
+
+/** Throws DqliteError PROTOCOL if `json` is invalid or `convert` throws. */
+export function parseList<Json, T>(json: string, what: string, convert: (parsed: Json) => T): T {
   try {
-    return (JSON.parse(json) as { frozen?: string[] }).frozen;
-  } catch (error) {
-    throw new DqliteError('PROTOCOL', 'the server sent an invalid list of frozen databases', { cause: error });
+    return convert(JSON.parse(json) as Json);
+  } catch (cause) {
+    throw new DqliteError('PROTOCOL', `the server sent an invalid list of ${what}`, { cause });
   }
 }

@@ -11,6 +11,7 @@ import {
   type WireRequest,
   type EventHeader,
 } from '../../protocol/wire/index.ts';
+import { CHOICES } from '../options.ts';
 import { ofKind, type AnswerOf } from '../transport/connection.ts';
 import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
@@ -19,15 +20,7 @@ import { NodeStream, type StreamContext } from './node-stream.ts';
 /** An event without changes is delivered at most this often, so that a saved position does not become too old. */
 const QUIET_MS = 10_000;
 
-const OPTIONS: Readonly<Record<keyof ChangesOptions, readonly string[] | undefined>> = {
-  tables: undefined,
-  after: undefined,
-  initial: undefined,
-  signal: undefined,
-  integers: ['number', 'bigint', 'string'],
-  dates: ['stored', 'date'],
-  blobs: ['bytes', 'base64'],
-};
+const OPTIONS = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
 
 export interface FeedSource {
   readonly context: StreamContext;
@@ -62,9 +55,8 @@ function optionsDefect(options: ChangesOptions): string | undefined {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     return "the argument must be an options object, such as { tables: ['item'] }";
   for (const [name, value] of Object.entries(options)) {
-    if (!Object.hasOwn(OPTIONS, name))
-      return `unknown option "${name}": valid options are ${Object.keys(OPTIONS).join(', ')}`;
-    const choices = OPTIONS[name as keyof ChangesOptions];
+    if (!OPTIONS.includes(name)) return `unknown option "${name}": valid options are ${OPTIONS.join(', ')}`;
+    const choices = CHOICES[name as keyof typeof CHOICES];
     if (value !== undefined && choices?.includes(value) === false) return `"${name}" must be ${choices.join(' or ')}`;
   }
   return feedOptionsDefect(options);

@@ -293,12 +293,9 @@ export class Joiner {
     const { host, logger, node, servers } = this.#options;
     const strangers: string[] = [];
     const ask = async (server: string): Promise<void> => {
-      try {
-        const cluster = await dial(host, server, clusterOf);
-        if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
-      } catch {
-        // The server is down or rejects this node. Both cases are logged elsewhere.
-      }
+      // A server that is down or rejects this node is logged elsewhere.
+      const cluster = await dial(host, server, clusterOf).catch(() => undefined);
+      if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
     };
     await Promise.all((await allServersAt(host, servers)).map(ask));
     if (strangers.length === 0 || signal.aborted) return;

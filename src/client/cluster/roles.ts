@@ -115,7 +115,7 @@ function surplusVoter(
       (a, b) =>
         Number(a.isUp) - Number(b.isUp) ||
         inDomain(b.failureDomain) - inDomain(a.failureDomain) ||
-        compare(b.weight, a.weight),
+        Number(b.weight - a.weight),
     );
   if (surplus === undefined) return undefined;
   const isStandby = !surplus.isAway && withRole(members, 'standby').length < standbys;
@@ -151,7 +151,7 @@ function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets
     return { id: candidate.id, role: 'standby', reason: 'there are too few standbys' };
   }
   if (standbys === undefined || present.length === standbys) return undefined;
-  const [surplus] = present.toReversed().toSorted((a, b) => compare(b.weight, a.weight));
+  const [surplus] = present.toReversed().toSorted((a, b) => Number(b.weight - a.weight));
   return { id: surplus!.id, role: 'spare', reason: 'there are too many standbys' };
 }
 
@@ -184,9 +184,5 @@ function candidatesFor(
     (holders.some(({ failureDomain }) => failureDomain === member.failureDomain) ? 1 : 0);
   return members
     .filter(member => member.isUp && (member.role === 'spare' || (role === 'voter' && member.role === 'standby')))
-    .toSorted((a, b) => rank(a) - rank(b) || compare(a.weight, b.weight));
-}
-
-function compare(a: bigint, b: bigint): number {
-  return a < b ? -1 : a > b ? 1 : 0;
+    .toSorted((a, b) => rank(a) - rank(b) || Number(a.weight - b.weight));
 }

@@ -153,7 +153,7 @@ export class Databases implements AsyncDisposable {
     );
   }
 
-  /** See `hot-reload.ts`. @internal */
+  /** See `replacePrevious` in `index.ts`. @internal */
   releaseIdle(): void {
     for (const client of this.#clients.values()) client.deref()?.releaseIdle();
   }

@@ -55,8 +55,7 @@ export function numberOf(name: string): bigint | undefined {
 }
 
 export function compare<T extends string | bigint>(a: T, b: T): number {
-  if (a === b) return 0;
-  return a < b ? -1 : 1;
+  return a < b ? -1 : a > b ? 1 : 0;
 }
 
 /** Orders by the leading number, so 9_a.sql comes before 10_b.sql. Names without a number come last. */

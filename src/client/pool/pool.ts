@@ -290,19 +290,20 @@ export class Pool implements LimitedPool {
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
-    const idle = this.#idle;
-    this.#idle = idle.filter(session => this.#isHome(session));
-    for (const session of idle) if (!this.#isHome(session)) this.#remove(session);
+    this.#removeIdle(session => !this.#isHome(session));
   }
 
   /** Closes the idle connections to a server that is no longer the leader. */
   #leaderLost(server: ServerConnection): void {
     this.#finder.forget(server);
+    this.#removeIdle(({ connection }) => connection.memberAddress === server.memberAddress);
+  }
+
+  #removeIdle(isUnwanted: (session: PooledSession) => boolean): void {
     const idle = this.#idle;
-    const isLost = ({ connection }: PooledSession): boolean => connection.memberAddress === server.memberAddress;
     // Update the list first: closing a connection calls `#broken`, which would modify it.
-    this.#idle = idle.filter(session => !isLost(session));
-    for (const session of idle) if (isLost(session)) this.#remove(session);
+    this.#idle = idle.filter(session => !isUnwanted(session));
+    for (const session of idle) if (isUnwanted(session)) this.#remove(session);
   }
 
   /** Frees the plan's prepared statement on every connection. */
@@ -420,8 +421,7 @@ export class Pool implements LimitedPool {
     for (const session of [...this.#idle]) {
       const idleMs = nowMs - session.usedMs;
       if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#isHome(session)) {
-        this.#idle.splice(this.#idle.indexOf(session), 1);
-        this.#remove(session);
+        this.#removeIdle(other => other === session);
       } else if (idleMs >= checkIntervalMs) {
         void this.#examine(session);
       }

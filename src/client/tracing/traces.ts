@@ -24,8 +24,7 @@ export class Traces {
   /** Traces a statement or script. `run` receives the statement with the trace attached. */
   query<T>(bound: Bound, run: (bound: Bound) => Promise<T>): Promise<T> {
     if (!this.#query.hasSubscribers) return run(bound);
-    const trace = this.#begin(bound.plan);
-    return traced(this.#query, trace, () => run({ ...bound, trace }));
+    return traced(this.#query, this.#begin(bound.plan), trace => run({ ...bound, trace }));
   }
 
   /** Opens a stream. The trace ends when the stream does. */
@@ -66,15 +65,11 @@ export class Traces {
   }
 
   transaction<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    if (!this.#transaction.hasSubscribers) return run();
-    const trace = this.#begin('TRANSACTION');
-    return traced(this.#transaction, trace, () => run(trace));
+    return this.#transaction.hasSubscribers ? traced(this.#transaction, this.#begin('TRANSACTION'), run) : run();
   }
 
   connect<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    if (!this.#connect.hasSubscribers) return run();
-    const trace = this.#begin('CONNECT');
-    return traced(this.#connect, trace, () => run(trace));
+    return this.#connect.hasSubscribers ? traced(this.#connect, this.#begin('CONNECT'), run) : run();
   }
 
   #begin(about: Traced): CallTrace {
@@ -83,10 +78,14 @@ export class Traces {
 }
 
 /** Hides the result from subscribers, because it can contain personal data. */
-async function traced<T>(channel: TracingChannel, trace: CallTrace, work: () => Promise<T>): Promise<T> {
+async function traced<T>(
+  channel: TracingChannel,
+  trace: CallTrace,
+  work: (trace: CallTrace) => Promise<T>,
+): Promise<T> {
   let result!: T;
   await channel.tracePromise(async () => {
-    result = await work();
+    result = await work(trace);
   }, trace);
   return result;
 }

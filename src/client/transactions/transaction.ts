@@ -49,9 +49,7 @@ class Line {
     this.#stream?.spool();
     const before = this.#tail;
     let leave!: () => void;
-    this.#tail = new Promise<void>(resolve => {
-      leave = resolve;
-    });
+    this.#tail = new Promise<void>(resolve => (leave = resolve));
     await before;
     this.#waiting--;
     try {
@@ -137,18 +135,14 @@ export class Transaction extends Executor {
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
-  get #session(): PooledSession {
-    return this.#start instanceof LazyBegin ? this.#start.session : this.#start;
-  }
-
   /** The address of the server that runs the transaction. In lazy mode, it can change with the first statement. */
   get server(): string {
-    return this.#session.address;
+    return this.session.address;
   }
 
   /** @internal */
   get session(): PooledSession {
-    return this.#session;
+    return this.#start instanceof LazyBegin ? this.#start.session : this.#start;
   }
 
   /** Whether a statement is still running. @internal */
@@ -182,11 +176,11 @@ export class Transaction extends Executor {
       const format = this.format(options);
       const collected = await (this.#lazy?.state === 'pending'
         ? this.#lazy.run(session => session.beginWith(bound, format, cancellation), cancellation)
-        : this.#session.execute(bound, format, cancellation));
-      observe(this.#session, bound.plan, startMs, collected.rowCount, undefined);
+        : this.session.execute(bound, format, cancellation));
+      observe(this.session, bound.plan, startMs, collected.rowCount, undefined);
       return collected;
     } catch (error) {
-      observe(this.#session, bound.plan, startMs, 0, error);
+      observe(this.session, bound.plan, startMs, 0, error);
       await this.examine(error);
       throw error;
     }
@@ -194,7 +188,7 @@ export class Transaction extends Executor {
 
   /** Returns the transaction status after the statements that are running or queued. @internal */
   transactionStatus(): Promise<TransactionStatus> {
-    return this.#line.run(() => this.#session.transactionStatus(this.#cancellation));
+    return this.#line.run(() => this.session.transactionStatus(this.#cancellation));
   }
 
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
@@ -203,7 +197,7 @@ export class Transaction extends Executor {
     if (state === 'failed') this.#closed ??= error instanceof DqliteError ? rolledBack(error) : { cause: error };
     if (state === 'failed' || state === 'pending') return;
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
-    if (this.#session.isBroken) {
+    if (this.session.isBroken) {
       this.#closed ??= new DqliteError(
         error.code,
         `the transaction ended because its connection closed: ${error.message}`,
@@ -212,7 +206,7 @@ export class Transaction extends Executor {
           committed: false,
         },
       );
-    } else if ((await this.#session.transactionStatus(this.#cancellation)) !== 'open') {
+    } else if ((await this.session.transactionStatus(this.#cancellation)) !== 'open') {
       this.#closed ??= rolledBack(error);
     }
   }
@@ -277,7 +271,7 @@ export class Transaction extends Executor {
           this.#checkOpen(bound.plan);
           const startMs = host.clock.monotonicMs();
           if (this.#lazy?.state === 'pending') await this.#beginAlone(this.#lazy, cancellation);
-          const session = this.#session;
+          const session = this.session;
           const stream = await session.stream(bound, this.format(options), cancellation);
           this.#line.streaming(stream);
           const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
@@ -320,11 +314,14 @@ export class Transaction extends Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const bound = this.bindAll(statements);
-    return this.transaction(async inner => {
-      const results: ExecResult[] = [];
-      for (const one of bound) results.push(await inner.collect(one, options));
-      return resultOf(results, this.defaults.integers);
-    });
+    return this.transaction(inner => inner.collectAll(bound, options));
+  }
+
+  /** Runs the statements one by one, and combines their results. @internal */
+  async collectAll(statements: readonly Bound[], options: CallOptions): Promise<ExecResult> {
+    const results: ExecResult[] = [];
+    for (const bound of statements) results.push(await this.collect(bound, options));
+    return resultOf(results, this.defaults.integers);
   }
 
   /** Uses no savepoint, because an open one would reject the caller's concurrent statements. @internal */
@@ -398,7 +395,7 @@ export class Transaction extends Executor {
 
   /** Waits up to `DRAIN_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
   async #drained(over: Promise<void>): Promise<void> {
-    const timer = this.#session.closeLater(DRAIN_MS);
+    const timer = this.session.closeLater(DRAIN_MS);
     try {
       await over;
     } finally {
@@ -409,7 +406,7 @@ export class Transaction extends Executor {
   /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
-    const timer = this.#line.abandon() ? this.#session.closeLater() : undefined;
+    const timer = this.#line.abandon() ? this.session.closeLater() : undefined;
     await this.idle();
     timer?.cancel();
   }

@@ -162,24 +162,14 @@ export class LeaderSession {
     return false;
   }
 
+  /** Whether the server has granted `flag`, a member of `feature`. */
+  supports(flag: number): boolean {
+    return (this.#features & flag) !== 0;
+  }
+
   /** Whether several reads may be in flight at once. */
   get mayBeShared(): boolean {
-    return (this.#features & feature.readsAhead) !== 0;
-  }
-
-  /** Whether the server accepts shipped pages. */
-  get takesPages(): boolean {
-    return (this.#features & feature.changes) !== 0;
-  }
-
-  /** Whether the server checks the base version of shipped pages. */
-  get checksBase(): boolean {
-    return (this.#features & feature.changesBase) !== 0;
-  }
-
-  /** Whether the server can report the outcome of a tagged request. */
-  get hasReceipts(): boolean {
-    return (this.#features & feature.receipts) !== 0;
+    return this.supports(feature.readsAhead);
   }
 
   /** The statement whose response comes next. */
@@ -272,7 +262,7 @@ export class LeaderSession {
       isSingle: plan.isSingle,
       // A COMMIT whose response was lost may have taken effect.
       inTransaction: this.#inTransaction && plan.first.kind !== 'commit',
-      statesKeptRows: (this.#features & feature.keptRows) !== 0,
+      statesKeptRows: this.supports(feature.keptRows),
     };
     const cause = cancellation?.error;
     const { sql } = plan;
@@ -291,7 +281,7 @@ export class LeaderSession {
   isModern(): Promise<boolean> {
     // The embedded node is modern, and would reject the probe on a read-only session. In an optimistic transaction, the
     // server would count the probe as a result.
-    const isKnown = this.#options.readsLocally === true || (this.#features & feature.provisionalIds) !== 0;
+    const isKnown = this.#options.readsLocally === true || this.supports(feature.provisionalIds);
     this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probe();
     return this.#isModern;
   }
@@ -348,7 +338,7 @@ export class LeaderSession {
     const { connection } = this;
     trace?.sentTo(connection.address);
     if (connection.error !== undefined) throw notRun(connection.error, plan);
-    if ((this.#features & feature.storedValues) === 0) refuseNul(parameters, plan);
+    if (!this.supports(feature.storedValues)) refuseNul(parameters, plan);
     const { writer } = connection;
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
     const statement = plan.prepared ? this.#prepared.get(plan) : undefined;
@@ -373,7 +363,7 @@ export class LeaderSession {
 
   readonly #over = (call: Call, end: CallEnd): void => {
     const { counters, plan } = call;
-    const isReported = (this.#features & feature.transactionStatus) !== 0;
+    const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
     this.#status = reported ?? impliedStatus(plan, this.#status, end.kind === 'done');
     if (counters !== undefined) this.#counters = counters;
@@ -499,7 +489,7 @@ export class LeaderSession {
    * the server rejects all statements until ROLLBACK.
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
-    if (mode === 'concurrent' && (this.#features & feature.provisionalIds) !== 0) {
+    if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
       this.#begun = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
       this.#begun.catch(() => {});
       this.#provisionalIds = new ProvisionalIds();
@@ -511,7 +501,7 @@ export class LeaderSession {
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
   async beginWith(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
-    const begins = (this.#features & feature.lazyBegin) !== 0;
+    const begins = this.supports(feature.lazyBegin);
     if (begins) this.#inTransaction = true;
     else await this.begin('immediate', cancellation);
     return this.execute({ ...bound, begins }, format, cancellation);

@@ -22,8 +22,7 @@ import {
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
 import { Plans, holdLock, type HeldLock, type Plan } from '../../client/internal.ts';
-import { Scopes } from '../scopes.ts';
-import { transactionModeOf, type TransactionMode } from '../transaction-mode.ts';
+import { Scopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
 import { interceptors } from './live.ts';
 
 export type { LiveOptions } from '../live.ts';
@@ -122,7 +121,8 @@ class DqliteDriver implements Driver {
  * a statement that may change connection state, such as PRAGMA or CREATE, all further statements run on a reserved
  * connection.
  */
-class KyselyConnection implements MigratingConnection {
+class KyselyConnection implements DatabaseConnection {
+  /** The lock under which the migrations on this connection run. */
   lock: HeldLock | undefined = undefined;
   readonly scopes = new Scopes();
   readonly #client: Client;
@@ -289,11 +289,6 @@ function checkRead({ sql, statements }: Plan): void {
   });
 }
 
-/** A connection, with the lock under which the migrations on it run. */
-interface MigratingConnection extends DatabaseConnection {
-  lock: HeldLock | undefined;
-}
-
 /** Tells Kysely how the database differs from SQLite: it has several connections and a migration lock. */
 class DqliteAdapter extends SqliteAdapter {
   readonly #client: Client;
@@ -325,6 +320,6 @@ class DqliteAdapter extends SqliteAdapter {
 }
 
 // oxlint-disable-next-line typescript/no-explicit-any
-function connectionOf(db: Kysely<any>): Promise<MigratingConnection> {
-  return db.getExecutor().provideConnection(async connection => connection as MigratingConnection);
+function connectionOf(db: Kysely<any>): Promise<KyselyConnection> {
+  return db.getExecutor().provideConnection(async connection => connection as KyselyConnection);
 }

@@ -1,9 +1,8 @@
 /** Converts client errors to Prisma errors, because applications check for Prisma codes such as P2002. */
 
 import { DriverAdapterError, type Error as PrismaError, type MappedError } from '@prisma/driver-adapter-utils';
+import { SQLITE_BUSY } from '../../base/lib/sqlite-codes.ts';
 import { DqliteError } from '../../client/index.ts';
-
-const SQLITE_BUSY = 5;
 
 export function invalidIsolationLevel(level: string): Error {
   return new DriverAdapterError({ kind: 'InvalidIsolationLevel', level });

@@ -13,8 +13,7 @@ import type {
   Transaction as PrismaTransaction,
 } from '@prisma/driver-adapter-utils';
 import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
-import { Scopes } from '../scopes.ts';
-import { transactionModeOf } from '../transaction-mode.ts';
+import { Scopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
 import { columnTypesOf, parameterOf, valueFor, type TimestampFormat } from './values.ts';
 

@@ -181,3 +181,12 @@ export const isPromise = (result: unknown): boolean =>
 
 export const NO_STATEMENT = 'the SQL string contains no statement';
 export const SEVERAL_STATEMENTS = 'the SQL string contains more than one statement: use exec() to run several';
+
+/** Runs `work`, and converts its errors to those of the emulated package. */
+export function translating<T>(work: () => T, translate: (error: unknown) => unknown): T {
+  try {
+    return work();
+  } catch (error) {
+    throw translate(error);
+  }
+}

@@ -6,6 +6,7 @@ import type { Host } from '../../base/host/index.ts';
 import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeCommand, type FramesCommand } from '../../core/disk-format/index.ts';
+import { feature } from '../../protocol/wire/index.ts';
 
 /** An entry in the log of a cluster. */
 export interface LogPosition {
@@ -58,7 +59,7 @@ export class ServerConnection {
 
   /** Whether `readLog` may be called. C dqlite 1.11.1 never responds to a request that it does not know. */
   get hasLog(): boolean {
-    return this.#session.hasReceipts;
+    return this.#session.supports(feature.receipts);
   }
 
   /** Reads the next committed commands of a database. Returns undefined if the server cannot or may not send them. */

@@ -1,6 +1,6 @@
 /** The error class of the better-sqlite3 API. */
 
-import { SqlFailure } from '../connection.ts';
+import { SqlFailure, translating } from '../connection.ts';
 
 export class SqliteError extends Error {
   /** SQLite's extended code, such as `SQLITE_CONSTRAINT_UNIQUE`, or `DQLITE_OUTCOME_UNKNOWN`. */
@@ -19,13 +19,7 @@ export class SqliteError extends Error {
 Object.defineProperty(SqliteError.prototype, 'name', { value: 'SqliteError', writable: true, configurable: true });
 
 /** Runs `work`, and converts its errors to those of better-sqlite3. */
-export function translated<T>(work: () => T): T {
-  try {
-    return work();
-  } catch (error) {
-    throw translatedError(error);
-  }
-}
+export const translated = <T>(work: () => T): T => translating(work, translatedError);
 
 export function translatedError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;

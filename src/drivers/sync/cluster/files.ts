@@ -102,20 +102,19 @@ const refusal = (database: string, file: string, other: string): SqlFailure =>
   );
 
 let files: Files | undefined;
+const filesOf = (options: ClusterOpening): Files => (files ??= new Files(options));
 
 /**
  * Must be called before the application uses a file's database. Throws SqlFailure if the database belongs to another
  * file.
  */
 export function checkOwner(file: string, options: ClusterOpening): void {
-  files ??= new Files(options);
-  files.check(options.database ?? path.basename(file), file, options.database !== undefined);
+  filesOf(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
 }
 
 /**
  * Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed.
  */
 export function literalNamesOf(name: string, file: string, options: ClusterOpening): string[] {
-  files ??= new Files(options);
-  return files.literalNames(name, file);
+  return filesOf(options).literalNames(name, file);
 }

@@ -4,7 +4,7 @@ import type { Calls, Opening } from './messages.ts';
 import { valueOf, type NodeThread } from './node-thread.ts';
 import type { TransactionPlace } from './route.ts';
 
-export type Method = Exclude<keyof Calls, 'start' | 'open' | 'end'>;
+export type Method = Exclude<keyof Calls, 'open'>;
 export type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown
   ? Values
   : never;

@@ -5,6 +5,7 @@ import { transactional } from '../better-sqlite3/transaction.ts';
 import {
   SqlFailure,
   sqliteFailure,
+  translating,
   type ColumnOrigin,
   type Compiled,
   type SqlValue,
@@ -184,19 +185,14 @@ export class Database {
   constructor(file: string, { database, SqliteError, timeout = 0, syncUrl, encryptionKey }: Options) {
     if (syncUrl) throw unsupported('syncUrl');
     if (encryptionKey) throw unsupported('encryptionKey');
-    const translated = <T>(work: () => T): T => {
-      try {
-        return work();
-      } catch (error) {
-        throw error instanceof SqlFailure ? new SqliteError(error.message, error.code, error.sqliteCode) : error;
-      }
-    };
+    const translate = (error: unknown): unknown =>
+      error instanceof SqlFailure ? new SqliteError(error.message, error.code, error.sqliteCode) : error;
     const opening = { database, isPublished: true, isReadOnly: false, mustExist: false, timeoutMs: timeout };
-    const connection = translated(() => openConnection(file, {}, opening));
+    const connection = translating(() => openConnection(file, {}, opening), translate);
     const call = <T>(work: () => T): T => {
       if (!this.open) throw new TypeError('The database connection is not open');
       this.#state.isReadOnly &&= connection.inTransaction;
-      return translated(work);
+      return translating(work, translate);
     };
     this.#state = { connection, call, bigints: false, isReadOnly: false };
     // The real class has this property on its instances.

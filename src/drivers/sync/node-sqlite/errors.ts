@@ -1,6 +1,6 @@
 /** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
-import { SqlFailure } from '../connection.ts';
+import { SqlFailure, translating } from '../connection.ts';
 import { plainSqlite } from '../plain/connection.ts';
 
 type Kind = new (message: string) => Error;
@@ -13,13 +13,7 @@ export const wrongType = (message: string): Error => codedError(TypeError, 'ERR_
 export const wrongState = (message: string): Error => codedError(Error, 'ERR_INVALID_STATE', message);
 
 /** Runs `work`, and converts its errors to those of node:sqlite. */
-export function translated<T>(work: () => T): T {
-  try {
-    return work();
-  } catch (error) {
-    throw translatedError(error);
-  }
-}
+export const translated = <T>(work: () => T): T => translating(work, translatedError);
 
 export function translatedError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;

@@ -92,7 +92,7 @@ export class Databases {
   }
 
   /** Never rejects. */
-  call({ method, values }: { readonly method: keyof Calls; readonly values: readonly unknown[] }): Promise<Answer> {
+  call(method: keyof Calls, values: readonly unknown[]): Promise<Answer> {
     if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
     const [id, ...rest] = values as [number, ...never[]];
     const opened = this.#opened.get(id)!;

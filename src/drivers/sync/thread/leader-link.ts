@@ -7,6 +7,7 @@ import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
 import { withEffect, ofKind, isBusy } from '../../../client/internal.ts';
+import { feature } from '../../../protocol/wire/index.ts';
 import { askOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
 
 /** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
@@ -72,7 +73,7 @@ export class LeaderLink {
       const connection = (this.#connection = await this.client.reserve());
       await this.call(async () => {
         await this.#owner.prepare(connection);
-        if (connection.session.hasReceipts) await this.#retag(connection);
+        if (connection.session.supports(feature.receipts)) await this.#retag(connection);
       });
       return connection;
     } catch (error) {
@@ -186,7 +187,7 @@ export class LeaderLink {
     // Replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
     const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
-      connection.session.hasReceipts ? askOutcome(connection.session, tag, sql) : 'forgotten';
+      connection.session.supports(feature.receipts) ? askOutcome(connection.session, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.recoveries++;
     do {

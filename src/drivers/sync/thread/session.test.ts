@@ -9,13 +9,16 @@ import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { DriverSession } from './session.ts';
 
 /** A client that notes what runs. Its connection breaks at a statement with the word `lost`. */
+/** A leader without optional features. */
+const leader = { supports: () => false };
+
 function fakeClient(ran: string[]): Client {
   const exec = async (sql: string): Promise<object> => {
     if (sql.includes('lost')) throw new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' });
     ran.push(sql);
     return { rowsAffected: 1, lastInsertId: 1n };
   };
-  return { reserve: async () => ({ exec, session: {}, release: async () => {} }) } as unknown as Client;
+  return { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
 }
 
 test('after losing its leader, a transaction rejects all statements until it is rolled back', async () => {
@@ -46,7 +49,7 @@ test('BEGIN is retried when its connection breaks, and reports no effect if it t
     if (losses-- > 0) throw lost;
     return { rowsAffected: 0, lastInsertId: 0n };
   };
-  const client = { reserve: async () => ({ exec, session: {}, release: async () => {} }) } as unknown as Client;
+  const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
   const session = new DriverSession(client, nodeHost(), 1000, false);
   await session.run('BEGIN', []);
   assert.equal(session.inTransaction, true);
@@ -63,7 +66,7 @@ test('a statement that fails midway is treated as a possible write', async () =>
     new DqliteError('CONNECTION', 'the connection broke', { committed: 'unknown' }),
   ];
   const exec = (): Promise<never> => Promise.reject(failures.shift());
-  const client = { reserve: async () => ({ exec, session: {}, release: async () => {} }) } as unknown as Client;
+  const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
   const session = new DriverSession(client, nodeHost(), 1, false);
   await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
   assert.ok(session.hasWritten);

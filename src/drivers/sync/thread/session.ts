@@ -15,7 +15,7 @@ import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
 import { holdLock, STORED_ROWS, withEffect, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
-import { sessionOption } from '../../../protocol/wire/index.ts';
+import { sessionOption, feature } from '../../../protocol/wire/index.ts';
 import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
 import { createsTemporary } from '../cluster/placement.ts';
 import { pieceOf, type Piece } from '../cluster/script.ts';
@@ -501,15 +501,15 @@ export class DriverSession {
   async #prepare(connection: Reserved): Promise<void> {
     const { session } = connection;
     this.#isNew = true;
-    this.isLeaderOld = !session.takesPages;
+    this.isLeaderOld = !session.supports(feature.changes);
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.isResumed = true;
-    if (session.hasReceipts) {
+    if (session.supports(feature.receipts)) {
       // Restore the counters. With this option, an idle transaction keeps the write lock until another writer needs it.
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }
-    this.#isNew = !session.hasReceipts;
+    this.#isNew = !session.supports(feature.receipts);
   }
 
   /** Switches to a client with a different lock timeout, if that is possible now. */

@@ -16,6 +16,7 @@ import {
   type LeaderSession,
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { feature } from '../../../protocol/wire/index.ts';
 
 /** The state that the replica must start from. */
 export interface OwnTransaction {
@@ -72,7 +73,7 @@ export async function beginOwn(
   session: LeaderSession,
   member: bigint | undefined,
 ): Promise<OwnTransaction | undefined> {
-  if (!session.takesPages || member === undefined) {
+  if (!session.supports(feature.changes) || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED);
     return undefined;
   }
@@ -101,7 +102,7 @@ export async function leaveOwn(session: LeaderSession, counters: Omit<ShippedPag
  */
 export async function commitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
   const { pages, totalChanges } = brought;
-  const base = session.checksBase ? baseIndex : undefined;
+  const base = session.supports(feature.changesBase) ? baseIndex : undefined;
   const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
   const send = (from: number, counted: number): Promise<unknown> =>
     sendPages(session, { ...brought, totalChanges: counted, pages: pages.subarray(from, from + step) }, base);
@@ -128,7 +129,8 @@ export async function commitOwn(session: LeaderSession, brought: ShippedPages, b
  */
 export async function recommitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
   try {
-    if (!session.checksBase) throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
+    if (!session.supports(feature.changesBase))
+      throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
     await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
   } catch (error) {
     throw withEffect(error as DqliteError, { committed: false });

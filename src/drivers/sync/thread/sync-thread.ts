@@ -30,7 +30,7 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
       thread = new SyncThread(options, signs, application, host);
       return thread.databases.answer(() => thread.start());
     },
-    call: (method, ...values) => thread.databases.call({ method, values }),
+    call: (method, ...values) => thread.databases.call(method, values),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.started(),
     end: () => thread.databases.answer(() => thread.end()),
