@@ -1,22 +1,22 @@
 /** The benchmark detects a busy machine, publishes only trustworthy runs, and checks what its databases hold. */
 
 import assert from 'node:assert/strict';
-import { copyFileSync, existsSync, readFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { verify } from '../scripts/bench/applications.ts';
-import { updateDocument } from '../scripts/bench/document.ts';
+import { publish, sectionsOf } from '../scripts/bench/document.ts';
 import { busyWarning, interferenceBetween, sampleMachine, type MachineSample } from '../scripts/bench/interference.ts';
-import type { PeerTurn } from '../scripts/bench/peers.ts';
-import { inTurnOrder } from '../scripts/bench/plan.ts';
+import { peerTables, type PeerCase, type PeerTurn } from '../scripts/bench/peers.ts';
+import { DEFAULT_PLAN, inTurnOrder } from '../scripts/bench/plan.ts';
 import { parseProcess, type ProcessTime } from '../scripts/bench/processes.ts';
-import type { Report } from '../scripts/bench/report.ts';
+import { addSwitch } from '../scripts/bench/statistics.ts';
+import type { Result } from '../scripts/bench/tables.ts';
 import { Child, run } from './support/child.ts';
 import { ROOT } from './support/paths.ts';
 import { temporaryDirectory, type Scope } from './support/temporary.ts';
 
 const BENCH = path.join(ROOT, 'dist/scripts/bench.js');
-const PAGE = path.join(ROOT, 'docs/reference/performance.md');
 
 function sample(atMs: number, stealMs: number, cpuMsByPid: Readonly<Record<number, number>>): MachineSample {
   const others = Object.entries(cpuMsByPid).map(([pid, cpuMs]): ProcessTime => ({
@@ -67,60 +67,71 @@ test('each benchmark contender runs in each position of a round equally often', 
 const turns = (...rates: number[]): PeerTurn[] =>
   rates.map(rate => ({ calls: 1, rate, p50: 1, p99: 2, cpuUs: { leader: 30, follower: 20, client: 10 } }));
 
-const REPORT: Report = {
-  ...{ date: '2030-01-01', command: 'npm run bench -- --only peers', machine: 'a machine', rounds: 5, seconds: 2 },
-  ...{ fsyncUs: 200, interference: { others: 0.01, steal: 0, busiest: undefined }, cases: [], encrypted: [] },
-  ...{ client: undefined, reads: undefined, cluster: undefined, failover: undefined, embedded: undefined },
-  ...{ long: undefined, sync: undefined },
-  peers: {
-    plan: {
-      ...{ rounds: 3, seconds: 0.25, warmUpCalls: 10_000, callers: [16] },
-      ...{ sides: undefined, workloads: undefined, baseline: undefined },
-    },
-    cases: [
-      {
-        ...{ workload: 'insert', callers: 16 },
-        turns: { ours: turns(100, 400, 900), twin: turns(100, 500, 1000), postgres: turns(50, 100, 600) },
-      },
-    ],
+const PLAN = { ...DEFAULT_PLAN, rounds: 3, seconds: 0.25, 'warm-up': 10_000 };
+const MACHINE = { identity: 'Version 1.', disk: 'A fast disk.' };
+const IDLE = { others: 0.01, steal: 0, busiest: undefined };
+const INSERTS = [1, 16, 64].map((callers): PeerCase => ({
+  workload: 'insert',
+  callers,
+  turns: {
+    ours: turns(100, 400, 900).map(turn => ({ ...turn, rate: turn.rate * callers })),
+    postgres: turns(50, 100, 600),
   },
-};
+}));
+const PEERS: Result = { ...peerTables(INSERTS, PLAN), interference: IDLE };
 
-function copyOfPage(scope: Scope): string {
-  const file = path.join(temporaryDirectory(scope), 'performance.md');
-  copyFileSync(PAGE, file);
-  return file;
+function documents(scope: Scope): { root: string; page: () => string; readme: () => string } {
+  const root = temporaryDirectory(scope);
+  const page = path.join(root, 'docs/reference/performance.md');
+  const readme = path.join(root, 'README.md');
+  const marked = (name: string, text: string): string =>
+    `Prose.\n\n<!-- bench: ${name} -->\n\n${text}\n\n<!-- end -->\n`;
+  mkdirSync(path.dirname(page), { recursive: true });
+  writeFileSync(page, marked('machine', 'Version 1. A slow disk.') + marked('peers', 'old') + marked('sync', 'old'));
+  writeFileSync(readme, marked('headlines', 'old'));
+  return { root, page: () => readFileSync(page, 'utf8'), readme: () => readFileSync(readme, 'utf8') };
 }
 
-test('a results update replaces only the measured section, with its command', t => {
-  const file = copyOfPage(t);
-  assert.equal(updateDocument(file, REPORT), true);
-  const section = /<!-- npm run bench: peers -->[\s\S]*?<!-- end -->/;
-  const updated = readFileSync(file, 'utf8');
-  assert.equal(updated.replace(section, ''), readFileSync(PAGE, 'utf8').replace(section, ''));
-  const [written] = section.exec(updated)!;
-  assert.match(written, /`npm run bench -- --only peers`: 2030-01-01.* 3 rounds of 0\.25 s after 10,000 warm-up calls/);
-  assert.ok(written.includes('| ours/s | PostgreSQL/s | ours : PostgreSQL | ours : same build |'), written);
+test('a results update replaces only its section, and the headline results', t => {
+  const { root, page, readme } = documents(t);
+  const before = page();
+  publish(root, 'peers', PEERS, MACHINE);
+  const written = sectionsOf(page()).get('peers')!;
+  assert.equal(page().replace(written, 'old'), before);
+  assert.match(written, /3 rounds of 0\.25 s after 10,000 warm-up calls/);
   // The ratios are medians of the rounds' ratios, not ratios of the medians.
-  assert.ok(written.includes('| INSERT | 16 | 400 | 100 | 2.00 | 0.90 |'), written);
+  assert.ok(written.includes('| INSERT | 1 | 400 | 100 | 2.00 (1.50-4.00) |'), written);
+  assert.match(readme(), /--- \|\n\| INSERT, three nodes \| 2\.00, 32\.00 and 128\.00 times [^\n]*\n\n<!-- end/);
 });
 
-test('a comparison with a baseline reports the geometric mean of its rows', t => {
-  const file = copyOfPage(t);
-  const cases = [200, 800].map(rate => ({
-    workload: 'insert' as const,
+test('a results update removes the tables of another version or machine', t => {
+  const { root, page } = documents(t);
+  publish(root, 'peers', PEERS, { ...MACHINE, identity: 'Version 2.' });
+  assert.equal(sectionsOf(page()).get('machine'), 'Version 2. A fast disk.');
+  assert.equal(sectionsOf(page()).get('sync'), 'Not measured: run `npm run bench -- --only sync`.');
+});
+
+test('a results update is rejected if the machine was busy or may have been, or if its marker is missing', t => {
+  const { root, page, readme } = documents(t);
+  const before = page() + readme();
+  for (const interference of [{ ...IDLE, others: 0.2 }, { ...IDLE, steal: 0.2 }, undefined]) {
+    assert.throws(() => publish(root, 'peers', { ...PEERS, interference }, MACHINE), /not published/);
+  }
+  assert.throws(() => publish(root, 'pair', PEERS, MACHINE), /bench: pair --> is missing/);
+  assert.equal(page() + readme(), before);
+});
+
+test('a comparison with a baseline reports the geometric mean of its rows', () => {
+  const cases = [200, 800].map((rate): PeerCase => ({
+    workload: 'insert',
     callers: 1,
     turns: { ours: turns(rate), baseline: turns(100) },
   }));
-  updateDocument(file, { ...REPORT, peers: { ...REPORT.peers!, cases } });
-  assert.match(readFileSync(file, 'utf8'), /baseline: 4\.000 \(geometric mean of 2 rows\)/);
+  assert.match(peerTables(cases, PLAN).tables[0]![0], /baseline: 4\.000 \(geometric mean of 2 rows\)/);
 });
 
-test('a results update is rejected if the machine was busy, or may have been', t => {
-  const file = copyOfPage(t);
-  const busy = [{ others: 0.2, steal: 0, busiest: 'make' }, { others: 0, steal: 0.2, busiest: undefined }, undefined];
-  for (const interference of busy) assert.equal(updateDocument(file, { ...REPORT, interference }), false);
-  assert.equal(readFileSync(file, 'utf8'), readFileSync(PAGE, 'utf8'));
+test('the statistics benchmark finds every method that it switches off', t => {
+  assert.doesNotThrow(() => addSwitch(temporaryDirectory(t)));
 });
 
 test('verification fails if acknowledged writes are missing', async () => {
@@ -133,7 +144,9 @@ test('rejects invalid selections before it starts anything', async t => {
     ['--only peers --callers 1 --update', '--update publishes only complete runs: remove --callers'],
     ['--only peers --sides postgre', '--sides: unknown side "postgre": did you mean postgres?'],
     ['--only peers --sides baseline', '--sides baseline requires --baseline DIR'],
-    ['--only write --warm-up 5', '--warm-up applies only to peers and sync: add one of them to --only'],
+    ['--only single,failover --warm-up 5', '--warm-up does not apply to single, failover'],
+    ['--only peers-node', 'peers-node requires --node PROGRAM'],
+    ['--only tls --update', '--update: the page has no table for tls'],
   ] as const) {
     const { code, stderr } = await run(t, process.execPath, [BENCH, ...args.split(' ')]);
     assert.deepEqual([code, stderr.split('\n')[0]], [2, message]);

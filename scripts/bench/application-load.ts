@@ -6,7 +6,7 @@
 
 import { onDqlite, onPostgres, verify, type ApplicationWorkload } from './applications.ts';
 import { answerRequests } from './load-process.ts';
-import { percentile } from './percentile.ts';
+import { percentile } from './tables.ts';
 import type { Limit } from './plan.ts';
 import { TPCB_ROWS } from './tpcb.ts';
 import { ROWS } from './workloads.ts';

@@ -1,26 +1,16 @@
 /** Clusters of our nodes for measurements: one process each, on 127.0.0.1. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
-import net from 'node:net';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
-import { fileURLToPath } from 'node:url';
 import { administer } from '../../src/client/index.ts';
+import { ROOT } from '../../test/support/paths.ts';
+import { freePort } from '../../test/support/ports.ts';
+import { stopProcess } from './processes.ts';
 
 const POLL_MS = 50;
-/** The root directory of this build. */
-export const ROOT: string = fileURLToPath(new URL('../../..', import.meta.url));
 /** An option of V8 with which docs/operations/running-a-cluster.md starts nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
-
-/** A port of 127.0.0.1 on which nobody listens. */
-export async function freePort(): Promise<number> {
-  const server = net.createServer();
-  await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
-  const { port } = server.address() as net.AddressInfo;
-  await new Promise(resolve => server.close(resolve));
-  return port;
-}
 
 export class NodeProcess {
   readonly id: bigint;
@@ -76,13 +66,25 @@ export class NodeProcess {
     this.child?.kill('SIGKILL');
   }
 
-  async stop(): Promise<void> {
-    const { child } = this;
-    if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
-    const ended = new Promise(resolve => child.once('exit', resolve));
-    child.kill('SIGTERM');
-    await ended;
+  stop(): Promise<void> {
+    return stopProcess(this.child);
   }
+
+  async restart(): Promise<void> {
+    await this.stop();
+    await this.start();
+  }
+}
+
+export async function startNode(folder: string, args: readonly string[], id = 1n): Promise<NodeProcess> {
+  const node = new NodeProcess(id, `127.0.0.1:${await freePort()}`, folder, args);
+  await node.start();
+  return node;
+}
+
+export async function untilVoters(address: string, count: number): Promise<void> {
+  const admin = administer({ servers: [address] });
+  while ((await admin.servers()).filter(({ role }) => role === 'voter').length < count) await setTimeout(POLL_MS);
 }
 
 /** Returns a port of 127.0.0.1 that forwards to `port`. */
@@ -112,7 +114,6 @@ export async function startCluster(
     await node.start();
     nodes.push(node);
   }
-  const admin = administer({ servers: [nodes[0]!.address] });
-  while ((await admin.servers()).filter(({ role }) => role === 'voter').length < count) await setTimeout(POLL_MS);
+  await untilVoters(nodes[0]!.address, count);
   return nodes;
 }

@@ -4,27 +4,19 @@
  * acknowledgement to the next around the event.
  */
 
+import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, DqliteError } from '../../src/client/index.ts';
+import { median } from '../../test/support/median.ts';
 import { startCluster, type NodeProcess } from './cluster.ts';
-
-export interface FailoverTimes {
-  /** Interruptions in milliseconds, sorted. */
-  readonly kills: readonly number[];
-  readonly handovers: readonly number[];
-  readonly acknowledgedRows: number;
-  readonly foundRows: number;
-  /** What calls of the client failed with, and how often. */
-  readonly failures: Readonly<Record<string, number>>;
-}
+import type { Benchmark, Plan } from './plan.ts';
+import { number, type Tables } from './tables.ts';
 
 /** Before each event: the cluster is at rest, and the node that was killed has come back. */
 const SETTLE_MS = 1000;
 const POLL_MS = 5;
 const ROWS_AFTER = 20;
 
-const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
-
-export async function measureFailover(folder: string, trials: number): Promise<FailoverTimes> {
+async function measureFailover(folder: string, { rounds }: Plan): Promise<Tables> {
   const nodes = await startCluster(folder, 3, []);
   const servers = nodes.map(({ address }) => address);
   const db = await connect({ servers, database: 'failover.db', acquireTimeoutMs: 30_000 });
@@ -68,7 +60,7 @@ export async function measureFailover(folder: string, trials: number): Promise<F
 
   const kills: number[] = [];
   const handovers: number[] = [];
-  for (let trial = 0; trial < trials; trial++) {
+  for (let trial = 0; trial < rounds; trial++) {
     const killed = await leader();
     kills.push(await interruption(() => killed.kill()));
     await killed.start();
@@ -77,16 +69,22 @@ export async function measureFailover(folder: string, trials: number): Promise<F
   isOver = true;
   await writing;
   const [count] = await db.sql<{ n: number }>`SELECT count(*) AS n FROM t`;
-  await db.close();
-  for (const node of nodes) await node.stop();
-  const sorted = (list: readonly number[]): number[] => list.toSorted((a, b) => a - b);
+  if (count!.n < rows) throw new Error(`${rows} rows were acknowledged, but only ${count!.n} exist`);
+  const table = Object.entries({ 'leader crash': kills, 'leadership transfer': handovers }).map(([event, times]) => [
+    event,
+    ...[median(times), Math.max(...times)].map(ms => number(Math.round(ms))),
+  ]);
+  console.error(`${rows} rows acknowledged, ${count!.n} found; calls that failed: ${JSON.stringify(failures)}`);
   return {
-    ...{ kills: sorted(kills), handovers: sorted(handovers), failures },
-    ...{ acknowledgedRows: rows, foundRows: count!.n },
+    tables: [
+      [`The pause of writes, in ${rounds} runs of each event.`, [['event', 'median ms', 'maximum ms'], ...table]],
+    ],
   };
 }
 
-/** The median of a sorted list. */
-export function middle(sorted: readonly number[]): number {
-  return sorted[sorted.length >> 1] ?? NaN;
-}
+export const failover: Benchmark = {
+  summary: 'How long writes pause when the leader is killed or transfers leadership',
+  defaults: { rounds: 15 },
+  limitSeconds: 100,
+  measure: measureFailover,
+};

@@ -9,7 +9,7 @@ import tls from 'node:tls';
 import { credentialsOf } from '../../src/base/host/index.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
 import { ParameterTuple, responseType } from '../../src/protocol/wire/index.ts';
-import { percentile } from './percentile.ts';
+import { percentile } from './tables.ts';
 import {
   bytesOf,
   openRequest,

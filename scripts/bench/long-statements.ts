@@ -12,6 +12,9 @@ import { clusterStatus } from '../../src/client/cluster/index.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { startCluster, type NodeProcess } from './cluster.ts';
 import type { LoadResult } from './load.ts';
+import type { Benchmark, Plan } from './plan.ts';
+import { load } from './servers.ts';
+import { medianCell, ratioCell, type Tables } from './tables.ts';
 
 const ROWS = 600_000;
 const CHUNK = 2000;
@@ -56,79 +59,62 @@ const STATEMENTS: Readonly<Record<string, readonly [sql: string, clients: number
   'UPDATE of 300,000 rows': ['UPDATE long SET text = text WHERE id <= 300000', 1],
 };
 
-/** Measurements of one workload, in pairs. */
-export interface Pairs {
-  readonly alone: readonly LoadResult[];
-  readonly beside: readonly LoadResult[];
-}
-
-export interface BesideLong {
-  readonly statement: string;
-  readonly protocol: Protocol;
-  /** What another client gets, with one connection. */
-  readonly reads: Pairs;
-  readonly writes: Pairs;
-  /** Elections meanwhile, and those of an idle cluster on the same machine. */
-  readonly elections: number;
-  readonly idleElections: number;
-}
-
-type Protocol = 'dqlite' | 'HTTP';
-
-/** `load`: puts load on the node at an address, from another process. */
-export async function measureBesideLong(
-  folder: string,
-  rounds: number,
-  load: (address: string, workload: 'read' | 'small') => Promise<LoadResult>,
-): Promise<BesideLong[]> {
-  const nodes = await startCluster(`${folder}-busy`, 3, OPTIONS);
-  const idle = await startCluster(`${folder}-idle`, 3, OPTIONS);
+async function measureBesideLong(folder: string, { rounds, seconds }: Plan): Promise<Tables> {
+  const nodes = await startCluster(`${folder}/busy`, 3, OPTIONS);
+  const idle = await startCluster(`${folder}/idle`, 3, OPTIONS);
   const servers = nodes.map(({ address }) => address);
   const db = await connect({ servers, database: DATABASE, acquireTimeoutMs: 30_000 });
-  const results: BesideLong[] = [];
+  const table = [['statement', 'protocol', 'reads', 'p99.9 ms', 'INSERTs', 'p99.9 ms', 'elections / when idle']];
   const leader = async (): Promise<NodeProcess> => {
     const { address } = await db.cluster.leader();
     return nodes.find(node => node.address === address)!;
   };
   const measure = (workload: 'read' | 'small'): Promise<LoadResult> =>
-    persistent(async () => load((await leader()).address, workload));
-  try {
-    for (const sql of SETUP) await persistent(() => db.exec(sql));
-    for (const workload of ['read', 'small'] as const) await measure(workload);
-    for (const [statement, [sql, clients]] of Object.entries(STATEMENTS)) {
-      for (const protocol of ['dqlite', 'HTTP'] as const) {
-        console.error(`beside long statements: ${statement}, ${protocol}`);
-        const run =
-          protocol === 'dqlite' ? runAll(db, sql) : async (signal: AbortSignal) => ask(await leader(), sql, signal);
-        const pairs = { read: { alone: [], beside: [] }, small: { alone: [], beside: [] } } as Record<
-          'read' | 'small',
-          { alone: LoadResult[]; beside: LoadResult[] }
-        >;
-        const [before, idleBefore] = [await termOf(nodes), await termOf(idle)];
-        for (let round = 0; round < rounds; round++) {
-          for (const workload of ['read', 'small'] as const) {
-            pairs[workload].alone.push(await measure(workload));
-            const controller = new AbortController();
-            const running = Array.from({ length: clients }, () => repeat(run, controller.signal));
-            await setTimeout(BEGIN_MS);
-            pairs[workload].beside.push(await measure(workload));
-            controller.abort();
-            await Promise.all(running);
-          }
+    persistent(async () => load(await leader(), workload, 1, seconds));
+  for (const sql of SETUP) await persistent(() => db.exec(sql));
+  for (const workload of ['read', 'small'] as const) await measure(workload);
+  for (const [statement, [sql, clients]] of Object.entries(STATEMENTS)) {
+    for (const protocol of ['dqlite', 'HTTP'] as const) {
+      console.error(`beside long statements: ${statement}, ${protocol}`);
+      const run =
+        protocol === 'dqlite' ? runAll(db, sql) : async (signal: AbortSignal) => ask(await leader(), sql, signal);
+      const pairs = { read: { alone: [], beside: [] }, small: { alone: [], beside: [] } } as Record<
+        'read' | 'small',
+        { alone: LoadResult[]; beside: LoadResult[] }
+      >;
+      const [before, idleBefore] = [await termOf(nodes), await termOf(idle)];
+      for (let round = 0; round < rounds; round++) {
+        for (const workload of ['read', 'small'] as const) {
+          pairs[workload].alone.push(await measure(workload));
+          const controller = new AbortController();
+          const running = Array.from({ length: clients }, () => repeat(run, controller.signal));
+          await setTimeout(BEGIN_MS);
+          pairs[workload].beside.push(await measure(workload));
+          controller.abort();
+          await Promise.all(running);
         }
-        const elections = {
-          elections: (await termOf(nodes)) - before,
-          idleElections: (await termOf(idle)) - idleBefore,
-        };
-        results.push({ statement, protocol, reads: pairs.read, writes: pairs.small, ...elections });
       }
+      const cells = Object.values(pairs).flatMap(({ alone, beside }) => [
+        ratioCell(
+          beside.map(({ rate }) => rate),
+          alone.map(({ rate }) => rate),
+        ),
+        [beside, alone].map(turns => medianCell(turns, ({ p999 }) => p999 / 1000)).join(' / '),
+      ]);
+      const elections = `${(await termOf(nodes)) - before} / ${(await termOf(idle)) - idleBefore}`;
+      table.push([statement, protocol, ...cells, elections]);
     }
-  } finally {
-    await db.close();
-    for (const node of [...nodes, ...idle]) await node.stop();
   }
-  return results;
+  return {
+    tables: [["Another client's share of its usual throughput, and its latency with / without the statement.", table]],
+  };
 }
+
+export const long: Benchmark = {
+  summary: 'Point reads and INSERTs while other statements run for seconds',
+  defaults: { rounds: 3, seconds: 1 },
+  measure: measureBesideLong,
+};
 
 /** Tries again if the work fails, which it does if the leader changes. */
 async function persistent<T>(work: () => Promise<T>): Promise<T> {

@@ -4,35 +4,44 @@
  * how much of a ratio is noise.
  */
 
-import { fileURLToPath } from 'node:url';
+import { ROOT } from '../../test/support/paths.ts';
 import type { ApplicationRequest, Turn } from './application-load.ts';
 import { APPLICATION_WORKLOADS, type ApplicationWorkload } from './applications.ts';
-import { ROOT, type Route } from './cluster.ts';
+import type { Route } from './cluster.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, type Limit, type Plan } from './plan.ts';
+import { inTurnOrder, selected, type Benchmark, type Limit, type Plan } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
-import { startCpuClocks } from './processes.ts';
+import { scriptPath, startCpuClocks } from './processes.ts';
 import type { RelayRequest } from './relay.ts';
-import { newFolder, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
+import { hasCNode, newFolder, startOurCluster, startPeerCluster, stop, type Server } from './servers.ts';
+import { baselineSummary, describeRounds, medianCell, ratioCell, type Table, type Tables } from './tables.ts';
 
-export type PeerSide = 'ours' | 'twin' | 'leases' | 'baseline' | 'postgres' | 'c';
+const SIDE_NAMES = {
+  ours: 'ours',
+  twin: 'same build',
+  leases: 'leases',
+  baseline: 'baseline',
+  postgres: 'PostgreSQL',
+  c: 'C',
+};
+type PeerSide = keyof typeof SIDE_NAMES;
+const PEER_SIDES = Object.keys(SIDE_NAMES) as PeerSide[];
 
-export const PEER_SIDES: readonly PeerSide[] = ['ours', 'twin', 'leases', 'baseline', 'postgres', 'c'];
 /** Which links are delayed, and the workloads that run over them. */
 const DELAYS = {
   'delay-members': ['default', 'lazy'],
   'delay-all': ['transaction', 'default', 'lazy'],
 } as const;
-export type Delay = keyof typeof DELAYS;
-export const ROUND_TRIP_MS = 1;
-const DELAYED_CALLERS = 16;
-
-export const PEER_WORKLOADS: readonly string[] = [
-  'cold',
-  ...Object.keys(APPLICATION_WORKLOADS),
-  ...Object.keys(DELAYS),
-];
-export const COLD_SECONDS = 3;
+type Delay = keyof typeof DELAYS;
+const ROUND_TRIP_MS = 1;
+const DELAY_NAMES: Record<Delay, string> = {
+  'delay-members': `${ROUND_TRIP_MS} ms between members`,
+  'delay-all': `${ROUND_TRIP_MS} ms on every link`,
+};
+/** Without `--callers`, these workloads run with 1, 16 and 64 callers, and the others with `USUAL_CALLERS`. */
+const MAIN_WORKLOADS: readonly ApplicationWorkload[] = ['insert', 'read', 'transaction', 'default'];
+const USUAL_CALLERS = 16;
+const COLD_SECONDS = 3;
 
 export interface PeerTurn extends Turn {
   /** CPU time per call in microseconds. `follower` is the mean of the two. */
@@ -59,32 +68,34 @@ interface Setup {
 interface Stage {
   readonly name: string;
   readonly workloads: readonly ApplicationWorkload[];
-  readonly callers: readonly number[];
   readonly hasCold?: boolean;
   readonly delay?: Delay;
 }
 
-const LOAD = fileURLToPath(new URL('application-load.js', import.meta.url));
-const RELAY = fileURLToPath(new URL('relay.js', import.meta.url));
 const WORKLOADS = Object.keys(APPLICATION_WORKLOADS) as ApplicationWorkload[];
 
-function setups({ sides, baseline }: Plan, withC: boolean): Setup[] {
+function setups({ sides, baseline }: Plan): Setup[] {
   const ours = (name: PeerSide, root: string, args: readonly string[] = []): Setup => ({
     ...{ name, root },
     start: (directory, route) => startOurCluster(directory, args, root, route),
   });
   const all = [ours('twin', ROOT), ours('leases', ROOT, ['--leases'])];
-  if (baseline !== undefined) all.push(ours('baseline', baseline));
-  const programs = postgresPrograms();
+  if (baseline !== '') all.push(ours('baseline', baseline));
+  const programs = sides.includes('postgres') ? postgresPrograms() : undefined;
   if (programs !== undefined) {
     all.push({
       name: 'postgres',
       root: undefined,
       start: (directory, route) => startPostgres(programs, directory, route),
     });
-  } else console.error('PostgreSQL is not installed (Debian: apt-get install postgresql): left out');
-  if (withC) all.push({ name: 'c', root: ROOT, start: startPeerCluster });
-  return [ours('ours', ROOT), ...all.filter(({ name }) => sides?.includes(name) ?? true)];
+  }
+  if (sides.includes('c') && hasCNode()) all.push({ name: 'c', root: ROOT, start: startPeerCluster });
+  return [ours('ours', ROOT), ...all.filter(({ name }) => sides.includes(name))];
+}
+
+function callerCounts(workload: ApplicationWorkload, { delay }: Stage, { callers }: Plan): readonly number[] {
+  if (callers.length > 0) return callers;
+  return delay === undefined && MAIN_WORKLOADS.includes(workload) ? [1, USUAL_CALLERS, 64] : [USUAL_CALLERS];
 }
 
 function runs(side: PeerSide, workload: PeerCase['workload'], { delay }: Stage): boolean {
@@ -96,39 +107,39 @@ function runs(side: PeerSide, workload: PeerCase['workload'], { delay }: Stage):
 }
 
 /** Throws if a call fails, or if a database does not end up with what was acknowledged. */
-export async function measurePeers(directory: string, plan: Plan, withC: boolean): Promise<PeerCase[]> {
-  const { callers } = plan;
+async function measurePeers(directory: string, plan: Plan): Promise<Tables> {
   const workloads = selected(WORKLOADS, plan.workloads);
   const isTpcb = (workload: string): boolean => workload.startsWith('tpcb');
-  const hasCold = plan.workloads?.includes('cold') ?? true;
+  const hasCold = plan.workloads.includes('cold');
   const stages: Stage[] = [
-    { name: 'peers', workloads: workloads.filter(workload => !isTpcb(workload)), callers, hasCold },
+    { name: 'peers', workloads: workloads.filter(workload => !isTpcb(workload)), hasCold },
     // Its tables would make the snapshots of the other workloads larger.
-    { name: 'tpcb', workloads: workloads.filter(isTpcb), callers },
+    { name: 'tpcb', workloads: workloads.filter(isTpcb) },
     ...selected(Object.keys(DELAYS) as Delay[], plan.workloads).map(delay => ({
-      ...{ name: delay, delay },
-      ...{ workloads: DELAYS[delay], callers: [DELAYED_CALLERS] },
+      name: delay,
+      delay,
+      workloads: DELAYS[delay],
     })),
   ];
   const cases: PeerCase[] = [];
   for (const stage of stages) {
     if (stage.workloads.length === 0 && stage.hasCold !== true) continue;
-    cases.push(...(await measureStage(newFolder(directory, stage.name), stage, plan, withC)));
+    cases.push(...(await measureStage(newFolder(directory, stage.name), stage, plan)));
   }
-  return cases;
+  return peerTables(cases, plan);
 }
 
-async function measureStage(directory: string, stage: Stage, plan: Plan, withC: boolean): Promise<PeerCase[]> {
+async function measureStage(directory: string, stage: Stage, plan: Plan): Promise<PeerCase[]> {
   const { workloads, delay } = stage;
   const cold: PeerCase[] = stage.hasCold === true ? [{ workload: 'cold', callers: 1, turns: {} }] : [];
   const warm = workloads.flatMap(workload =>
-    stage.callers.map(callers => ({ workload, callers, delay, turns: {} as PeerCase['turns'] })),
+    callerCounts(workload, stage, plan).map(callers => ({ workload, callers, delay, turns: {} as PeerCase['turns'] })),
   );
-  const relay = delay && new LoadProcess<RelayRequest, number>('relay', [RELAY], {});
+  const relay = delay && new LoadProcess<RelayRequest, number>('relay', [scriptPath('relay')], {});
   const route = relay && ((target: number) => relay.ask({ target }));
   const sides: Side[] = [];
   try {
-    for (const setup of setups(plan, withC)) {
+    for (const setup of setups(plan)) {
       const own = workloads.filter(workload => runs(setup.name, workload, stage));
       const isMeasuredCold = cold.length > 0 && runs(setup.name, 'cold', stage);
       if (own.length === 0 && !isMeasuredCold) continue;
@@ -140,7 +151,7 @@ async function measureStage(directory: string, stage: Stage, plan: Plan, withC: 
       await side.run('read', 1, { calls: 0 }); // waits until the tables exist
       const first = isMeasuredCold ? await side.measure('insert', 1, COLD_SECONDS) : undefined;
       if (first !== undefined) cold[0]!.turns[side.name] = [first];
-      await warmUp(side, own, { ...plan, callers: stage.callers }, first?.calls ?? 0);
+      await warmUp(side, own, stage, plan, first?.calls ?? 0);
     }
     await relay?.ask({ roundTripMs: ROUND_TRIP_MS });
     for (let round = 0; round < plan.rounds; round++) {
@@ -169,18 +180,21 @@ async function measureStage(directory: string, stage: Stage, plan: Plan, withC: 
 async function warmUp(
   side: Side,
   workloads: ApplicationWorkload[],
-  { warmUpCalls, callers }: Plan,
+  stage: Stage,
+  plan: Plan,
   inserted: number,
 ): Promise<void> {
+  const warmUpCalls = plan['warm-up'];
   if (workloads.some(workload => workload !== 'read')) await side.run('insert', 1, { calls: warmUpCalls - inserted });
   // The same holds for the round trips that confirm leadership.
   if (workloads.includes('read') || workloads.includes('beside')) await side.run('read', 1, { calls: warmUpCalls });
   for (const workload of workloads) {
+    const callers = Math.max(...callerCounts(workload, stage, plan));
     // These have just been made.
-    if (side.callersOf(workload, Math.max(...callers)) === 1 && ['insert', 'read'].includes(workload)) continue;
+    if (side.callersOf(workload, callers) === 1 && ['insert', 'read'].includes(workload)) continue;
     // A single reader among the writers is slow, and runs only code that is already warm.
     const calls = workload === 'beside' ? warmUpCalls / 10 : warmUpCalls;
-    await side.run(workload, Math.max(...callers), { calls });
+    await side.run(workload, callers, { calls });
   }
 }
 
@@ -193,7 +207,7 @@ class Side {
   constructor({ name, root }: Setup, server: Server, address: string) {
     this.name = name;
     this.#server = server;
-    const args = [LOAD, address, ...(root === undefined ? [] : [root])];
+    const args = [scriptPath('application-load'), address, ...(root === undefined ? [] : [root])];
     this.#application = new LoadProcess(name, args, { env: { ...process.env, PGPASSWORD: server.secret ?? '' } });
   }
 
@@ -222,3 +236,84 @@ class Side {
     await stop(this.#server);
   }
 }
+
+/** The reads with leases get separate rows, in which that cluster is `ours`. */
+function rowsOf(cases: readonly PeerCase[]): (PeerCase & { readonly label: string })[] {
+  const rows = cases.map(one => {
+    const name = one.workload === 'cold' ? `cold INSERT, first ${COLD_SECONDS} s` : APPLICATION_WORKLOADS[one.workload];
+    return { ...one, label: one.delay === undefined ? name : `${name}, ${DELAY_NAMES[one.delay]}` };
+  });
+  const withLeases = rows.flatMap(({ turns: { leases, postgres, c }, ...rest }) => {
+    if (leases === undefined) return [];
+    const turns = { ours: leases, ...(postgres && { postgres }), ...(c && { c }) };
+    return { ...rest, turns, label: `${rest.label} with \`--leases\`` };
+  });
+  return rows.toSpliced(rows.findLastIndex(({ workload }) => workload === 'read') + 1, 0, ...withLeases);
+}
+
+export function peerTables(cases: readonly PeerCase[], plan: Plan): Tables {
+  const rows = rowsOf(cases);
+  const table = (headings: readonly string[], cells: (turns: PeerCase['turns']) => string[]): Table => [
+    ['workload', 'callers', ...headings],
+    ...rows.map(({ label, callers, turns }) => [label, String(callers), ...cells(turns)]),
+  ];
+  const rates = (turns: readonly PeerTurn[] | undefined): number[] | undefined => turns?.map(({ rate }) => rate);
+  const others = ['postgres', 'c', 'baseline', 'twin'] as const;
+  const throughput = table(
+    ['ours/s', ...others.flatMap(side => [`${SIDE_NAMES[side]}/s`, `ours : ${SIDE_NAMES[side]}`])],
+    turns => [
+      medianCell(rates(turns.ours), Number),
+      ...others.flatMap(side => [
+        medianCell(rates(turns[side]), Number),
+        ratioCell(rates(turns.ours), rates(turns[side])),
+      ]),
+    ],
+  );
+  const detailed = PEER_SIDES.filter(side => side !== 'leases');
+  const details = (...fields: ((turn: PeerTurn) => number)[]): Table =>
+    table(
+      detailed.map(side => SIDE_NAMES[side]),
+      turns => detailed.map(side => medianCell(turns[side], ...fields)),
+    );
+  const roles = ['leader', 'follower', 'client'] as const;
+  // The reader's row would include the CPU time of the writers.
+  const cpu = details(...roles.map(role => (turn: PeerTurn) => turn.cpuUs[role])).filter(
+    ([label]) => label !== APPLICATION_WORKLOADS.beside,
+  );
+  const summary = baselineSummary(rows.map(({ turns }) => [rates(turns.ours), rates(turns.baseline)]));
+  return {
+    tables: [
+      [`Calls per second on Node.js ${process.versions.node}, in ${describeRounds(plan)}.${summary}`, throughput],
+    ],
+    details: [
+      ['CPU time per call in µs: leader / each follower / client.', cpu],
+      [
+        'Latency in µs: median / 99th percentile.',
+        details(...(['p50', 'p99'] as const).map(part => (turn: PeerTurn) => turn[part])),
+      ],
+    ],
+  };
+}
+
+export const peers: Benchmark = {
+  summary: 'An application on three nodes, compared with PostgreSQL with two standbys',
+  defaults: {
+    rounds: 7,
+    seconds: 0.25,
+    'warm-up': 5000,
+    callers: [],
+    sides: ['postgres', 'leases'],
+    workloads: [...MAIN_WORKLOADS, 'kysely', 'parent', 'tpcb', 'delay-all', 'cold'],
+    baseline: '',
+  },
+  sides: PEER_SIDES,
+  workloads: ['cold', ...WORKLOADS, ...Object.keys(DELAYS)],
+  limitSeconds: 330,
+  measure: measurePeers,
+};
+
+export const peersOnSecondNode: Benchmark = {
+  ...peers,
+  summary: 'The same as peers, with nodes and clients on the Node.js that --node names',
+  usesSecondNode: true,
+};

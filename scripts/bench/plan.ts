@@ -1,17 +1,53 @@
-/** What an interleaved comparison (`peers` or `sync`) measures, and in which order. */
+/** What a benchmark is, its options, and the order in which its sides take turns. */
 
+import type { Tables } from './tables.ts';
+
+/** The options of the command line. `npm run bench -- --help` describes them. */
 export interface Plan {
   readonly rounds: number;
-  /** The length of one side's turn. */
   readonly seconds: number;
-  readonly warmUpCalls: number;
+  readonly 'warm-up': number;
   readonly callers: readonly number[];
-  /** Undefined selects all. `ours` always runs. */
-  readonly sides: readonly string[] | undefined;
-  /** Undefined selects all. */
-  readonly workloads: readonly string[] | undefined;
-  /** The root directory of another build of this package. */
-  readonly baseline: string | undefined;
+  /** This build always runs. */
+  readonly sides: readonly string[];
+  readonly workloads: readonly string[];
+  readonly size: number;
+  readonly settle: number;
+  readonly 'log-percent': number;
+  /** The paths are empty unless they are given. */
+  readonly baseline: string;
+  readonly dqbench: string;
+  readonly litestream: string;
+}
+
+export const DEFAULT_PLAN: Plan = {
+  rounds: 1,
+  seconds: 1,
+  'warm-up': 0,
+  callers: [],
+  sides: [],
+  workloads: [],
+  size: 0,
+  settle: 0,
+  'log-percent': 0,
+  baseline: '',
+  dqbench: '',
+  litestream: '',
+};
+
+export interface Benchmark {
+  readonly summary: string;
+  /** Has a key for each option that applies. */
+  readonly defaults: Partial<Plan>;
+  /** The values that `--sides` and `--workloads` accept. */
+  readonly sides?: readonly string[];
+  readonly workloads?: readonly string[];
+  /** Set if the performance page has its tables. `--update` cancels a run that takes longer. */
+  readonly limitSeconds?: number;
+  /** It runs on the Node.js that `--node` names. */
+  readonly usesSecondNode?: boolean;
+  /** Returns tables, or prints its results itself. `bench.ts` stops the processes that are left, and removes `directory`. */
+  readonly measure: (directory: string, plan: Plan) => Promise<Tables | void>;
 }
 
 /** A turn ends at whichever limit comes first. */
@@ -22,8 +58,8 @@ export interface Limit {
 
 export const MAX_CALLERS = 64;
 
-export function selected<Name extends string>(all: readonly Name[], wanted: readonly string[] | undefined): Name[] {
-  return all.filter(name => wanted?.includes(name) ?? true);
+export function selected<Name extends string>(all: readonly Name[], wanted: readonly string[]): Name[] {
+  return all.filter(name => wanted.includes(name));
 }
 
 /** Reverses every other round and rotates, so that no side always inherits the background work of the same other. */
@@ -31,4 +67,39 @@ export function inTurnOrder<Side>(sides: readonly Side[], round: number): Side[]
   const first = (round >> 1) % sides.length;
   const rotated = [...sides.slice(first), ...sides.slice(0, first)];
   return round % 2 === 0 ? rotated : rotated.reverse();
+}
+
+/** Returns the results by side and round. */
+export async function interleave<Side, Turn>(
+  sides: readonly Side[],
+  rounds: number,
+  measure: (side: Side) => Promise<Turn>,
+): Promise<Turn[][]> {
+  const turns = sides.map((): Turn[] => []);
+  for (let round = 0; round < rounds; round++) {
+    for (const side of inTurnOrder(sides, round)) turns[sides.indexOf(side)]!.push(await measure(side));
+  }
+  return turns;
+}
+
+/** Each caller makes one call after another. `rate` is in calls per second. */
+export async function repeat(
+  callers: number,
+  { seconds = Infinity, calls: maxCalls = Infinity }: Limit,
+  call: (caller: number, number: number) => Promise<unknown>,
+): Promise<{ calls: number; rate: number }> {
+  const startMs = performance.now();
+  let calls = 0;
+  const loop = async (_: unknown, caller: number): Promise<void> => {
+    while (performance.now() < startMs + 1000 * seconds && calls < maxCalls) await call(caller, calls++);
+  };
+  await Promise.all(Array.from({ length: callers }, loop));
+  return { calls, rate: (1000 * calls) / (performance.now() - startMs) };
+}
+
+/** Returns the elapsed milliseconds. */
+export async function timed(work: () => Promise<unknown>): Promise<number> {
+  const startMs = performance.now();
+  await work();
+  return Math.round(performance.now() - startMs);
 }

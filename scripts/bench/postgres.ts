@@ -9,7 +9,8 @@ import { chownSync, existsSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import pg from 'pg';
-import { freePort, type Route } from './cluster.ts';
+import { freePort } from '../../test/support/ports.ts';
+import type { Route } from './cluster.ts';
 import { eventually, type Server } from './servers.ts';
 
 const VERSIONS = '/usr/lib/postgresql';
@@ -19,9 +20,12 @@ const run = promisify(execFile);
 
 /** The folder with the programs of the newest installed version; undefined if there is none. */
 export function postgresPrograms(): string | undefined {
-  if (!existsSync(VERSIONS)) return undefined;
-  const versions = readdirSync(VERSIONS).sort((a, b) => Number(b) - Number(a));
-  return versions.map(version => path.join(VERSIONS, version, 'bin')).find(bin => existsSync(path.join(bin, 'initdb')));
+  const versions = (existsSync(VERSIONS) ? readdirSync(VERSIONS) : []).sort((a, b) => Number(b) - Number(a));
+  const found = versions
+    .map(version => path.join(VERSIONS, version, 'bin'))
+    .find(bin => existsSync(path.join(bin, 'initdb')));
+  if (found === undefined) console.error('PostgreSQL is not installed (Debian: apt-get install postgresql): left out');
+  return found;
 }
 
 function unprivileged(): { readonly uid: number; readonly gid: number } | undefined {

@@ -1,6 +1,43 @@
-/** CPU time of processes, from Linux's /proc. Other systems have no processes here. */
+/** Runs and stops processes, and reads their CPU time and memory from Linux's /proc. */
 
+import { execFile, type ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
+
+/** Returns the path of a compiled script in this directory. */
+export const scriptPath = (name: string): string => fileURLToPath(new URL(`${name}.js`, import.meta.url));
+
+/** Throws if the program fails. */
+export async function output(program: string, args: readonly string[], env?: NodeJS.ProcessEnv): Promise<string> {
+  return (await promisify(execFile)(program, args, { env: { ...process.env, ...env } })).stdout;
+}
+
+/** Runs a script that prints its result as JSON. */
+export async function runScript<T>(name: string, args: readonly string[], env?: NodeJS.ProcessEnv): Promise<T> {
+  return JSON.parse(await output(process.execPath, [scriptPath(name), ...args], env)) as T;
+}
+
+export async function stopProcess(child: ChildProcess | undefined, signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
+  if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
+  child.kill(signal);
+  await once(child, 'exit');
+}
+
+interface Running {
+  readonly child: { readonly pid?: number | undefined } | undefined;
+}
+
+/** Returns the peak (`VmHWM`) or current (`VmRSS`) resident memory. */
+export function residentMib({ child }: Running, field: 'VmHWM' | 'VmRSS' = 'VmHWM'): number {
+  const status = readFileSync(`/proc/${child!.pid}/status`, 'utf8');
+  return Math.round(Number(new RegExp(`${field}:\\s*(\\d+)`).exec(status)![1]) / 1024);
+}
+
+export function mainThreadUs({ child }: Running): number {
+  return Number.parseInt(readFileSync(`/proc/${child!.pid}/schedstat`, 'utf8')) / 1000;
+}
 
 export interface ProcessTime {
   readonly pid: number;

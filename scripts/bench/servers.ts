@@ -1,20 +1,19 @@
 /** What is measured, started and stopped: single nodes and clusters, of ours and of Debian's C nodes. */
 
-import { execFile, execFileSync, spawn, type ChildProcess } from 'node:child_process';
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { fileURLToPath } from 'node:url';
-import { promisify } from 'node:util';
 import { administer } from '../../src/client/index.ts';
 import { createSecret } from '../../src/base/host/index.ts';
-import { freePort, NodeProcess, startCluster, type Route } from './cluster.ts';
+import { freePort } from '../../test/support/ports.ts';
+import { startCluster, startNode, type Route } from './cluster.ts';
+import type { LoadResult } from './load.ts';
+import { runScript, stopProcess } from './processes.ts';
+import type { WorkloadName } from './workloads.ts';
 
-const LOAD = fileURLToPath(new URL('load.js', import.meta.url));
 const START_MS = 20_000;
 const POLL_MS = 100;
-export const CLUSTER_SIZE = 3;
-
-const run = promisify(execFile);
+const CLUSTER_SIZE = 3;
 
 /** One node or the leader of a cluster, with the processes behind it. */
 export interface Server {
@@ -34,18 +33,25 @@ export function newFolder(base: string, name: string): string {
   return folder;
 }
 
-export function hasProgram(name: string): boolean {
-  try {
-    execFileSync(name, ['--help'], { stdio: 'ignore' });
-    return true;
-  } catch (error) {
-    return (error as NodeJS.ErrnoException).code !== 'ENOENT';
-  }
+export function hasCNode(): boolean {
+  const isInstalled = spawnSync('dqlite-demo', ['--help']).error === undefined;
+  if (!isInstalled) console.error('dqlite-demo is not installed (Debian: apt-get install go-dqlite): left out');
+  return isInstalled;
+}
+
+/** Runs the load generator of `load.ts`. */
+export function load(
+  { address, secret, hasOneWriter }: Omit<Server, 'children'>,
+  workload: WorkloadName,
+  connections: number,
+  seconds: number,
+): Promise<LoadResult> {
+  const args = [address, workload, String(connections), String(seconds), hasOneWriter ? 'one-writer' : ''];
+  return runScript('load', args, { DQLITE_SECRET: secret });
 }
 
 export async function startOurs(folder: string): Promise<Server> {
-  const node = new NodeProcess(1n, `127.0.0.1:${await freePort()}`, folder, []);
-  await node.start();
+  const node = await startNode(folder, []);
   return { address: node.address, children: [node.child!] };
 }
 
@@ -53,9 +59,7 @@ export async function startEncrypted(folder: string): Promise<Server> {
   const secret = createSecret();
   const file = path.join(folder, 'cluster.secret');
   writeFileSync(file, secret, { mode: 0o600 });
-  const directory = newFolder(folder, 'data');
-  const node = new NodeProcess(1n, `127.0.0.1:${await freePort()}`, directory, ['--secret-file', file]);
-  await node.start();
+  const node = await startNode(path.join(folder, 'data'), ['--secret-file', file]);
   return { address: node.address, children: [node.child!], secret };
 }
 
@@ -81,7 +85,7 @@ async function startPeerNode(folder: string, join: readonly string[]): Promise<S
 /** Debian's C node, as soon as it says that it leads: a statement of setup works. */
 export async function startPeer(folder: string): Promise<Server> {
   const server = await startPeerNode(folder, []);
-  await eventually(() => run(process.execPath, [LOAD, server.address, 'read', '1', '0.01']));
+  await eventually(() => load(server, 'read', 1, 0.01));
   return server;
 }
 
@@ -103,25 +107,8 @@ export async function startPeerCluster(folder: string): Promise<Server> {
   return { ...first, children };
 }
 
-export async function stop({ children, stopSignal = 'SIGTERM' }: Server): Promise<void> {
-  for (const child of children) {
-    if (child.exitCode !== null || child.signalCode !== null) continue;
-    const ended = new Promise(resolve => child.once('exit', resolve));
-    child.kill(stopSignal);
-    await ended;
-  }
-}
-
-/** Memory that each process holds now, in MiB; empty where the system does not say. */
-export function memoryMib({ children }: Server): number[] {
-  try {
-    return children.map(({ pid }) => {
-      const status = readFileSync(`/proc/${pid}/status`, 'utf8');
-      return Math.round(Number(/VmRSS:\s+(\d+) kB/.exec(status)![1]) / 1024);
-    });
-  } catch {
-    return [];
-  }
+export async function stop({ children, stopSignal }: Server): Promise<void> {
+  for (const child of children) await stopProcess(child, stopSignal);
 }
 
 export async function eventually(attempt: () => Promise<unknown>): Promise<void> {

@@ -5,17 +5,21 @@
 
 import { createRequire } from 'node:module';
 import path from 'node:path';
-import { fileURLToPath, pathToFileURL } from 'node:url';
-import { freePort, ROOT } from './cluster.ts';
+import { pathToFileURL } from 'node:url';
+import { ROOT } from '../../test/support/paths.ts';
+import { freePort } from '../../test/support/ports.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, type Plan } from './plan.ts';
+import { inTurnOrder, selected, type Benchmark, type Plan } from './plan.ts';
+import { scriptPath } from './processes.ts';
 import { newFolder } from './servers.ts';
 import type { SyncRequest } from './sync-load.ts';
+import { baselineSummary, describeRounds, medianCell, ratioCell, type Tables } from './tables.ts';
 
-export type SyncSide = 'ours' | 'twin' | 'three' | 'baseline' | 'better-sqlite3' | 'node:sqlite';
+type SyncSide = 'ours' | 'twin' | 'three' | 'baseline' | 'better-sqlite3' | 'node:sqlite';
 export type SyncWorkload = 'read' | 'range' | 'scan' | 'insert' | 'transaction' | 'bulk' | 'json';
 
-export const SYNC_SIDES: readonly SyncSide[] = ['ours', 'twin', 'three', 'baseline', 'better-sqlite3', 'node:sqlite'];
+const SYNC_SIDES: readonly SyncSide[] = ['ours', 'twin', 'three', 'baseline', 'better-sqlite3', 'node:sqlite'];
+const SIDE_NAMES: Partial<Record<SyncSide, string>> = { ours: 'one node', twin: 'same build', three: 'three nodes' };
 
 /** `rows`: how many a call inserts. `weight`: how many warm-up calls it counts as, because its code runs in a loop. */
 export const SYNC_WORKLOADS: Readonly<Record<SyncWorkload, { label: string; rows: number; weight: number }>> = {
@@ -35,15 +39,13 @@ export interface SyncTurn {
   readonly us: number;
 }
 
-export interface SyncCase {
+interface SyncCase {
   readonly workload: SyncWorkload;
   /** By side and round. */
   readonly turns: Partial<Record<SyncSide, SyncTurn[]>>;
 }
 
 type Application = LoadProcess<SyncRequest, SyncTurn>;
-
-const LOAD = fileURLToPath(new URL('sync-load.js', import.meta.url));
 
 function canLoad(library: string): boolean {
   try {
@@ -56,10 +58,9 @@ function canLoad(library: string): boolean {
 }
 
 /** Returns what `sync-load.js` loads, or undefined if the side cannot run. */
-function libraryOf(side: SyncSide, baseline: string | undefined): string | undefined {
+function libraryOf(side: SyncSide, baseline: string): string | undefined {
   if (side === 'better-sqlite3' || side === 'node:sqlite') return canLoad(side) ? side : undefined;
   const root = side === 'baseline' ? baseline : ROOT;
-  if (root === undefined) return undefined;
   // The path of the driver differs between versions.
   const manifest = createRequire(import.meta.url)(path.join(root, 'package.json')) as {
     readonly exports: { readonly './sync': { readonly default: string } };
@@ -74,18 +75,21 @@ async function start(directory: string, side: SyncSide, library: string): Promis
   const join = addresses.length === 1 ? {} : { DQLITE_JOIN: addresses.join(',') };
   return addresses.map((address, index) => {
     const cwd = newFolder(directory, `${SYNC_SIDES.indexOf(side)}-${index}`);
-    return new LoadProcess(side, [LOAD, library], { cwd, env: { ...process.env, DQLITE_ADDRESS: address, ...join } });
+    return new LoadProcess(side, [scriptPath('sync-load'), library], {
+      cwd,
+      env: { ...process.env, DQLITE_ADDRESS: address, ...join },
+    });
   });
 }
 
 /** Throws if a call fails, or if a database does not end up with what was acknowledged. */
-export async function measureSync(directory: string, plan: Plan): Promise<SyncCase[]> {
+async function measureSync(directory: string, plan: Plan): Promise<Tables> {
   const workloads = selected(Object.keys(SYNC_WORKLOADS) as SyncWorkload[], plan.workloads);
   const cases = workloads.map((workload): SyncCase => ({ workload, turns: {} }));
   const sides: (readonly [SyncSide, Application])[] = [];
   const started: Application[] = [];
   try {
-    for (const side of selected(SYNC_SIDES, plan.sides && ['ours', ...plan.sides])) {
+    for (const side of selected(SYNC_SIDES, ['ours', ...plan.sides])) {
       const library = libraryOf(side, plan.baseline);
       if (library === undefined) continue;
       console.error(`sync: starting and warming up ${side}`);
@@ -94,7 +98,7 @@ export async function measureSync(directory: string, plan: Plan): Promise<SyncCa
       await Promise.all(applications.map(application => application.ask({ workload: 'read', calls: 0 })));
       sides.push([side, applications[0]!]);
       for (const workload of workloads) {
-        await applications[0]!.ask({ workload, calls: plan.warmUpCalls / SYNC_WORKLOADS[workload].weight });
+        await applications[0]!.ask({ workload, calls: plan['warm-up'] / SYNC_WORKLOADS[workload].weight });
       }
     }
     for (let round = 0; round < plan.rounds; round++) {
@@ -111,5 +115,42 @@ export async function measureSync(directory: string, plan: Plan): Promise<SyncCa
   } finally {
     await Promise.all(started.map(application => application.end()));
   }
-  return cases;
+  return syncTables(cases, plan);
 }
+
+function syncTables(cases: readonly SyncCase[], plan: Plan): Tables {
+  const names = (sides: readonly SyncSide[]): string[] => sides.map(side => SIDE_NAMES[side] ?? side);
+  const others = ['better-sqlite3', 'baseline', 'twin'] as const;
+  const elapsed = [['call', ...names(SYNC_SIDES), ...names(others).map(name => `one node : ${name}`)]];
+  const cpu = [['call', ...names(SYNC_SIDES)]];
+  for (const { workload, turns } of cases) {
+    const { label } = SYNC_WORKLOADS[workload];
+    const times = (side: SyncSide): number[] | undefined => turns[side]?.map(({ us }) => us);
+    const ratios = others.map(side => ratioCell(times('ours'), times(side)));
+    elapsed.push([label, ...SYNC_SIDES.map(side => medianCell(times(side), Number)), ...ratios]);
+    cpu.push([label, ...SYNC_SIDES.map(side => medianCell(turns[side], ({ cpuUs }) => cpuUs))]);
+  }
+  const summary = baselineSummary(
+    cases.map(({ turns }) => [turns.ours, turns.baseline].map(side => side?.map(({ us }) => 1 / us))),
+  );
+  return {
+    tables: [[`Elapsed time per call in µs (lower is better), in ${describeRounds(plan)}.${summary}`, elapsed]],
+    details: [['CPU time per call in µs, including the embedded node.', cpu]],
+  };
+}
+
+export const sync: Benchmark = {
+  summary: 'The synchronous driver, compared with better-sqlite3 (from NODE_PATH) and node:sqlite',
+  defaults: {
+    rounds: 9,
+    seconds: 0.1,
+    'warm-up': 5000,
+    sides: ['three', 'better-sqlite3', 'node:sqlite'],
+    workloads: Object.keys(SYNC_WORKLOADS),
+    baseline: '',
+  },
+  sides: SYNC_SIDES,
+  workloads: Object.keys(SYNC_WORKLOADS),
+  limitSeconds: 130,
+  measure: measureSync,
+};

@@ -1,4 +1,4 @@
-/** The cost of an archive does not grow with its age. Scaled down: `scripts/archive-months.ts` runs a year and 90 days. */
+/** The cost of an archive does not grow with its age. Scaled down: `npm run bench -- --only archive-months` runs a year. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

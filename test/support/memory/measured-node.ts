@@ -3,7 +3,8 @@
 import { spawn, type ChildProcess } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
-import { freePort, NodeProcess } from '../../../scripts/bench/cluster.ts';
+import { NodeProcess } from '../../../scripts/bench/cluster.ts';
+import { freePort } from '../ports.ts';
 
 const EMBEDDING = fileURLToPath(new URL('../../../scripts/bench/embedding.js', import.meta.url));
 /** What resets the peak (`VmHWM`) of a process when it is written to its `clear_refs`. */

@@ -1,11 +1,11 @@
-/** The data and the clients of `npm run large`. */
+/** The data and the clients of the benchmarks in `large.ts`. */
 
 import { randomFillSync } from 'node:crypto';
-import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { connect, type Client } from '../../src/client/index.ts';
-import type { NodeProcess } from '../bench/cluster.ts';
+import type { NodeProcess } from './cluster.ts';
 
 export const MIB: number = 2 ** 20;
 /** Four rows fill a page. */
@@ -42,30 +42,8 @@ export async function updateOne(db: Client, rows: number): Promise<void> {
   await db.exec('UPDATE item SET n = n + 1 WHERE id = ?', [randomId(rows)]);
 }
 
-/** Repeats `work` with several callers until `isOver` returns true. Returns the number of calls. */
-export async function repeat(callers: number, work: () => Promise<void>, isOver: () => boolean): Promise<number> {
-  let calls = 0;
-  const caller = async (): Promise<void> => {
-    for (; !isOver(); calls++) await work();
-  };
-  await Promise.all(Array.from({ length: callers }, caller));
-  return calls;
-}
-
-/** Returns the peak (`VmHWM`) or current (`VmRSS`) resident memory of a node, in MiB. */
-export function residentMib({ child }: NodeProcess, field: 'VmHWM' | 'VmRSS' = 'VmHWM'): number {
-  const status = readFileSync(`/proc/${child!.pid}/status`, 'utf8');
-  return Math.round(Number(new RegExp(`${field}:\\s*(\\d+)`).exec(status)![1]) / 1024);
-}
-
 export function pageFileMib(directory: string): number {
   return Math.round(statSync(path.join(directory, 'pages')).size / MIB);
-}
-
-export async function timed(work: () => Promise<unknown>): Promise<number> {
-  const startMs = performance.now();
-  await work();
-  return Math.round(performance.now() - startMs);
 }
 
 /** Resolves when closed segments of this total size have appeared in a data directory. */

@@ -8,9 +8,9 @@
 import { createRequire } from 'node:module';
 import path from 'node:path';
 import Database from '../../src/drivers/sync/index.ts';
-import { freePort } from '../bench/cluster.ts';
-import { median } from '../bench/medians.ts';
-import { MIB, randomId, ROW_BYTES, ROWS_PER_MIB } from './workload.ts';
+import { median } from '../../test/support/median.ts';
+import { freePort } from '../../test/support/ports.ts';
+import { MIB, randomId, ROW_BYTES, ROWS_PER_MIB } from './large-data.ts';
 
 const CACHE_MIB = 16;
 const ROUNDS = 5;

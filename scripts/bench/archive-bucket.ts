@@ -1,54 +1,37 @@
 /** Real nodes and restores against a slow bucket that holds a simulated month of history. */
 
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import os from 'node:os';
+import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { DAY_MS } from '../src/recovery/archive/archived-node.ts';
-import { parseChunk } from '../src/recovery/archive/format/names.ts';
-import { numberOption } from '../src/cli/usage.ts';
-import { connect } from '../src/client/index.ts';
-import { clusterStatus } from '../src/client/cluster/index.ts';
-import { nodeHost, silentLogger } from '../src/base/host/index.ts';
-import { Log } from '../src/core/log/index.ts';
-import { IdFile } from '../src/core/replica/id-file.ts';
-import { openPast } from '../src/recovery/point-in-time/index.ts';
-import { MonthsRun } from '../test/simulation/archive-months.ts';
-import { CLUSTER, type ArchiveWorld } from '../test/simulation/archive-world.ts';
-import { FakeS3 } from '../test/support/archive/fake-s3.ts';
-import { until } from '../test/support/wait.ts';
-import { freePort, NodeProcess } from './bench/cluster.ts';
-import { median } from './bench/medians.ts';
-import { orUsage, scriptArguments } from './options.ts';
-
-const USAGE = `node dist/scripts/archive-bucket.js [--every SECONDS]
-
-Simulates 30 days of commits, and serves that archive from a mock bucket whose requests take 100 ms. Compares restores after
-a day and after the month. Then three real nodes continue the archive: measures its lag while leaders are killed, and the
-requests of idle followers.
-
-  --every SECONDS         between two simulated commits (default 60). With 1 the simulation takes half an hour`;
-
-const { values } = scriptArguments({ every: { type: 'string' } }, USAGE);
-const commitEveryMs = 1000 * (orUsage(USAGE, () => numberOption('every', values.every, [1, 3600])) ?? 60);
+import { DAY_MS } from '../../src/recovery/archive/archived-node.ts';
+import { parseChunk } from '../../src/recovery/archive/format/names.ts';
+import { connect } from '../../src/client/index.ts';
+import { clusterStatus } from '../../src/client/cluster/index.ts';
+import { nodeHost, silentLogger } from '../../src/base/host/index.ts';
+import { Log } from '../../src/core/log/index.ts';
+import { IdFile } from '../../src/core/replica/id-file.ts';
+import { openPast } from '../../src/recovery/point-in-time/index.ts';
+import { MonthsRun } from '../../test/simulation/archive-months.ts';
+import { CLUSTER, type ArchiveWorld } from '../../test/simulation/archive-world.ts';
+import { FakeS3 } from '../../test/support/archive/fake-s3.ts';
+import { until } from '../../test/support/wait.ts';
+import { median } from '../../test/support/median.ts';
+import { freePort } from '../../test/support/ports.ts';
+import { NodeProcess } from './cluster.ts';
+import { interleave, type Benchmark, type Plan } from './plan.ts';
 
 const LATENCY_MS = 100;
-const RESTORES = 5;
 const KILLS = 3;
 const WRITE_MS = 8000;
-const IDLE_MS = 120_000;
-
-const folder = mkdtempSync(path.join(os.tmpdir(), 'dqlite-node-bucket-'));
-const cleanups: (() => unknown)[] = [];
 
 async function bucketWith({ objects }: ArchiveWorld): Promise<FakeS3> {
-  const s3 = await FakeS3.start({ after: work => cleanups.push(work) });
+  const s3 = await FakeS3.start({ after: () => {} });
   s3.latencyMs = LATENCY_MS;
   for (const [name, { bytes }] of objects.stored) s3.objects.set(name, Buffer.from(bytes));
   return s3;
 }
 
-async function restoreMs({ endpoint }: FakeS3): Promise<number> {
+async function restoreMs(folder: string, { endpoint }: FakeS3): Promise<number> {
   const startMs = performance.now();
   const past = await openPast({ archive: { to: 's3://bucket', endpoint, keys: { id: 'restore', secret: 'x' } } });
   await past.saveAll(path.join(folder, 'restored'), { force: true });
@@ -76,7 +59,7 @@ async function continueIn(
   await (await IdFile.open(host.files, directory)).write({ id: 1n, address }, { cluster: CLUSTER });
 }
 
-async function startNodes(s3: FakeS3, world: ArchiveWorld): Promise<NodeProcess[]> {
+async function startNodes(folder: string, s3: FakeS3, world: ArchiveWorld): Promise<NodeProcess[]> {
   const servers = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
   await continueIn(path.join(folder, '1'), servers[0]!, world);
   const nodes = servers.map((address, i) => {
@@ -95,14 +78,11 @@ async function startNodes(s3: FakeS3, world: ArchiveWorld): Promise<NodeProcess[
     ];
     return new NodeProcess(BigInt(i + 1), address, path.join(folder, String(i + 1)), args);
   });
-  for (const node of nodes) {
-    cleanups.unshift(() => node.stop());
-    await node.start();
-  }
+  for (const node of nodes) await node.start();
   return nodes;
 }
 
-async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[]): Promise<void> {
+async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[], idleMs: number): Promise<void> {
   const servers = nodes.map(({ address }) => address);
   const leader = async (): Promise<NodeProcess> => {
     await until(async () => (await clusterStatus(nodeHost(), servers)).mayFail === 1, 'three voters');
@@ -136,12 +116,13 @@ async function measureNodes(s3: FakeS3, nodes: readonly NodeProcess[]): Promise<
   console.log(`longest wait of an entry across ${KILLS} killed leaders: ${maxLagMs} ms`);
   const { id } = await leader();
   const start = s3.seen.length;
-  await sleep(IDLE_MS);
+  await sleep(idleMs);
   const requests = s3.seen.slice(start).filter(({ keyId }) => keyId !== String(id)).length;
-  console.log(`requests of each follower in the first idle minutes: ${requests / 2 / (IDLE_MS / 60_000)} a minute`);
+  console.log(`requests of each follower in the first idle minutes: ${requests / 2 / (idleMs / 60_000)} a minute`);
 }
 
-try {
+async function measure(folder: string, { size, rounds, seconds }: Plan): Promise<void> {
+  const commitEveryMs = 1000 * size;
   const run = new MonthsRun({ count: 1, days: 30, commitEveryMs, startMs: Date.now() - 30 * DAY_MS - 60_000 });
   const { world } = run;
   const after = async (days: number): Promise<FakeS3> => {
@@ -150,16 +131,14 @@ try {
   };
   const [day, month] = [await after(1), await after(30)];
   console.log(`${world.lastIndex} entries in ${month.objects.size} objects`);
-  const times = { day: [] as number[], month: [] as number[] };
-  for (let i = 0; i < RESTORES; i++) {
-    times.day.push(await restoreMs(day));
-    times.month.push(await restoreMs(month));
-  }
-  console.log(
-    `restore after a day: ${median(times.day).toFixed(0)} ms, after a month: ${median(times.month).toFixed(0)} ms`,
-  );
-  await measureNodes(month, await startNodes(month, world));
-} finally {
-  for (const cleanup of cleanups) await cleanup();
-  rmSync(folder, { recursive: true });
+  const times = await interleave([day, month], rounds, s3 => restoreMs(folder, s3));
+  const [dayMs, monthMs] = times.map(all => median(all).toFixed(0));
+  console.log(`restore after a day: ${dayMs} ms, after a month: ${monthMs} ms`);
+  await measureNodes(month, await startNodes(folder, month, world), 1000 * seconds);
 }
+
+export const archiveBucket: Benchmark = {
+  summary: 'A slow mock bucket with a month of commits, one every --size seconds: restores, lag and idle requests',
+  defaults: { size: 60, rounds: 5, seconds: 120 },
+  measure,
+};

@@ -1,0 +1,48 @@
+/** All benchmarks by name, in the order in which they run. */
+
+import { archiveBucket } from './archive-bucket.ts';
+import { archiveMonths } from './archive-months.ts';
+import { backup } from './backup.ts';
+import { changes } from './changes.ts';
+import { embedded } from './embedded.ts';
+import { failover } from './failover.ts';
+import { history } from './history.ts';
+import { cold, forks, large, maintenance, many } from './large.ts';
+import { long } from './long-statements.ts';
+import { notify } from './notify.ts';
+import { pair } from './pair.ts';
+import { peers, peersOnSecondNode } from './peers.ts';
+import type { Benchmark } from './plan.ts';
+import { cluster, single, tls } from './protocol.ts';
+import { statistics } from './statistics.ts';
+import { sync } from './sync.ts';
+import { tenants } from './tenants.ts';
+
+export const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
+  peers,
+  single,
+  cluster,
+  failover,
+  'peers-node': peersOnSecondNode,
+  sync,
+  notify,
+  changes,
+  tenants,
+  pair,
+  statistics,
+  tls,
+  embedded,
+  long,
+  large,
+  maintenance,
+  many,
+  cold,
+  fork: forks,
+  backup,
+  history,
+  'archive-bucket': archiveBucket,
+  'archive-months': archiveMonths,
+};
+
+/** The benchmarks that have a table on the performance page. */
+export const PUBLISHED: readonly string[] = Object.keys(BENCHMARKS).filter(name => 'limitSeconds' in BENCHMARKS[name]!);
