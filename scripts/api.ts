@@ -224,7 +224,7 @@ export function apiReference(dist: string, { includesDeprecated }: { includesDep
   const parts = [
     '# API reference',
     'This page is generated from the doc comments by `npm run rewrite`. For an overview, see [Choosing an API](../guides/choosing-an-api.md).',
-    MODULES.map(({ name }) => `- [${name}](#${name.replace('/', '')})`).join('\n'),
+    MODULES.map(({ name }) => `- [${name}](#${name.replaceAll(/[/.]/g, '')})`).join('\n'),
   ];
   const seen = new Set<string>();
   for (const module of MODULES) {

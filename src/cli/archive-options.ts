@@ -3,14 +3,14 @@
 import type { S3Options } from '../base/host/index.ts';
 import { optional } from '../base/lib/environment.ts';
 import { targetVariable } from './environment.ts';
-import { section, text, type Options } from './options.ts';
+import { section, text, type OptionTable } from './options.ts';
 
 type S3Name = 'endpoint' | 'region' | 'addressing' | 'keys-file' | 'profile' | 'token-file' | 'role' | 'sts-endpoint';
 type S3Values = { readonly [Name in `s3-${S3Name}`]?: string | undefined };
 
 const HEADING = 'S3 (also set by environment variables such as DQLITE_S3_ENDPOINT; see docs/operations/s3.md)';
 
-export const S3_OPTIONS: Options<S3Values> = section(HEADING, {
+export const S3_OPTIONS: OptionTable<S3Values> = section(HEADING, {
   's3-endpoint': text('URL')`URL of an S3-compatible server (or AWS_ENDPOINT_URL; default: Amazon S3)`,
   's3-region': text('NAME')`region of the bucket (or AWS_REGION; default: us-east-1)`,
   's3-addressing': text('STYLE')`path or virtual (default: virtual for Amazon S3, path for other endpoints)`,
@@ -27,7 +27,7 @@ const KEYS = ['s3-keys-file', 's3-profile'] as const;
 const WEB_IDENTITY = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 
 /** Each `--s3-*` option defaults to its `DQLITE_S3_*` variable. Throws DqliteError CONFIGURATION. */
-export function placeOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
+export function archiveLocationOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
   const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
   const overridden: readonly string[] = KEYS.some(isGiven) ? WEB_IDENTITY : WEB_IDENTITY.some(isGiven) ? KEYS : [];
   const setting = (name: keyof S3Values): string | undefined =>

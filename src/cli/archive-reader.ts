@@ -1,33 +1,33 @@
 /** Opens a restore point of a running cluster, for `undo`, `fork` and `sql --at`. */
 
 import type { Past, PastOptions } from '../recovery/point-in-time/index.ts';
-import { placeOf, S3_OPTIONS } from './archive-options.ts';
+import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { clientProtectionOf, serversOf, type CONNECTION_OPTIONS } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
-import { section, text, type Values, type Options } from './options.ts';
+import { section, text, type Values, type OptionTable } from './options.ts';
 import { withProgress } from './progress.ts';
 
-export const PAST_OPTIONS: typeof S3_OPTIONS & Options<{ from: string; cluster: string }> = section('Archive', {
+export const READER_OPTIONS: typeof S3_OPTIONS & OptionTable<{ from: string; cluster: string }> = section('Archive', {
   from: text('LOCATION')`location of the archive (or DQLITE_ARCHIVE; default: the location that the nodes use)`,
   cluster: text('ID')`read this cluster's archive (default: the running cluster and those it was restored from)`,
   ...S3_OPTIONS,
 });
 
-type PastValues = Values<typeof PAST_OPTIONS & typeof CONNECTION_OPTIONS>;
+type ReaderValues = Values<typeof READER_OPTIONS & typeof CONNECTION_OPTIONS>;
 
 /** Throws UsageError. */
-export function pastOptionsOf(values: PastValues, at: PastOptions['at']): PastOptions {
+export function readerOptionsOf(values: ReaderValues, at: PastOptions['at']): PastOptions {
   return {
     ...clientProtectionOf(values),
     servers: serversOf(values),
     at,
     cluster: values.cluster,
-    archive: placeOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
+    archive: archiveLocationOf(values.from ?? targetVariable('DQLITE_ARCHIVE'), values),
   };
 }
 
 /** Opens a restore point while showing a progress bar. The caller must close it. */
-export async function loadPast(options: PastOptions): Promise<Past> {
+export async function openRestorePoint(options: PastOptions): Promise<Past> {
   // It loads most of the server, which the shell needs only for --at.
   const { openPast } = await import('../recovery/point-in-time/index.ts');
   const past = await withProgress('opening', update =>
@@ -42,7 +42,7 @@ export async function loadPast(options: PastOptions): Promise<Past> {
 }
 
 /** Shows a progress bar while `work` reads whole databases of a restore point. */
-export function restoring<T>(past: Past, work: () => Promise<T>): Promise<T> {
+export function withRestoreBar<T>(past: Past, work: () => Promise<T>): Promise<T> {
   return withProgress('restoring', update => {
     past.onProgress = share => update(share, 1, `entry ${past.entry}`);
     return work();

@@ -10,7 +10,7 @@ import {
 } from '../recovery/point-in-time/index.ts';
 
 /** Enough to fill one screen. */
-const SHOWN = 20;
+const DEFAULT_COUNT = 20;
 
 /** `option` is the flag that selects a restore point in the calling command. */
 export async function showChanges(
@@ -28,7 +28,7 @@ export async function showChanges(
       newest = change;
       console.log(`changes to ${subject}, newest first:`);
     }
-    if (count === SHOWN) {
+    if (count === DEFAULT_COUNT) {
       console.log(`For earlier changes, add ${option} ${change.isAbandoned ? timeOf(change.timeMs) : change.entry}.`);
       break;
     }

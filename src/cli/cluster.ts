@@ -15,9 +15,9 @@ import {
   serverNamed,
   serverRole,
   transferLeadership,
-  type Table,
+  type TextTable,
 } from './shell/cluster-admin.ts';
-import { Output } from './shell/io.ts';
+import { ShellOutput } from './shell/io.ts';
 import { formatter, type Mode } from './shell/modes.ts';
 import { asUsage, closestOf, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
@@ -75,7 +75,7 @@ const COMMANDS: Readonly<Record<string, string>> = {
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const words = checkedWords(positionals);
+  const words = commandArguments(positionals);
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   if (words[0] === 'witness') await runWitness(words[1], { cluster, host, servers }, values.json === true);
@@ -84,7 +84,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Returns the command and its arguments. Throws UsageError if there are too few or too many. */
-function checkedWords([given, ...rest]: readonly string[]): string[] {
+function commandArguments([given, ...rest]: readonly string[]): string[] {
   // `rights` is the deprecated name.
   const command = given === 'rights' ? 'permissions' : given;
   if (command === undefined) throw new UsageError('a command is required');
@@ -189,7 +189,7 @@ async function printPermissions(mode: Mode, permissions: ClusterPermissions): Pr
   console.log(enforcementText(permissions));
 }
 
-async function print(mode: Mode, { columns, rows }: Table): Promise<void> {
+async function print(mode: Mode, { columns, rows }: TextTable): Promise<void> {
   const format = formatter(columns, { mode, headers: undefined, nullText: undefined });
-  await new Output(process.stdout).write(format.rows(rows) + format.end());
+  await new ShellOutput(process.stdout).write(format.rows(rows) + format.end());
 }

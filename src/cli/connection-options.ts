@@ -13,10 +13,10 @@ import {
 import { messageOf } from '../base/lib/errors.ts';
 import { withoutQuotes } from '../base/lib/user-text.ts';
 import { secretFileVariable, serversVariable } from './environment.ts';
-import { section, text, repeated, type Values, type Options } from './options.ts';
+import { section, text, repeated, type Values, type OptionTable } from './options.ts';
 import { UsageError } from './usage.ts';
 
-export const TLS_OPTIONS: Options<Record<'tls-cert' | 'tls-key' | 'tls-ca', string>> = {
+export const TLS_OPTIONS: OptionTable<Record<'tls-cert' | 'tls-key' | 'tls-ca', string>> = {
   'tls-cert': text('FILE')`PEM certificate, instead of a secret. Requires --tls-key and --tls-ca`,
   'tls-key': text('FILE')`private key for --tls-cert`,
   'tls-ca': text('FILE')`certificate authority that the other side must be signed by`,
@@ -31,7 +31,7 @@ interface ClientValues extends ProtectionValues {
 }
 
 /** The options of a command that connects to a cluster. */
-export const CONNECTION_OPTIONS: Options<ClientValues> = section('Connection', {
+export const CONNECTION_OPTIONS: OptionTable<ClientValues> = section('Connection', {
   servers: {
     ...repeated('LIST')`comma-separated server addresses; one reachable server is enough (or DQLITE_SERVERS)`,
     short: 's',

@@ -6,7 +6,7 @@ import { convert, survey } from '../recovery/index.ts';
 import { obstacleSections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
-import { namedWords } from './usage.ts';
+import { positionalArguments } from './usage.ts';
 
 export const USAGE = `dqlite-node convert <dir>
 
@@ -17,7 +17,7 @@ The conversion needs free disk space for one copy of the databases. It works aft
 or repeat. If you start this version on the directory again, it returns to the page file.`;
 
 export async function run(args: string[]): Promise<number> {
-  const [directory] = namedWords(parseArguments(args, {}).positionals, ['dir']);
+  const [directory] = positionalArguments(parseArguments(args, {}).positionals, ['dir']);
   const host = nodeHost();
   const isConverted = await withProgress('converting', update =>
     convert(host, directory, (done, total) => update(done, total, bytesText(done))),

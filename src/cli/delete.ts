@@ -8,7 +8,7 @@ import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { SqlSession } from './shell/session.ts';
-import { namedWords } from './usage.ts';
+import { positionalArguments } from './usage.ts';
 
 const OPTIONS = {
   yes: flag`do not ask for confirmation`,
@@ -25,7 +25,7 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [database] = namedWords(positionals, ['database']);
+  const [database] = positionalArguments(positionals, ['database']);
   const { servers, host } = connectionOf(values);
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();

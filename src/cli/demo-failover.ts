@@ -17,7 +17,7 @@ const PAUSE_MS = 5;
 export class FailoverWatch {
   readonly #client: Client;
   readonly #rows = new Set<number>();
-  #doubtful = 0;
+  #unconfirmed = 0;
   #next = 1;
   #lastMs = performance.now();
   #longestMs = 0;
@@ -63,7 +63,7 @@ export class FailoverWatch {
     const rows = await this.#client.query<{ id: number }>('SELECT id FROM written');
     const found = new Set(rows.map(({ id }) => id));
     const lost = [...this.#rows].filter(id => !found.has(id)).length;
-    return { acknowledged: this.#rows.size, doubtful: this.#doubtful, found: found.size, lost };
+    return { acknowledged: this.#rows.size, doubtful: this.#unconfirmed, found: found.size, lost };
   }
 
   async #run(): Promise<void> {
@@ -74,7 +74,7 @@ export class FailoverWatch {
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code === 'CLOSED') throw error;
         // Only a lost response leaves the outcome in doubt.
-        if (error.committed !== false) this.#doubtful++;
+        if (error.committed !== false) this.#unconfirmed++;
         await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
         continue;
       }

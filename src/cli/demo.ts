@@ -59,7 +59,7 @@ class DemoNode {
   #child: ChildProcess | undefined = undefined;
   /** The HTTP address. With port 0, the OS picks a port at the first start, and restarts reuse it. */
   #http: string | undefined;
-  #isOver = false;
+  #hasExited = false;
 
   constructor(number: number, address: string, directory: string, join: string | undefined, hasConsole: boolean) {
     this.#http = hasConsole ? '127.0.0.1:0' : undefined;
@@ -78,7 +78,7 @@ class DemoNode {
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    if (this.#isOver) throw new DqliteError('CLOSED', 'the demo is stopping');
+    if (this.#hasExited) throw new DqliteError('CLOSED', 'the demo is stopping');
     const args = [...this.#args, ...(this.#http === undefined ? [] : ['--http', this.#http])];
     const child = spawn(process.execPath, [MAIN, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
     this.#child = child;
@@ -110,7 +110,7 @@ class DemoNode {
 
   /** Stops the node permanently. */
   async stop(): Promise<void> {
-    this.#isOver = true;
+    this.#hasExited = true;
     await this.#end('SIGTERM');
   }
 
@@ -135,7 +135,7 @@ export async function run(args: string[]): Promise<number> {
   );
   const stopped = stopSignal();
   try {
-    const ended = play(nodes, directory, isOnce, stopped);
+    const ended = runDemo(nodes, directory, isOnce, stopped);
     await Promise.race([ended, stopped]);
   } finally {
     // Stop the leader last, so that no other node has to take over.
@@ -146,7 +146,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** `stopped` resolves when the user ends the demo. */
-async function play(
+async function runDemo(
   nodes: readonly DemoNode[],
   directory: string,
   isOnce: boolean,
@@ -158,7 +158,7 @@ async function play(
   // Abort pending requests and background work, so that the process can exit.
   void stopped.then(() => client.close({ timeoutMs: 0 }));
   try {
-    await votersBecome(client, nodes.length);
+    await waitForVoters(client, nodes.length);
     console.log(`Three nodes are running, each in its own process, with their data in ${directory}:`);
     const leader = await client.cluster.leader();
     for (const { number, address } of nodes) {
@@ -183,7 +183,7 @@ async function play(
 /** Does not keep the process alive; the nodes do. */
 const pause = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
-async function votersBecome(client: Client, count: number): Promise<void> {
+async function waitForVoters(client: Client, count: number): Promise<void> {
   const endMs = performance.now() + START_MS;
   for (;;) {
     const voters = (await client.cluster.servers()).filter(({ role }) => role === 'voter');

@@ -7,7 +7,7 @@ import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, runMatching } from './match.ts';
 import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   force: flag`overwrite the file if it exists`,
@@ -30,7 +30,7 @@ export async function run(args: string[]): Promise<number> {
   const { force = false, resume = false } = values;
   if (force && resume) throw new UsageError('--force cannot be combined with --resume');
   if (matchOption(values) !== undefined) {
-    const [directory] = namedWords(positionals, ['directory']);
+    const [directory] = positionalArguments(positionals, ['directory']);
     return runMatching<ExportedDatabase>(values, {
       title: 'exporting',
       resume: force ? 'run the command again' : 'to continue, run the command again with --resume',
@@ -44,7 +44,7 @@ export async function run(args: string[]): Promise<number> {
     });
   }
   checkRequires(values, 'match', ['resume']);
-  const [database, path] = namedWords(positionals, ['database', 'file']);
+  const [database, path] = positionalArguments(positionals, ['database', 'file']);
   const pages = await withProgress('exporting', update => {
     const onProgress = (written: number, total: number): void => update(written, total, bytesText(written));
     return exportDatabase({ host, servers, database, path, force, onProgress });

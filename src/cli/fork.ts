@@ -1,18 +1,18 @@
 /** `dqlite-node fork`: copies the current or an earlier state of a database to a new name in a running cluster. */
 
 import { checkForkTarget, forkInstantly } from '../recovery/index.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, restoring } from './archive-reader.ts';
+import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
-import { atOption } from './moment.ts';
+import { atOption } from './restore-point.ts';
 import { text, optionsHelp, parseArguments } from './options.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   as: text('NAME')`name of the copy; that database must be new or empty`,
   at: text('TIME')`the restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry number (default: the current
     state; from the archive, that of about a second ago)`,
   ...CONNECTION_OPTIONS,
-  ...PAST_OPTIONS,
+  ...READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node fork -s <host:port,...> <database> --as <name> [--at <time>]
@@ -25,7 +25,7 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [database] = namedWords(positionals, ['database']);
+  const [database] = positionalArguments(positionals, ['database']);
   const { as } = values;
   if (as === undefined || as === '') throw new UsageError('--as is required: the name of the copy');
   const at = atOption(values.at);
@@ -37,9 +37,9 @@ export async function run(args: string[]): Promise<number> {
     console.log(`copied ${database} to ${as} as of entry ${entry}`);
     return 0;
   }
-  const past = await loadPast(pastOptionsOf(values, at));
+  const past = await openRestorePoint(readerOptionsOf(values, at));
   try {
-    await restoring(past, () => past.fork(database, as));
+    await withRestoreBar(past, () => past.fork(database, as));
     console.log(`copied ${database} to ${as} as of entry ${past.entry}`);
     return 0;
   } finally {

@@ -13,15 +13,15 @@ import {
   type HistoryOptions,
   type PastOptions,
 } from '../recovery/point-in-time/internal.ts';
-import { pastOptionsOf, PAST_OPTIONS } from './archive-reader.ts';
+import { readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
 import { countsText, timeOf } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
-import { momentOption } from './moment.ts';
+import { restorePointOption } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments } from './options.ts';
-import { printed } from './printed.ts';
+import { writeLine } from './printed.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   match: text('PATTERN')`list the commits of all databases whose name matches, such as 'tenant-*', including deleted
@@ -35,7 +35,7 @@ const OPTIONS = {
   limit: integer(0)`the number of commits or rows to show, or 0 for all (default: 20, and all with --json)`,
   json: flag`print one JSON object per line`,
   ...CONNECTION_OPTIONS,
-  ...PAST_OPTIONS,
+  ...READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node history -s <host:port,...> <database> [--table <name>] [--since <time>] [--min-rows <n>]
@@ -49,7 +49,7 @@ The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only wit
 ${optionsHelp(OPTIONS)}`;
 
 /** Enough to fill one screen. */
-const SHOWN = 20;
+const DEFAULT_COUNT = 20;
 const VALUE_CHARACTERS = 60;
 
 interface Output {
@@ -60,13 +60,13 @@ interface Output {
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const match = matchOption(values);
-  if (match !== undefined) namedWords(positionals, []);
-  const database = match === undefined ? namedWords(positionals, ['database'])[0] : { match };
+  if (match !== undefined) positionalArguments(positionals, []);
+  const database = match === undefined ? positionalArguments(positionals, ['database'])[0] : { match };
   const { entry, 'min-rows': minRows, table: tables, json: isJson = false } = values;
-  const [since, until] = (['since', 'until'] as const).map(name => momentOption(values[name], Date.now(), name));
-  const output = { limit: (values.limit ?? (isJson ? 0 : SHOWN)) || Infinity, isJson };
+  const [since, until] = (['since', 'until'] as const).map(name => restorePointOption(values[name], Date.now(), name));
+  const output = { limit: (values.limit ?? (isJson ? 0 : DEFAULT_COUNT)) || Infinity, isJson };
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const options = { ...pastOptionsOf(values, until), onLag: warnOfLag };
+  const options = { ...readerOptionsOf(values, until), onLag: warnOfLag };
   if (entry === undefined) await showCommits(options, database, { tables, minRows, since }, output);
   else if (typeof database !== 'string') throw new UsageError('--entry requires a database name instead of --match');
   else if ((since ?? until ?? minRows) === undefined) await showRows(options, database, { entry, tables }, output);
@@ -99,7 +99,7 @@ async function showCommits(
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
       const where = entry.database === undefined ? '' : `, ${entry.database}`;
       const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}${where}: ${countsText(entry)}`;
-      if (!(await printed(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
+      if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
     if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${timeOf(oldest.timeMs)}`);
@@ -155,7 +155,7 @@ async function showRows(
         continue;
       }
       if (count++ === limit) return (isJson ? console.error : console.log)('For all rows, add --limit 0.');
-      if (!(await printed(isJson ? JSON.stringify(rowJson(row)) : rowText(row)))) return;
+      if (!(await writeLine(isJson ? JSON.stringify(rowJson(row)) : rowText(row)))) return;
     }
     if (count > 0 || isJson) return;
     if (hidden === undefined) console.log(`entry ${entry} changed no rows of ${tables?.join(', ') ?? database}`);

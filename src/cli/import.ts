@@ -9,14 +9,14 @@ import {
   ONE_TRANSACTION_BYTES,
   SourceDatabase,
   type Imported,
-  type ImportOptions,
+  type DatabaseImportOptions,
 } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
 import { addressOption, connectionOf, CONNECTION_OPTIONS, clientProtectionOf } from './connection-options.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
-import { startOwnNode } from './own-node.ts';
+import { startTemporaryNode } from './temporary-node.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   replace: flag`replace the contents of the database in one transaction. If that fails, nothing changes`,
@@ -57,7 +57,7 @@ Foreign keys and CHECK constraints are not checked.`;
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
-  const [database, file] = namedWords(positionals, ['database', 'file']);
+  const [database, file] = positionalArguments(positionals, ['database', 'file']);
   const ways = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
   if (Object.values(ways).filter(Boolean).length > 1) {
     throw new UsageError('use only one of --replace, --add and --restart');
@@ -71,7 +71,7 @@ export async function run(args: string[]): Promise<number> {
   try {
     if (directory !== undefined) {
       const own = { directory, address: addressOption(address!, '--address') };
-      stopNode = await startOwnNode({ ...clientProtectionOf(values), ...own, servers });
+      stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...own, servers });
     }
     const target = { host, servers, database };
     const { tables, rows, notes } = await load(files, { ...ways, target, sourceName: path.basename(file) });
@@ -85,7 +85,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Imports a file with a progress bar. SIGINT and SIGTERM cancel the import. */
-async function load(files: SourceFiles, options: Omit<ImportOptions, 'source'>): Promise<Imported> {
+async function load(files: SourceFiles, options: Omit<DatabaseImportOptions, 'source'>): Promise<Imported> {
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;

@@ -44,8 +44,10 @@ export function inspectText(report: Survey, state: DirectoryState, entries: read
       `${report.directory}: ${stateText(state, report)}`,
       ...(state.kind === 'damaged' ? damageLines(state, report) : []),
     ],
-    ...(state.kind === 'opens' && state.damagedSnapshot !== undefined ? [olderLines(state.damagedSnapshot)] : []),
-    ...(isUnnoticed(report) ? [unnoticedLines(report)] : []),
+    ...(state.kind === 'opens' && state.damagedSnapshot !== undefined
+      ? [olderSnapshotLines(state.damagedSnapshot)]
+      : []),
+    ...(hasUncheckedDamage(report) ? [uncheckedDamageLines(report)] : []),
     ...(report.snapshots.some(({ isRootFile }) => isRootFile) ? [CONVERT_LINES] : []),
     ...obstacleSections(report),
     section('metadata', report.metadata.map(metadataText), 'none (this node has never stored a term or vote)'),
@@ -79,7 +81,7 @@ function stateText(state: DirectoryState, report: Survey): string {
       return `a node can start from it: ${snapshot}${entries}, term ${term}`;
     }
     case 'damaged':
-      return isUnnoticed(report) ? 'DAMAGED, some pages cannot be read' : 'DAMAGED, a node cannot start from it';
+      return hasUncheckedDamage(report) ? 'DAMAGED, some pages cannot be read' : 'DAMAGED, a node cannot start from it';
   }
 }
 
@@ -88,11 +90,11 @@ const CONVERT_LINES = [
 ];
 
 /** Whether the newest snapshot has damaged pages that a start would not look for. */
-function isUnnoticed({ snapshots, otherFiles }: Survey): boolean {
+function hasUncheckedDamage({ snapshots, otherFiles }: Survey): boolean {
   return snapshots.at(-1)?.damagedPages !== undefined && otherFiles.every(({ file }) => file !== 'pages-suspect');
 }
 
-function unnoticedLines({ directory }: Survey): string[] {
+function uncheckedDamageLines({ directory }: Survey): string[] {
   return [
     'A node verifies its pages at startup only if the file pages-suspect exists. To have it repair or replace the damaged',
     `data, first run: touch ${path.join(directory, 'pages-suspect')}`,
@@ -143,7 +145,7 @@ function partLines({ index, database }: NonNullable<Survey['part']>): string[] {
   ];
 }
 
-function olderLines(damage: string): string[] {
+function olderSnapshotLines(damage: string): string[] {
   return [
     'The newest snapshot is damaged. Nothing is lost: the node will start from older data, replay the log, and move the',
     'damaged files aside.',

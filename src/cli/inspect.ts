@@ -8,7 +8,7 @@ import { assess, dumpDatabase, survey, type DirectoryDumpOptions, type EntryRepo
 import { entryText, inspectText, zeroedText } from './inspect-text.ts';
 import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
 import { withProgress } from './progress.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   entries: flag`also list every log entry`,
@@ -33,11 +33,11 @@ export async function run(args: string[]): Promise<number> {
     for (const name of ['entries', 'json'] as const) {
       if (values[name] === true) throw new UsageError(`--${name} cannot be combined with --dump`);
     }
-    const [directory, database, path] = namedWords(positionals, ['dir', 'database', 'file']);
+    const [directory, database, path] = positionalArguments(positionals, ['dir', 'database', 'file']);
     return dump({ directory, database, path, force: values.force === true, salvage: values.salvage === true });
   }
   checkRequires(values, 'dump', ['force', 'salvage']);
-  const [directory] = namedWords(positionals, ['dir']);
+  const [directory] = positionalArguments(positionals, ['dir']);
   return show(directory, values.entries === true, values.json === true);
 }
 

@@ -3,11 +3,11 @@
 import { counted } from '../base/lib/counted.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { DatabasesError, type EachOptions } from '../client/index.ts';
-import { integer, text, type Values, type Options } from './options.ts';
+import { integer, text, type Values, type OptionTable } from './options.ts';
 import { withProgress } from './progress.ts';
 import { UsageError } from './usage.ts';
 
-export const MATCH_OPTIONS: Options<{ match: string; concurrency: number }> = {
+export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> = {
   match: text('PATTERN')`all databases whose name matches, such as 'tenant-*' (* is any text, ? is one character)`,
   concurrency: integer(1, 1000)`with --match, the number of databases in progress at once (default: 8)`,
 };

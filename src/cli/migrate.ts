@@ -14,7 +14,7 @@ import {
 import { clientProtectionOf, CONNECTION_OPTIONS, serversOf } from './connection-options.ts';
 import { MATCH_OPTIONS, matchOption, printLine, runMatching } from './match.ts';
 import { flag, repeated, text, optionsHelp, parseArguments, type Values } from './options.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   'no-create': flag`fail if the database does not exist, instead of creating it`,
@@ -51,11 +51,11 @@ export async function run(args: string[]): Promise<number> {
     ...clientProtectionOf(values),
   });
   if (matchOption(values) !== undefined) {
-    const [directory] = namedWords(positionals, ['directory']);
+    const [directory] = positionalArguments(positionals, ['directory']);
     await using databases = await connectMany(access());
     return await (status ? printStatuses : migrateMatching)(databases, directory, values);
   }
-  const [database, directory] = namedWords(positionals, ['database', 'directory']);
+  const [database, directory] = positionalArguments(positionals, ['database', 'directory']);
   if (/[*?]/.test(database)) await rejectPattern(database, access());
   await using db = await connect({ ...access(), database, create: values['no-create'] !== true });
   if (status) return await printStatus(db, directory, { ignoreHistory });

@@ -9,7 +9,7 @@ import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { duration, text, optionsHelp, parseArguments } from './options.ts';
 import { serverNamed } from './shell/cluster-admin.ts';
 import { askLease } from './supervisor/index.ts';
-import { namedWords } from './usage.ts';
+import { positionalArguments } from './usage.ts';
 
 const OPTIONS = {
   name: text('NAME')`the application, if the cluster has more than one`,
@@ -29,7 +29,7 @@ const ANSWER_MS = 10_000;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [server] = namedWords(positionals, ['server']);
+  const [server] = positionalArguments(positionals, ['server']);
   const seconds = values['timeout-seconds'] ?? 300;
   const { servers, host } = connectionOf(values);
   const { clock } = host;

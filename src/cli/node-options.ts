@@ -5,7 +5,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
 import type { NodeOptions } from '../node/index.ts';
 import { isClusterPrefix, isHttpToken, RANGES } from '../node/options.ts';
-import { placeOf, S3_OPTIONS } from './archive-options.ts';
+import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import {
   addressOption,
   checkMemberAddress,
@@ -24,7 +24,7 @@ import {
   section,
   size,
   text,
-  type Options,
+  type OptionTable,
   type Values,
 } from './options.ts';
 import { idOption, requiredOption, timeOption, UsageError } from './usage.ts';
@@ -159,7 +159,7 @@ export interface NodeValues extends ProtectionValues {
   readonly 'log-level'?: LogLevel | undefined;
 }
 
-export const NODE_OPTIONS: Options<NodeValues> = ALL;
+export const NODE_OPTIONS: OptionTable<NodeValues> = ALL;
 
 /** Returns the node options, except for the secret and certificates. Throws UsageError. */
 export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
@@ -187,7 +187,7 @@ export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
     bind,
     http: httpOptionsOf(values),
     archive: archiveOptionsOf(values),
-    witness: values.witness && placeOf(values.witness, values),
+    witness: values.witness && archiveLocationOf(values.witness, values),
     slowStatementMs: values['slow-query-ms'],
     logger,
     latencyMs: values['latency-ms'],
@@ -253,7 +253,7 @@ function archiveOptionsOf(values: AllValues): NodeOptions['archive'] {
     throw new UsageError('--archive-ignore requires comma-separated cluster IDs of 8 to 32 hexadecimal digits');
   }
   const { 'archive-days': days, 'auto-restore': autoRestore } = values;
-  return { ...placeOf(values.archive, values), days, autoRestore, ignore };
+  return { ...archiveLocationOf(values.archive, values), days, autoRestore, ignore };
 }
 
 /** Returns undefined if no role option is given. */

@@ -30,7 +30,7 @@ export type Values<T extends Table> = {
 };
 
 /** The type of a table that parses to `V`. Exported tables need one. */
-export type Options<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
+export type OptionTable<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
 
 type Row<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
 

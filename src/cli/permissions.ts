@@ -6,7 +6,7 @@ import type { Cluster, ClusterPermissions, Permission } from '../client/index.ts
 import { clientOfCertificate, fileText } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { valueLines, withoutQuotes } from '../base/lib/user-text.ts';
-import type { Table } from './shell/cluster-admin.ts';
+import type { TextTable } from './shell/cluster-admin.ts';
 
 const PERMISSIONS: readonly string[] = ['read', 'write', 'owner', 'admin'] satisfies Permission[];
 const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
@@ -74,7 +74,7 @@ function tokenIn(text: string, file: string): string {
   throw new DqliteError('CONFIGURATION', `${file} contains ${what}`);
 }
 
-export function permissionsTable({ grants }: ClusterPermissions): Table {
+export function permissionsTable({ grants }: ClusterPermissions): TextTable {
   return {
     columns: ['client', 'name', 'database', 'right'],
     rows: grants.map(({ client, name = '', database = '(all)', right }) => [client, name, database, right]),

@@ -9,7 +9,7 @@ import type { Configuration, RaftServer } from '../core/raft/index.ts';
 import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
-import { placeOf, S3_OPTIONS } from './archive-options.ts';
+import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
 import { confirmed } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseOptions } from './options.ts';
@@ -47,7 +47,7 @@ export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const dir = requiredOption('dir', values.dir);
   const configuration = configurationOf(values.member ?? []);
-  const s3 = placeOf(undefined, values);
+  const s3 = archiveLocationOf(undefined, values);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
   const idFile = await IdFile.open(host.files, dir);

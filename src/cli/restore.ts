@@ -12,16 +12,16 @@ import {
   type PlaceOptions,
   type Span,
 } from '../recovery/point-in-time/index.ts';
-import { placeOf, S3_OPTIONS } from './archive-options.ts';
-import { loadPast, restoring } from './archive-reader.ts';
+import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
+import { openRestorePoint, withRestoreBar } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText } from './command-text.ts';
 import { addressOption, clientProtectionOf } from './connection-options.ts';
 import { targetVariable } from './environment.ts';
-import { atOption } from './moment.ts';
+import { atOption } from './restore-point.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { onOneLine } from './shell/width.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   from: text('LOCATION')`the archive: a directory or s3://bucket/path (or DQLITE_ARCHIVE)`,
@@ -52,7 +52,7 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const { from = targetVariable('DQLITE_ARCHIVE'), dir, address, database, force = false } = values;
   if (from === undefined || from === '') throw new UsageError('no archive location: use --from, or set DQLITE_ARCHIVE');
-  const options = { ...clientProtectionOf(values), archive: placeOf(from, values), cluster: values.cluster };
+  const options = { ...clientProtectionOf(values), archive: archiveLocationOf(from, values), cluster: values.cluster };
   const at = atOption(values.at);
   if (values.list === true) {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
@@ -60,20 +60,20 @@ export async function run(args: string[]): Promise<number> {
   const target = targetOf(dir, address, positionals);
   if (dir !== undefined) await checkDirectory(nodeHost(), dir);
   else if (database !== undefined) await checkOutput({ files: nodeHost().files, path: target, force });
-  else checkFolder(target);
-  const past = await loadPast({ ...options, at });
+  else checkTarget(target);
+  const past = await openRestorePoint({ ...options, at });
   try {
     const { databases, entry } = past;
     if (dir !== undefined) {
-      await restoring(past, () => past.saveDirectory(dir, address!));
+      await withRestoreBar(past, () => past.saveDirectory(dir, address!));
       console.log(`entry ${entry}: ${databasesText(databases)} written to ${dir}`);
       console.log(startText(dir, address!, options.secretFile));
       return 0;
     }
-    if (database !== undefined) await restoring(past, () => past.save(database, target, { force }));
+    if (database !== undefined) await withRestoreBar(past, () => past.save(database, target, { force }));
     const saved =
       database === undefined
-        ? await restoring(past, () => past.saveAll(target, { force }))
+        ? await withRestoreBar(past, () => past.saveAll(target, { force }))
         : [{ database, file: target }];
     for (const one of saved) console.log(onOneLine(`${one.database} as of entry ${entry}: written to ${one.file}`));
     return 0;
@@ -103,7 +103,7 @@ Then start the other nodes with the same options and empty directories. Never st
 function targetOf(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
   if (dir === undefined) {
     if (address !== undefined) throw new UsageError('--address requires --dir');
-    return namedWords(positionals, ['file'])[0];
+    return positionalArguments(positionals, ['file'])[0];
   }
   if (positionals.length > 0) throw new UsageError('--dir cannot be combined with an output file');
   if (address === undefined) throw new UsageError('--dir requires --address, the address of the restored node');
@@ -111,9 +111,9 @@ function targetOf(dir: string | undefined, address: string | undefined, position
   return dir;
 }
 
-function checkFolder(folder: string): void {
-  if (statSync(folder, { throwIfNoEntry: false })?.isDirectory() === false) {
-    throw new DqliteError('CONFIGURATION', `${folder} is a file, but restoring all databases requires a directory`, {
+function checkTarget(directory: string): void {
+  if (statSync(directory, { throwIfNoEntry: false })?.isDirectory() === false) {
+    throw new DqliteError('CONFIGURATION', `${directory} is a file, but restoring all databases requires a directory`, {
       hint: 'specify a directory, or restore one database with --database NAME FILE',
     });
   }

@@ -2,13 +2,13 @@
 
 import { isLoopback, isWildcard, parseAddress } from '../base/host/index.ts';
 import { isApplicationName } from '../protocol/lease/index.ts';
-import { text, flag, duration, integer, repeated, section, type Values, type Options } from './options.ts';
+import { text, flag, duration, integer, repeated, section, type Values, type OptionTable } from './options.ts';
 import { addressText, parseEndpoint, type Endpoint, type MachineOptions } from './supervisor/index.ts';
 import { UsageError } from './usage.ts';
 
 const DAY_SECONDS = 86_400;
 
-export const RUN_OPTIONS: Options<
+export const RUN_OPTIONS: OptionTable<
   Record<'replicate' | 'replicate-files' | 'local', string[]> &
     Record<'file-age-seconds' | 'name' | 'app-version' | 'to' | 'listen' | 'health', string> &
     Record<'stop-timeout-seconds' | 'max-restarts' | 'transaction-idle-seconds' | 'hold-seconds', number> &

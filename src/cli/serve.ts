@@ -81,7 +81,7 @@ export async function startNode(values: NodeValues, options: NodeOptions, logger
   const node = await Node.start({ ...options, ...protection, onFailure: error => failure?.(error) });
   flushCompileCache();
   warnOfAddress(options.address, node.boundAddress, protection, logger);
-  const renewals = keepAllRenewed(values, node, protection, logger);
+  const renewals = watchCredentials(values, node, protection, logger);
   const close = (): Promise<void> => {
     for (const renewal of renewals) clearInterval(renewal);
     return node.close();
@@ -106,16 +106,16 @@ function warnOfAddress(address: string, boundAddress: string, protection: Protec
 }
 
 /** Starts reloading certificate and token files periodically. Returns the timers. */
-function keepAllRenewed(values: NodeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
+function watchCredentials(values: NodeValues, node: Node, protection: Protection, logger: Logger): NodeJS.Timeout[] {
   const renewals: NodeJS.Timeout[] = [];
   // The node reloads a secret file itself.
   if (protection.tls !== undefined) {
     const read = (): Protection => protectionOf(values);
-    renewals.push(keepRenewed(read, protection => node.renew(protection), logger));
+    renewals.push(reloadOnChange(read, protection => node.renew(protection), logger));
   }
   if (values.http !== undefined) {
     renewals.push(
-      keepRenewed(
+      reloadOnChange(
         () => httpOptionsOf(values)!,
         http => node.renewHttp(http),
         logger,
@@ -126,7 +126,7 @@ function keepAllRenewed(values: NodeValues, node: Node, protection: Protection, 
 }
 
 /** Calls `renew` whenever the result of `read` changes. */
-function keepRenewed<T>(read: () => T, renew: (read: T) => void, logger: Logger): NodeJS.Timeout {
+function reloadOnChange<T>(read: () => T, renew: (read: T) => void, logger: Logger): NodeJS.Timeout {
   let known = JSON.stringify(read());
   return setInterval(() => {
     try {

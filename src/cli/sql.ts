@@ -1,16 +1,16 @@
 /** `dqlite-node sql`: an interactive SQL shell, which can also run a script. */
 
-import { loadPast, pastOptionsOf, PAST_OPTIONS } from './archive-reader.ts';
+import { openRestorePoint, readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
-import { atOption } from './moment.ts';
+import { atOption } from './restore-point.ts';
 import { choice, flag, parsed, text, optionsHelp, parseArguments, checkRequires, type Values } from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
-import { Output, OutputClosed, textOf } from './shell/io.ts';
+import { ShellOutput, OutputClosed, textOf } from './shell/io.ts';
 import { MODES, type Mode } from './shell/modes.ts';
-import { Script } from './shell/script.ts';
-import { inTurn } from './shell/session.ts';
+import { ShellScript } from './shell/script.ts';
+import { asyncItems } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { UsageError } from './usage.ts';
 
@@ -32,7 +32,7 @@ const OPTIONS = {
   at: text('TIME')`query the database as it was at a restore point: "10 minutes ago", 2026-12-24T09:30, or a log entry
     number. Requires an archive`,
   ...CONNECTION_OPTIONS,
-  ...PAST_OPTIONS,
+  ...READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node sql -s <host:port,...> <database> [sql] [options]
@@ -54,7 +54,7 @@ const LIKE_SQL =
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const at = atOption(values.at);
-  checkRequires(values, 'at', Object.keys(PAST_OPTIONS));
+  checkRequires(values, 'at', Object.keys(READER_OPTIONS));
   const access = connectionOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
@@ -65,9 +65,9 @@ export async function run(args: string[]): Promise<number> {
     throw new UsageError(`"${text}" looks like a file name: use < ${text} to run the file as a script`);
   }
   if (more.length > 0) throw new UsageError(`unexpected argument "${more[0]}": put the SQL in quotes`);
-  const output = new Output(process.stdout);
+  const output = new ShellOutput(process.stdout);
   const isInteractive = text === undefined && process.stdin.isTTY && output.isTerminal;
-  const past = at === undefined ? undefined : await loadPast(pastOptionsOf(values, at));
+  const past = at === undefined ? undefined : await openRestorePoint(readerOptionsOf(values, at));
   const shell = new Shell({
     ...(past?.access(database) ?? access),
     database,
@@ -115,8 +115,8 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
   try {
     const isGood =
       text === undefined
-        ? await new Script(shell, 'the input').file(textOf(process.stdin, 'the input', shell.options.encoding))
-        : await new Script(shell, undefined).file(inTurn(text));
+        ? await new ShellScript(shell, 'the input').file(textOf(process.stdin, 'the input', shell.options.encoding))
+        : await new ShellScript(shell, undefined).file(asyncItems(text));
     if (isInterrupted && !isGood) return INTERRUPTED_EXIT;
     if (shell.isOver && shell.exitCode !== 0) return shell.exitCode;
     if (!isGood || shell.isOver || !shell.hasUnsaved) return isGood && !shell.hasFailed ? 0 : 1;
@@ -130,7 +130,7 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
 }
 
 async function interact(shell: Shell, greeting: string): Promise<number> {
-  const script = new Script(shell, undefined);
+  const script = new ShellScript(shell, undefined);
   const completion = new Completion(shell);
   const interrupted = (): void => {
     if (shell.interrupt()) return;

@@ -56,7 +56,7 @@ export function statusText(status: ClusterStatus): string {
     ...warnings.map(warning => `warning: ${warning}`),
     '',
   ];
-  if (members.length === 0) return ended(lines.slice(0, -1));
+  if (members.length === 0) return joinLines(lines.slice(0, -1));
   const forMs = leader?.forMs;
   // A leader that reports no version also does not report how long it has been the leader. `forMs` is then a lower
   // bound from another node.
@@ -70,7 +70,7 @@ export function statusText(status: ClusterStatus): string {
     ['leader', `${leads}${term === undefined ? '' : `, term ${term}`}`],
     ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
-    ['permissions', rightsText(status)],
+    ['permissions', permissionsText(status)],
   ];
   // C dqlite does not report this.
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
@@ -85,7 +85,7 @@ export function statusText(status: ClusterStatus): string {
     const head = ['address', 'page file', 'disk used', 'disk free', 'cache hit rate'];
     lines.push('', ...aligned([head, ...members.flatMap(storageRows)]));
   }
-  return ended(lines);
+  return joinLines(lines);
 }
 
 function applicationLines({ name, isEverywhere, epoch, active, movingTo, machines }: ApplicationStatus): string[] {
@@ -111,7 +111,7 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
 }
 
 export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
-  return ended([
+  return joinLines([
     restartBlockers.length === 0
       ? `ready for the next restart (${reworded(writes)})`
       : 'not ready for the next restart:',
@@ -121,7 +121,7 @@ export function restartCheckText({ problems, restartBlockers, warnings, writes }
   ]);
 }
 
-function ended(lines: readonly string[]): string {
+function joinLines(lines: readonly string[]): string {
   return lines.map(line => `${onOneLine(line)}\n`).join('');
 }
 
@@ -193,7 +193,7 @@ function encryptionText(members: readonly MemberStatus[]): string {
   return parts.join('; ');
 }
 
-function rightsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
+function permissionsText({ rights: { isOn, obstacles }, members }: ClusterStatus): string {
   const [obstacle] = obstacles;
   if (isOn) return obstacle === undefined ? 'enforced' : `enforced, but not secure: ${obstacle}`;
   // Permissions are not expected on an unencrypted cluster.

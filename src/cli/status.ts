@@ -4,7 +4,7 @@ import { toJson } from '../base/lib/json.ts';
 import { clusterStatus } from '../client/cluster/index.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseOptions } from './options.ts';
-import { Output } from './shell/io.ts';
+import { ShellOutput } from './shell/io.ts';
 import { restartCheckText, statusText } from './status-text.ts';
 
 const OPTIONS = {
@@ -39,6 +39,6 @@ export async function run(args: string[]): Promise<number> {
   }
   const isRestartCheck = values['restart-check'] === true;
   const text = isRestartCheck ? restartCheckText : statusText;
-  await new Output(process.stdout).write(values.json === true ? `${toJson(status, 2)}\n` : text(status));
+  await new ShellOutput(process.stdout).write(values.json === true ? `${toJson(status, 2)}\n` : text(status));
   return (isRestartCheck ? status.restartBlockers : status.problems).length === 0 ? 0 : 1;
 }

@@ -11,10 +11,10 @@ import {
 import { absentDatabase, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
-import { Output } from './shell/io.ts';
+import { ShellOutput } from './shell/io.ts';
 import { planLines } from './shell/plan.ts';
 import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
-import { namedWords, numberOption, UsageError } from './usage.ts';
+import { positionalArguments, numberOption, UsageError } from './usage.ts';
 
 const ORDERS = {
   time: 'executionMs',
@@ -59,7 +59,7 @@ const MIN_SQL_WIDTH = 60;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [database] = positionals.length === 0 ? [] : namedWords(positionals, ['database']);
+  const [database] = positionals.length === 0 ? [] : positionalArguments(positionals, ['database']);
   const sort = ORDERS[values.sort ?? 'time'];
   const limit =
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
@@ -70,7 +70,7 @@ export async function run(args: string[]): Promise<number> {
   }
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
-  const output = new Output(process.stdout);
+  const output = new ShellOutput(process.stdout);
   if (values.reset) {
     await cluster.resetStatementStatistics({ address });
     await output.write(values.json ? '{"reset":true}\n' : `Reset the statistics of ${address ?? 'the leader'}.\n`);

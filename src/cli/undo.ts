@@ -11,14 +11,14 @@ import {
   type UndoOptions,
 } from '../recovery/point-in-time/index.ts';
 import { restorePointText } from '../recovery/point-in-time/past-question.ts';
-import { loadPast, pastOptionsOf, PAST_OPTIONS, restoring } from './archive-reader.ts';
+import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withValue } from './command-text.ts';
 import { confirmed } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
-import { momentOption, understoodText } from './moment.ts';
+import { restorePointOption, interpretationText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkRequires } from './options.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   entry: integer(1)`the log entry to revert`,
@@ -33,7 +33,7 @@ const OPTIONS = {
   find: flag`list the most recent changes to the database, or to --table, and change nothing`,
   yes: flag`do not ask for confirmation`,
   ...CONNECTION_OPTIONS,
-  ...PAST_OPTIONS,
+  ...READER_OPTIONS,
 };
 
 export const USAGE: string = `dqlite-node undo -s <host:port,...> <database> --entry <n> [--table <name>] [--merge]
@@ -53,8 +53,8 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [database] = namedWords(positionals, ['database']);
-  const to = momentOption(values.to, Date.now(), 'to');
+  const [database] = positionalArguments(positionals, ['database']);
+  const to = restorePointOption(values.to, Date.now(), 'to');
   const { table: tables, missing, 'trust-keys': trustKeys, force, merge, entry } = values;
   if (entry !== undefined && (to ?? missing ?? values.find) !== undefined) {
     throw new UsageError('--entry cannot be combined with --to, --missing or --find');
@@ -66,16 +66,16 @@ export async function run(args: string[]): Promise<number> {
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
-  const understood = understoodText(to);
+  const understood = interpretationText(to);
   if (understood !== undefined) console.log(understood);
   try {
-    if (values.find === true) return await showChanges(pastOptionsOf(values, to), database, '--to', tables);
+    if (values.find === true) return await showChanges(readerOptionsOf(values, to), database, '--to', tables);
     if (entry !== undefined) {
-      const opened = await openEntry(pastOptionsOf(values, undefined), database, entry);
+      const opened = await openEntry(readerOptionsOf(values, undefined), database, entry);
       const command = values.yes === true ? undefined : commandText(['undo', ...args, '--yes']);
       return await revert(opened, database, { tables, merge, trustKeys, force }, command).finally(() => opened.close());
     }
-    const past = await loadPast(pastOptionsOf(values, to));
+    const past = await openRestorePoint(readerOptionsOf(values, to));
     // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
     const command = commandText(['undo', ...withValue(args, '--to', String(restorePointText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
@@ -131,7 +131,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
       console.log('To revert one commit and keep later writes, use --entry.');
   }
   if (!(await isConfirmed(command))) return 1;
-  show(await restoring(past, () => past.undo(database, options)));
+  show(await withRestoreBar(past, () => past.undo(database, options)));
   const except = shown.size > 0 ? ', except as noted' : '';
   if (missing) console.log(`Restored missing data in ${name} from entry ${past.entry}${except}.`);
   else console.log(`Restored ${name} to entry ${past.entry}${except}.`);

@@ -27,14 +27,14 @@ export function readArguments<O extends Options>(
   try {
     parsed = parseArgs({ args, options: all, strict: true, allowPositionals });
   } catch (error) {
-    throw new UsageError(inOwnWords(messageOf(error), Object.keys(all)));
+    throw new UsageError(shortenParserError(messageOf(error), Object.keys(all)));
   }
   if ('help' in parsed.values) throw new HelpRequest();
   return parsed;
 }
 
 /** Shortens an error message from Node's argument parser. */
-function inOwnWords(message: string, names: readonly string[]): string {
+function shortenParserError(message: string, names: readonly string[]): string {
   const [, unknown] = /^Unknown option '(.*?)'/s.exec(message) ?? [];
   const long = names.map(name => `--${name}`);
   if (unknown !== undefined) return `unknown option ${unknown}${closestOf(unknown, long)}`;
@@ -123,7 +123,7 @@ export function idOption(name: string, text: string | undefined, min: bigint): b
 }
 
 /** Returns one positional argument for each name. Throws UsageError if there are too few or too many. */
-export function namedWords<const Names extends readonly string[]>(
+export function positionalArguments<const Names extends readonly string[]>(
   words: readonly string[],
   names: Names,
 ): { [Position in keyof Names]: string } {

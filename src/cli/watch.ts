@@ -5,8 +5,8 @@ import { absentDatabase, AS_STORED } from '../client/internal.ts';
 import { feedOptionsDefect } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
-import { printed } from './printed.ts';
-import { namedWords, UsageError } from './usage.ts';
+import { writeLine } from './printed.ts';
+import { positionalArguments, UsageError } from './usage.ts';
 
 const OPTIONS = {
   table: repeated('NAME')`show only this table; can be repeated`,
@@ -24,7 +24,7 @@ ${optionsHelp(OPTIONS)}`;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
-  const [database] = namedWords(positionals, ['database']);
+  const [database] = positionalArguments(positionals, ['database']);
   const { table: tables, after, initial } = values;
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   const defect = feedOptionsDefect({ tables, after });
@@ -32,9 +32,9 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values);
   const db = await Client.connect({ servers, database }, host);
   try {
-    await warnOfAbsent(db, database, tables ?? []);
+    await warnOfMissingTables(db, database, tables ?? []);
     const options = { tables, after, initial, integers: 'bigint', [AS_STORED]: true } as ChangesOptions;
-    for await (const event of db.changes(options)) if (!(await printed(lineOf(event)))) break;
+    for await (const event of db.changes(options)) if (!(await writeLine(lineOf(event)))) break;
   } finally {
     await db.close();
   }
@@ -42,7 +42,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** A misspelled name would otherwise look like a quiet table. */
-async function warnOfAbsent(db: Client, database: string, tables: readonly string[]): Promise<void> {
+async function warnOfMissingTables(db: Client, database: string, tables: readonly string[]): Promise<void> {
   const absent = await absentDatabase(db.cluster, database);
   if (absent !== undefined) return console.error(`${absent.message} (${absent.hint}): waiting for it to be created`);
   for (const name of tables) {

@@ -6,11 +6,11 @@ import { findServer } from '../core/raft/index.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, type StagedRestore } from './bootstrap/auto-restore.ts';
 import { formerOf } from './directory/moved-directory.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { archiveOf } from './options.ts';
 import type { Replica } from '../core/replica/index.ts';
 
-export function joiningNode({ raft, idFile, engine }: Parts, replica: Replica): JoiningNode {
+export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replica): JoiningNode {
   const self = { id: raft.id, address: raft.address };
   return {
     ...self,
@@ -42,7 +42,7 @@ export function joiningNode({ raft, idFile, engine }: Parts, replica: Replica): 
 }
 
 /** Returns undefined for a node without an archive. */
-export function bootstrapArchive(parts: Parts, replica: Replica): BootstrapArchive | undefined {
+export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
   const { options, host, logger, log, idFile, raft, encryption } = parts;
   const archive = archiveOf(options);
   if (archive === undefined) return undefined;

@@ -9,7 +9,7 @@ import {
 } from '../recovery/archive/index.ts';
 import type { NodeReport } from '../client/cluster/index.ts';
 import type { Replica } from '../core/replica/index.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 
 const DEFAULT_DAYS = 30;
@@ -17,7 +17,7 @@ const DEFAULT_DAYS = 30;
 /** `report` is not called until this resolves. Rejects with DqliteError CONFIGURATION for an invalid location. */
 export async function startArchiver(
   options: ArchiveOptions,
-  parts: Parts,
+  parts: NodeParts,
   replica: Replica,
   report: () => NodeReport,
 ): Promise<Archiver> {
@@ -38,7 +38,7 @@ export async function startArchiver(
   return archiver;
 }
 
-function archivedNode(parts: Parts, replica: Replica, report: () => NodeReport): ArchivedNode {
+function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeReport): ArchivedNode {
   const { raft, log, engine, idFile } = parts;
   const { identity } = replica;
   return {
@@ -79,7 +79,7 @@ function archivedNode(parts: Parts, replica: Replica, report: () => NodeReport):
   };
 }
 
-function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
+function pin({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
   if (engine.unfinished.size > 0 || appliedIndex === 0) return undefined;
   const content = engine.snapshot();
   let isReleased = false;
@@ -93,7 +93,7 @@ function pin({ engine }: Parts, { appliedIndex }: Replica): ReturnType<ArchivedN
   };
 }
 
-async function askMembers({ encryption }: Parts, own: NodeReport): Promise<MemberResponse[]> {
+async function askMembers({ encryption }: NodeParts, own: NodeReport): Promise<MemberResponse[]> {
   const { survey } = await import('../client/cluster/index.ts');
   const answers = await survey(encryption.host, [], own);
   return own.members.map(({ id, address, role }) => {

@@ -36,7 +36,7 @@ const RENEWAL_MS = 10_000;
 /** The line of `dqlite-node-id` that says that the node is encrypted. */
 const NOTE = 'encryption';
 
-const dialsNowhere: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
+const rejectDial: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
 export class Encryption {
   /** The given host. Its network is replaced by `channels` with the option `dial`, or by an encrypted one. */
@@ -51,7 +51,7 @@ export class Encryption {
   readonly #plainText: PlainTextLimit | undefined;
   readonly #logger: Logger;
   /** Logs at most one line a minute for each machine. */
-  readonly #complaints: PeerWarnings;
+  readonly #warnings: PeerWarnings;
   #credentials: Credentials | undefined;
   #protection: Protection;
   readonly #address: string;
@@ -61,14 +61,14 @@ export class Encryption {
   /** Throws DqliteError CONFIGURATION for a secret or a certificate that cannot be used. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
     this.#logger = logger;
-    this.#complaints = new PeerWarnings(host.clock, logger);
+    this.#warnings = new PeerWarnings(host.clock, logger);
     const file = secretFileOf(options);
     this.#credentials = credentialsOf(options, file);
     this.#protection = options;
     this.#address = options.address;
     this.#plainTextUntilMs = options.plainTextUntil?.getTime() ?? 0;
     this.#hasDial = options.dial !== undefined;
-    this.channels = new ChannelNet(options.dial ?? dialsNowhere, host.clock);
+    this.channels = new ChannelNet(options.dial ?? rejectDial, host.clock);
     if (this.#credentials !== undefined) {
       this.#credentials.server();
       this.#net = host.encrypted({
@@ -123,7 +123,7 @@ export class Encryption {
 
   /** Returns why a new connection must be refused, or undefined. */
   refusal(connection: Connection): string | undefined {
-    const reason = this.#defect(connection);
+    const reason = this.#connectionError(connection);
     if (reason !== undefined) this.complain(connection.peer, reason);
     return reason === undefined ? undefined : `this node rejected the connection: ${reason}`;
   }
@@ -132,7 +132,7 @@ export class Encryption {
    * Returns whether the other end may act as a member. If not, logs `claim`: what it has done that only members may do.
    */
   acceptsMember(connection: Connection, claim: string): boolean {
-    const isMember = this.#defect(connection) === undefined && connection.kind !== 'client';
+    const isMember = this.#connectionError(connection) === undefined && connection.kind !== 'client';
     if (!isMember) this.complain(connection.peer, `a client ${claim}`);
     return isMember;
   }
@@ -143,7 +143,7 @@ export class Encryption {
   }
 
   complain(peer: string, reason: string): void {
-    this.#complaints.warn(hostOf(peer), reason, 'a connection was refused');
+    this.#warnings.warn(hostOf(peer), reason, 'a connection was refused');
   }
 
   close(): void {
@@ -242,7 +242,7 @@ export class Encryption {
     return !this.isOn || this.host.clock.wallMs() < this.#plainTextUntilMs;
   }
 
-  #defect({ kind, defect }: Connection): string | undefined {
+  #connectionError({ kind, defect }: Connection): string | undefined {
     if (defect !== undefined || kind !== undefined || this.#mayBePlain) return defect;
     return "the connection is unencrypted, but this node requires TLS: connect with the cluster's secret or a certificate";
   }

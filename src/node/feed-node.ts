@@ -4,19 +4,19 @@ import type { RetainNotices } from '../client/cluster/index.ts';
 import type { FeedNode } from '../core/feed/index.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Replica } from '../core/replica/index.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { receivesLog } from './gateway-node.ts';
 import { archiveOf, timingOf } from './options.ts';
-import { PastThread } from './past-thread.ts';
+import { HistoryThread } from './history-thread.ts';
 
 /** A replay fails if the archive's thread returns nothing for this long. */
 const REPLAY_MS = 30_000;
 
-export function feedNode(parts: Parts, replica: Replica): FeedNode {
+export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
   // Not the thread of historical queries, which stops whenever a client asks for another restore point.
-  const past = archive && new PastThread(parts, replica.identity, archive);
+  const past = archive && new HistoryThread(parts, replica.identity, archive);
   /** Loaded at first use, because it needs the client. */
   let notices: Promise<RetainNotices> | undefined;
   return {

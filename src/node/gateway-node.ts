@@ -10,7 +10,7 @@ import { SQLITE_ERROR } from '../base/lib/sqlite-codes.ts';
 import { findServer, type Raft } from '../core/raft/index.ts';
 import type { GatewayNode } from '../core/server/index.ts';
 import { PeerWarnings } from '../core/peers/index.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import type { HttpAccess } from './http-access.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
@@ -32,7 +32,7 @@ const NOT_ADMINISTRATOR = 'a client without the right to administer the cluster 
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one entry for each thing that clients need of the node
 export function gatewayNode(
-  { options, host, raft, log, engine, encryption, logger }: Parts,
+  { options, host, raft, log, engine, encryption, logger }: NodeParts,
   replica: Replica,
   joiner: Joiner | undefined,
   reporter: Reporter,

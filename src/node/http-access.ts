@@ -25,7 +25,7 @@ export class HttpAccess {
     try {
       this.#listener = new Listener(await this.#load(), this.#options, isInsecure);
     } catch (error) {
-      throw unusable(error);
+      throw certificateError(error);
     }
     return this.#listener.listen(this.#options.address);
   }
@@ -64,7 +64,7 @@ export class HttpAccess {
     try {
       this.#listener?.renew(options);
     } catch (error) {
-      throw unusable(error);
+      throw certificateError(error);
     }
   }
 
@@ -92,16 +92,16 @@ export class HttpAccess {
 }
 
 /** Rejects with DqliteError if `HttpAccess.listen` would. */
-export async function tryHttp(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
+export async function checkHttpStart(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
   const { HttpListener: Listener } = await import('./http/index.ts');
   await Listener.check(options, isInsecure).catch((error: unknown) => {
-    throw unusable(error);
+    throw certificateError(error);
   });
 }
 
 /** Turns OpenSSL's error about a certificate or its key into a DqliteError. */
-function unusable(error: unknown): DqliteError {
+function certificateError(error: unknown): DqliteError {
   if (error instanceof DqliteError) return error;
   return new DqliteError('CONFIGURATION', `the HTTP certificate cannot be used: ${messageOf(error)}`);
 }

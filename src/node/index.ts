@@ -32,7 +32,7 @@ export type { ApplicationStatus, MachineSetup, MachineState, MachineStatus } fro
 export type { ExportedDatabase, ExportManyOptions } from '../recovery/index.ts';
 export { exportDatabases } from './export-databases.ts';
 export { Node, type NodeEvent } from './node.ts';
-export type { OwnClientOptions, OwnDatabasesOptions } from './own-clients.ts';
+export type { OwnClientOptions, OwnDatabasesOptions } from './clients.ts';
 export type { NodeOptions, PartialEngineOptions } from './options.ts';
 export { BOOTSTRAP_IDS } from '../core/replica/id-file.ts';
 export { FOUNDER_IDS, type RightsStatus } from './deprecated.ts';

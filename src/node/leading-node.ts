@@ -3,12 +3,12 @@
 import type { LeadingNode, LedMember, RoleKeeper } from '../client/cluster/index.ts';
 import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
 
 /** Returns undefined if this node does not manage roles. Loads the client only if it does. */
-export async function makeRoleKeeper(
-  { options, host, logger }: Parts,
+export async function makeRoleManager(
+  { options, host, logger }: NodeParts,
   replica: Replica,
   followers: Followers,
 ): Promise<RoleKeeper | undefined> {

@@ -4,11 +4,11 @@ import { leaseTimes } from '../protocol/lease/index.ts';
 import type { RaftServer } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
 import { Leases } from '../core/server/index.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { timingOf } from './options.ts';
 
 export function makeLeases(
-  { options, host, logger, raft, engine }: Parts,
+  { options, host, logger, raft, engine }: NodeParts,
   replica: Replica,
   followers: Followers,
 ): Leases {

@@ -25,9 +25,9 @@ import { Encryption } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import { timingOf, type NodeOptions } from './options.ts';
 import type { HttpOptions } from './http/options.ts';
-import { finishGivingUp, giveUpData } from './directory/damaged-directory.ts';
-import { makeRoleKeeper } from './leading-node.ts';
-import { closeAfterError, LEASES, NO_LEASES, openDirectory, type Parts } from './directory/open-directory.ts';
+import { finishDiscarding, discardData } from './directory/damaged-directory.ts';
+import { makeRoleManager } from './leading-node.ts';
+import { closeAfterError, LEASES, NO_LEASES, openDirectory, type NodeParts } from './directory/open-directory.ts';
 import { Journal } from './report/journal.ts';
 import type { NodeSelf, NodeState, RunningNode } from './running-node.ts';
 import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './services.ts';
@@ -41,13 +41,13 @@ const SUCCESSOR_SILENCE_MS = 1000;
 const HANDOVER_MS = 2000;
 export class LocalNode implements RunningNode {
   readonly self: NodeSelf;
-  readonly #parts: Parts;
+  readonly #parts: NodeParts;
   readonly #services: Services;
   readonly #applied: AppliedIndex;
   /** Ends the attempts to join a cluster. */
   readonly #leaving = new AbortController();
   #joined: Promise<void> = Promise.resolve();
-  #roleKeeper: RoleKeeper | undefined = undefined;
+  #roleManager: RoleKeeper | undefined = undefined;
   #renouncing: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error, in which case it skips the handover. */
   #hasFailed = false;
@@ -61,12 +61,12 @@ export class LocalNode implements RunningNode {
     const encryption = new Encryption(options, system, logger);
     const { host } = encryption;
     const { join, directory } = options;
-    await finishGivingUp(host.files, directory);
+    await finishDiscarding(host.files, directory);
     try {
       return await LocalNode.#start(options, encryption, logger);
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || join === undefined) throw error;
-      await giveUpData(host, options, join, error, logger);
+      await discardData(host, options, join, error, logger);
     }
     return LocalNode.#start(options, encryption, logger);
   }
@@ -76,7 +76,7 @@ export class LocalNode implements RunningNode {
     return closeAfterError(parts.log, options.directory, () => LocalNode.#assemble(parts));
   }
 
-  static async #assemble(parts: Parts): Promise<LocalNode> {
+  static async #assemble(parts: NodeParts): Promise<LocalNode> {
     const { options, logger, raft, engine } = parts;
     let node: LocalNode | undefined;
     let refuseStart: (error: unknown) => void = () => {};
@@ -107,7 +107,7 @@ export class LocalNode implements RunningNode {
       await Promise.race([startRefused, Promise.resolve()]);
       node = new LocalNode(parts, services, { id: raft.id, address: raft.address, boundAddress, httpAddress });
       if (joiner !== undefined) node.#join(joiner, failed);
-      node.#roleKeeper = await makeRoleKeeper(parts, replica, followers);
+      node.#roleManager = await makeRoleManager(parts, replica, followers);
       if (options.leases !== true) node.#renounceLeases(timingOf(options).electionTimeoutMs);
       return node;
     } catch (error) {
@@ -116,7 +116,7 @@ export class LocalNode implements RunningNode {
     }
   }
 
-  private constructor(parts: Parts, services: Services, self: NodeSelf) {
+  private constructor(parts: NodeParts, services: Services, self: NodeSelf) {
     this.#parts = parts;
     this.#services = services;
     this.#applied = appliedIndexOf(services.replica);
@@ -228,7 +228,7 @@ export class LocalNode implements RunningNode {
     await this.#services.acceptor.leave();
     const { servers } = this.#parts.raft.configuration;
     const hasStandby = servers.some(({ role }) => role === 'standby');
-    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleKeeper?.handOver(servers);
+    if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleManager?.handOver(servers);
   }
 
   /**
@@ -238,14 +238,14 @@ export class LocalNode implements RunningNode {
   #renounceLeases(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES) === NO_LEASES) return;
     const { clock } = this.#services.replica;
-    this.#renouncing = clock.setTimer(electionTimeoutMs, () => void this.#noteLeases(NO_LEASES));
+    this.#renouncing = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
   }
 
   /**
    * Sets or removes the line "leases". A node that stops removes it, because an earlier version may run in this directory
    * next. That version may take part in leases, and would leave the line there.
    */
-  async #noteLeases(value: string | undefined): Promise<void> {
+  async #recordLeases(value: string | undefined): Promise<void> {
     try {
       await this.#parts.log.checkDirectory();
       await this.#parts.idFile.write(this.self, { [LEASES]: value });
@@ -257,7 +257,7 @@ export class LocalNode implements RunningNode {
 
   async #close(): Promise<void> {
     this.#leaving.abort();
-    this.#roleKeeper?.close();
+    this.#roleManager?.close();
     await this.#joined;
     this.#services.httpReads.close();
     this.#services.feeds.close();
@@ -274,7 +274,7 @@ export class LocalNode implements RunningNode {
     this.#parts.engine.close();
     await this.#services.acceptor.close();
     this.#renouncing?.cancel();
-    await this.#noteLeases(undefined);
+    await this.#recordLeases(undefined);
     await this.#parts.engine.writeRunners?.close();
     await this.#parts.log.close();
     this.#parts.encryption.close();

@@ -16,7 +16,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { withTextIds } from '../base/lib/json.ts';
 import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import { checkedOptions, checkHttp, type NodeOptions } from './options.ts';
-import { OwnClients, type OwnClientOptions, type OwnDatabasesOptions } from './own-clients.ts';
+import { NodeClients, type OwnClientOptions, type OwnDatabasesOptions } from './clients.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 import type { RunningNode } from './running-node.ts';
 
@@ -39,7 +39,7 @@ export class Node {
   readonly httpAddress: string | undefined;
   readonly #node: RunningNode;
   readonly #listens: boolean;
-  readonly #clients: OwnClients;
+  readonly #clients: NodeClients;
   /** The port of the application's HTTPS server, if the node uses it. */
   readonly #port: HttpsPort | undefined;
 
@@ -72,7 +72,7 @@ export class Node {
     this.#port = port;
     this.#node = node;
     this.#listens = options.dial === undefined;
-    this.#clients = new OwnClients(node, options);
+    this.#clients = new NodeClients(node, options);
     const { id, address, boundAddress, httpAddress } = node.self;
     this.id = id;
     this.address = address;

@@ -192,26 +192,26 @@ const MAX = Number.MAX_SAFE_INTEGER;
 
 type Check = (name: string, value: unknown) => void;
 
-function refuse(message: string, hint?: string): never {
+function invalid(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
 function range(from: number, to: number): Check {
   return (name, value) => {
     if (Number.isSafeInteger(value) && (value as number) >= from && (value as number) <= to) return;
-    refuse(`${name} must be an integer from ${from} to ${to}, not ${String(value)}`);
+    invalid(`${name} must be an integer from ${from} to ${to}, not ${String(value)}`);
   };
 }
 
 function ofType(type: 'object' | 'function' | 'boolean' | 'string'): Check {
   return (name, value) => {
     if (typeof value !== type || value === null)
-      refuse(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
+      invalid(`${name} must be ${type === 'object' ? 'an' : 'a'} ${type}, not ${String(value)}`);
   };
 }
 
 function address(name: string, value: unknown): void {
-  if (typeof value !== 'string' || value === '') refuse(`${name} must be an address, such as "127.0.0.1:9001"`);
+  if (typeof value !== 'string' || value === '') invalid(`${name} must be an address, such as "127.0.0.1:9001"`);
   parseAddress(value);
 }
 
@@ -219,18 +219,18 @@ function unsigned(from: bigint): Check {
   return (name, value) => {
     if (typeof value === 'bigint' && value >= from && value < 1n << 64n) return;
     const hint = typeof value === 'number' ? `use a bigint literal: ${value}n` : undefined;
-    refuse(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
+    invalid(`${name} must be a bigint from ${from} to 2^64 - 1, not ${String(value)}`, hint);
   };
 }
 
 const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   address,
   directory: (name, value) => {
-    if (typeof value !== 'string' || value === '') refuse(`${name} must be the path of the data directory`);
+    if (typeof value !== 'string' || value === '') invalid(`${name} must be the path of the data directory`);
   },
   join: (name, value) => {
     if (!Array.isArray(value) || value.length === 0)
-      refuse(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
+      invalid(`${name} must be an array of addresses, such as ["10.0.0.1:9001"]`);
     for (const server of value) address(name, typeof server === 'string' ? server.trim() : server);
   },
   secret: ofType('string'),
@@ -241,7 +241,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   http: (_name, value) => checkHttp(value),
   logger: ofType('object'),
   stderrLevel: (name, value) => {
-    if (!LOG_LEVELS.includes(value as LogLevel)) refuse(`${name} must be one of ${LOG_LEVELS.join(', ')}`);
+    if (!LOG_LEVELS.includes(value as LogLevel)) invalid(`${name} must be one of ${LOG_LEVELS.join(', ')}`);
   },
   onFailure: ofType('function'),
   id: unsigned(1n),
@@ -251,7 +251,7 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   weight: unsigned(0n),
   bind: address,
   plainTextUntil: (name, value) => {
-    if (!(value instanceof Date) || Number.isNaN(value.getTime())) refuse(`${name} must be a Date`);
+    if (!(value instanceof Date) || Number.isNaN(value.getTime())) invalid(`${name} must be a Date`);
   },
   insecure: ofType('boolean'),
   server: ofType('object'),
@@ -281,7 +281,7 @@ const NEEDED = ['address', 'directory'] as const;
 /** Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
-    refuse('Node.start requires an options object', `the required options are ${NEEDED.join(', ')}`);
+    invalid('Node.start requires an options object', `the required options are ${NEEDED.join(', ')}`);
   checkNames(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(CHECKS)) {
     const value = options[name as keyof NodeOptions];
@@ -289,24 +289,25 @@ export function checkOptions(options: NodeOptions): void {
   }
   if (options.server !== undefined) {
     if (options.tls === undefined)
-      refuse('the "server" option requires "tls": nodes authenticate each other with certificates');
+      invalid('the "server" option requires "tls": nodes authenticate each other with certificates');
     const other = (['dial', 'bind', 'secret', 'secretFile', 'plainTextUntil'] as const).find(
       name => options[name] !== undefined,
     );
-    if (other !== undefined) refuse(`the options "server" and "${other}" are mutually exclusive`);
+    if (other !== undefined) invalid(`the options "server" and "${other}" are mutually exclusive`);
   }
   const listening = (['secret', 'secretFile', 'tls', 'bind'] as const).find(name => options[name] !== undefined);
   if (options.dial !== undefined && listening !== undefined) {
-    refuse(
+    invalid(
       `the options "dial" and "${listening}" are mutually exclusive`,
       'with dial, the application handles listening and encryption',
     );
   }
   if (options.thread === true && options.host !== undefined)
-    refuse('the options "thread" and "host" are mutually exclusive');
-  if (options.new === true && options.join !== undefined) refuse('the options "new" and "join" are mutually exclusive');
+    invalid('the options "thread" and "host" are mutually exclusive');
+  if (options.new === true && options.join !== undefined)
+    invalid('the options "new" and "join" are mutually exclusive');
   if (options.new === true && options.id === undefined)
-    refuse('the "new" option requires "id": specify the id that you will add to the cluster');
+    invalid('the "new" option requires "id": specify the id that you will add to the cluster');
 }
 
 /**
@@ -324,7 +325,7 @@ const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
   voters: (name, value) => {
     range(...RANGES.voters)(name, value);
     if ((value as number) % 2 === 0)
-      refuse(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
+      invalid(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
   },
   standbys: range(0, MAX),
   replaceAfterMs: range(1, MAX),
@@ -368,42 +369,42 @@ const S3_NAMES = [
 ];
 
 /** Checks a location and its S3 options. The caller checks the options in `others`. */
-function checkPlace(option: string, value: unknown, others: readonly string[] = []): void {
+function checkLocation(option: string, value: unknown, others: readonly string[] = []): void {
   if (typeof value === 'string' && value !== '') return;
   if (typeof value !== 'object' || value === null)
-    refuse(`${option} must be a directory path, s3://bucket/path, or an options object`);
+    invalid(`${option} must be a directory path, s3://bucket/path, or an options object`);
   checkNames(value, ['to', ...others, ...S3_NAMES], `${option}.`);
   const { keys, ...texts } = value as PlaceOptions;
   for (const [name, text] of Object.entries(texts)) {
     if (text !== undefined && !others.includes(name)) ofType('string')(`${option}.${name}`, text);
   }
-  if (texts.to === undefined || texts.to === '') refuse(`${option}.to must be a directory path or s3://bucket/path`);
+  if (texts.to === undefined || texts.to === '') invalid(`${option}.to must be a directory path or s3://bucket/path`);
   if (
     keys !== undefined &&
     typeof keys !== 'function' &&
     !(typeof keys?.id === 'string' && typeof keys.secret === 'string')
   ) {
-    refuse(`${option}.keys must have an id and a secret, or be a function that returns them`);
+    invalid(`${option}.keys must have an id and a secret, or be a function that returns them`);
   }
 }
 
 function checkArchive(value: unknown): void {
-  checkPlace('archive', value, ['days', 'autoRestore', 'ignore']);
+  checkLocation('archive', value, ['days', 'autoRestore', 'ignore']);
   if (typeof value === 'string') return;
   const { days, autoRestore, ignore } = value as ArchiveOptions;
   if (autoRestore !== undefined) ofType('boolean')('archive.autoRestore', autoRestore);
   if (ignore !== undefined && !(Array.isArray(ignore) && ignore.every(isClusterPrefix))) {
-    refuse('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
+    invalid('archive.ignore must be a list of cluster IDs, each with 8 to 32 hexadecimal digits');
   }
   if (days !== undefined) range(...RANGES.archiveDays)('archive.days', days);
 }
 
 function checkWitness(value: unknown): void {
-  checkPlace('witness', value);
+  checkLocation('witness', value);
   const { to } = witnessOf({ witness: value as NodeOptions['witness'] })!;
   // A relative path is resolved at the start, but a mistyped URL must not become a local directory.
   const error = witnessLocationError(/^\w{2,}:/.test(to) ? to : absolutePath(to));
-  if (error !== undefined) refuse(error);
+  if (error !== undefined) invalid(error);
 }
 
 /** Throws DqliteError USAGE. */
@@ -414,13 +415,14 @@ export function checkHttp(value: unknown): void {
   checkNames(texts, ['cert', 'key', 'clientCa', 'url'], 'http.');
   for (const [name, text] of Object.entries(texts)) if (text !== undefined) ofType('string')(`http.${name}`, text);
   if (tokens !== undefined && !(Array.isArray(tokens) && tokens.length > 0 && tokens.every(isHttpToken))) {
-    refuse('http.tokens must be an array of strings of at least 16 characters without whitespace');
+    invalid('http.tokens must be an array of strings of at least 16 characters without whitespace');
   }
-  if ((texts.cert === undefined) !== (texts.key === undefined)) refuse('http.cert and http.key must be set together');
+  if ((texts.cert === undefined) !== (texts.key === undefined)) invalid('http.cert and http.key must be set together');
   if (texts.url !== undefined && !/^https?:\/\/[^/]+\/$/.test(texts.url)) {
-    refuse(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
+    invalid(`http.url must be a URL such as "https://db1.example.com:8081/", not ${texts.url}`);
   }
-  if (texts.clientCa !== undefined && texts.cert === undefined) refuse('http.clientCa requires http.cert and http.key');
+  if (texts.clientCa !== undefined && texts.cert === undefined)
+    invalid('http.clientCa requires http.cert and http.key');
 }
 
 /** Shorter tokens could be guessed. */
@@ -441,7 +443,7 @@ function checkEngine(value: unknown): void {
 
 function checkNames(given: object, names: readonly string[], where = ''): void {
   const unknown = Object.keys(given).find(name => !names.includes(name));
-  if (unknown !== undefined) refuse(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
+  if (unknown !== undefined) invalid(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
 }
 
 /** The share of the machine's or container's memory that a node plans with by default. */

@@ -12,17 +12,17 @@ import { ClusterIdentity, Followers, Replica, type ReplicaEvent, type ReplicaOpt
 import { Acceptor, Gateway, RejectingHandler, type GatewayNode } from '../core/server/index.ts';
 import { bootstrapArchive, joiningNode } from './admission.ts';
 import { startArchiver } from './archive.ts';
-import type { Parts } from './directory/open-directory.ts';
+import type { NodeParts } from './directory/open-directory.ts';
 import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 import { feedNode } from './feed-node.ts';
 import { gatewayNode, receivesLog } from './gateway-node.ts';
 import { HttpAccess } from './http-access.ts';
 import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
-import { PastThread } from './past-thread.ts';
+import { HistoryThread } from './history-thread.ts';
 import { EventStream } from './report/event-stream.ts';
 import { exposition } from './report/exposition.ts';
-import { History } from './report/history.ts';
+import { MetricHistory } from './report/history.ts';
 import { Journal } from './report/journal.ts';
 import { Observations } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
@@ -64,9 +64,9 @@ export interface Services {
   readonly http: HttpAccess;
   readonly archiver: Archiver | undefined;
   /** Undefined without HTTP. */
-  readonly history: History | undefined;
+  readonly history: MetricHistory | undefined;
   /** Undefined without an archive. */
-  readonly past: PastThread | undefined;
+  readonly past: HistoryThread | undefined;
 }
 
 /** What the replica needs of the other services. */
@@ -75,7 +75,7 @@ type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 
 };
 
 /** `failed` is called if the node cannot continue. */
-export async function makeServices(parts: Parts, failed: (error: unknown) => void): Promise<Services> {
+export async function makeServices(parts: NodeParts, failed: (error: unknown) => void): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
   const storage = new StorageMeter(parts);
   await storage.start();
@@ -97,8 +97,8 @@ export async function makeServices(parts: Parts, failed: (error: unknown) => voi
   const joiner = await makeJoiner(parts, replica);
   const archive = archiveOf(options);
   const archiver = archive && (await startArchiver(archive, parts, replica, () => reporter.report()));
-  const history = options.http && new History(parts, observations, storage);
-  const past = archive && new PastThread(parts, identity, archive);
+  const history = options.http && new MetricHistory(parts, observations, storage);
+  const past = archive && new HistoryThread(parts, identity, archive);
   const feeds = new Feeds(feedNode(parts, replica));
   const http = new HttpAccess(
     {
@@ -166,7 +166,7 @@ function replicaState(replica: Replica, applied: AppliedIndex): ReplicaState {
 
 /** Closes the services of a node that failed to start. */
 export async function closeUnstarted(
-  { engine }: Parts,
+  { engine }: NodeParts,
   { http, acceptor, archiver, replica, storage, history, past, feeds }: Services,
 ): Promise<void> {
   feeds.close();
@@ -180,7 +180,7 @@ export async function closeUnstarted(
   await replica.stop();
 }
 
-function makeReplica(parts: Parts, { identity, followers, silenceMs, onEvent, failed }: ReplicaLinks): Replica {
+function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaLinks): Replica {
   const { options, host, logger, log, raft, engine } = parts;
   return new Replica(raft, log, engine, {
     clock: host.clock,
@@ -210,7 +210,7 @@ function makeReplica(parts: Parts, { identity, followers, silenceMs, onEvent, fa
   });
 }
 
-function makeAcceptor({ options, host, encryption }: Parts, node: GatewayNode): Acceptor {
+function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNode): Acceptor {
   return new Acceptor({
     net: host.net,
     clock: host.clock,
@@ -228,7 +228,7 @@ function makeAcceptor({ options, host, encryption }: Parts, node: GatewayNode): 
 }
 
 /** Loads the client only if the node has a cluster to join. */
-async function makeJoiner(parts: Parts, replica: Replica): Promise<Joiner | undefined> {
+async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
   const { options, host, logger } = parts;
   const { join: servers } = options;
   if (servers === undefined) return undefined;
@@ -239,7 +239,7 @@ async function makeJoiner(parts: Parts, replica: Replica): Promise<Joiner | unde
 
 /** Creates the connections to the other members. `handler` gets their messages. */
 function makePeers(
-  { host, logger, raft, engine }: Parts,
+  { host, logger, raft, engine }: NodeParts,
   identity: ClusterIdentity,
   silenceMs: number,
   handler: Replica,

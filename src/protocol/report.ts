@@ -7,6 +7,7 @@ import type { ApplicationStatus } from './lease/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import type { Finding } from '../base/lib/finding.ts';
 
+/** Voters vote and can lead. Standbys receive the log but do not vote. Spares do not receive it. */
 export type ServerRole = 'voter' | 'standby' | 'spare';
 
 export interface Server {
@@ -87,7 +88,7 @@ export interface NodeReport {
 }
 
 export interface ArchiveReport {
-  /** The folder or bucket. */
+  /** The directory or bucket. */
   readonly place: string;
   /** The id under which the cluster is archived. It is provisional until the cluster has an id of its own. */
   readonly cluster?: string | undefined;

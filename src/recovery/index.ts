@@ -18,7 +18,7 @@ export {
   MARKER as UNFINISHED_IMPORT,
   ONE_TRANSACTION_BYTES,
   type Imported,
-  type ImportOptions,
+  type DatabaseImportOptions,
 } from './transfer/import-database.ts';
 export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
 export { historyOf, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';

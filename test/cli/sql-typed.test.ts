@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { Writable } from 'node:stream';
 import { test } from 'node:test';
 import { runCommand } from '../../src/cli/shell/commands.ts';
-import { Output } from '../../src/cli/shell/io.ts';
-import { Script } from '../../src/cli/shell/script.ts';
+import { ShellOutput } from '../../src/cli/shell/io.ts';
+import { ShellScript } from '../../src/cli/shell/script.ts';
 import { Shell } from '../../src/cli/shell/shell.ts';
 import { nodeHost } from '../../src/base/host/index.ts';
 import { freePort } from '../support/ports.ts';
@@ -33,7 +33,7 @@ test('the interactive shell produces the expected transcript for typed statement
     host: nodeHost(),
     servers: [address],
     database: 'typed.db',
-    output: new Output(terminal),
+    output: new ShellOutput(terminal),
     say: text => void (terminal.text += text),
     mode: 'box',
     headers: undefined,
@@ -45,7 +45,7 @@ test('the interactive shell produces the expected transcript for typed statement
     command: runCommand,
   });
   t.after(() => shell.close());
-  const script = new Script(shell, undefined);
+  const script = new ShellScript(shell, undefined);
   await playTranscript('test/cli/sql-typed.txt', async lines => {
     terminal.text = '';
     for (const line of lines) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
-import { ServerConnection } from '../../src/recovery/transfer/server-connection.ts';
+import { TransferConnection } from '../../src/recovery/transfer/server-connection.ts';
 import { openEntry, openPast } from '../../src/recovery/point-in-time/index.ts';
 import { UndoScene } from '../support/archive/undo.ts';
 import { CommandLine } from '../support/cli/command-line.ts';
@@ -84,7 +84,7 @@ test('reverts a large transaction, including over HTTP, and undoes to a point in
   await db.exec('UPDATE t SET a = -a');
   const entry = entryOf(await db.token());
   assert.ok(entry > before + 2, 'the transaction has several parts');
-  const reads = t.mock.method(ServerConnection.prototype, 'readLog');
+  const reads = t.mock.method(TransferConnection.prototype, 'readLog');
   const difference = { table: 't', state: 'same', added: 0, removed: 0, changed: 1000 };
   const past = await openPast({ servers: cluster.servers, at: entry - 1 });
   assert.deepEqual(await past.compare('large', { tables: ['t'] }).finally(() => past.close()), [difference]);
@@ -111,18 +111,18 @@ test('reverts a large transaction, including over HTTP, and undoes to a point in
 });
 
 test('accounts for writes between planning and locking, and rereads only their rows under the lock', async t => {
-  const { exec, rows } = ServerConnection.prototype;
+  const { exec, rows } = TransferConnection.prototype;
   let [late, isLocked, rowsRead] = [async (): Promise<unknown> => 0, false, 0];
   t.mock.method(
-    ServerConnection.prototype,
+    TransferConnection.prototype,
     'exec',
-    async function (this: ServerConnection, ...args: Parameters<ServerConnection['exec']>) {
+    async function (this: TransferConnection, ...args: Parameters<TransferConnection['exec']>) {
       if (args[0] === 'BEGIN IMMEDIATE') await late();
       isLocked = args[0] === 'BEGIN IMMEDIATE' || (isLocked && args[0] !== 'COMMIT' && args[0] !== 'ROLLBACK');
       return exec.apply(this, args);
     },
   );
-  t.mock.method(ServerConnection.prototype, 'rows', async function (this: ServerConnection, sql: string) {
+  t.mock.method(TransferConnection.prototype, 'rows', async function (this: TransferConnection, sql: string) {
     const found = await rows.call(this, sql);
     if (isLocked) rowsRead += found.length;
     return found;

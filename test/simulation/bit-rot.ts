@@ -9,7 +9,7 @@ import type { SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { DIRECTORY } from './node-world.ts';
 
 function read({ disk }: SimulatedFiles, name: string, offset = 0, size?: number): Uint8Array {
-  const file = disk.folder(DIRECTORY)!.get(name)!;
+  const file = disk.directory(DIRECTORY)!.get(name)!;
   const bytes = new Uint8Array(size ?? file.size);
   file.read(bytes, offset);
   return bytes;
@@ -17,7 +17,7 @@ function read({ disk }: SimulatedFiles, name: string, offset = 0, size?: number)
 
 /** Returns the slots that the newest snapshot refers to, or undefined if one of them is damaged. */
 export function intactSlots(files: SimulatedFiles): { tables: number[]; pages: number[] } | undefined {
-  const newest = inventoryOf(DIRECTORY, [...files.disk.folder(DIRECTORY)!.names]).complete.at(-1);
+  const newest = inventoryOf(DIRECTORY, [...files.disk.directory(DIRECTORY)!.names]).complete.at(-1);
   const data = newest && read(files, dataFileOf(newest));
   const found = { tables: [] as number[], pages: [] as number[] };
   const visit = (locations: Int32Array, kind: keyof typeof found): boolean =>
@@ -39,7 +39,7 @@ const FLIPS = 8;
 export function rot(files: SimulatedFiles, random: SeededRandom): boolean {
   const slots = intactSlots(files)?.[random.pick(['pages', 'pages', 'tables'] as const)] ?? [];
   if (slots.length === 0) return false;
-  const file = files.disk.folder(DIRECTORY)!.get(PAGES)!;
+  const file = files.disk.directory(DIRECTORY)!.get(PAGES)!;
   for (let flips = 0; flips < FLIPS; flips++) {
     const offset = random.pick(slots) * PAGE_SIZE + random.below(PAGE_SIZE);
     file.synced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));

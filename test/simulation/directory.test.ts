@@ -30,7 +30,7 @@ test('a node stops acknowledging writes within 0.1 s after its directory is repl
     })();
     writing.catch(() => {});
     await world.sleep(1000);
-    files.disk.replaceFolder(DIRECTORY);
+    files.disk.replaceDirectory(DIRECTORY);
     replacedMs = clock.monotonicMs();
     assert.ok(replacedMs - lastMs < 20, 'the client was writing');
     await assert.rejects(world.answered(writing, 'the end of the writes'));
@@ -46,7 +46,7 @@ test('a node stops acknowledging writes within 0.1 s after its directory is repl
 test('an idle node also stops when its directory is replaced', () =>
   inWorld(async world => {
     await world.start();
-    world.host.files.disk.replaceFolder(DIRECTORY);
+    world.host.files.disk.replaceDirectory(DIRECTORY);
     await world.sleep(2 * HEARTBEAT_MS);
     assert.match(messageOf(world.failures[0]), /^\/data was deleted or replaced/);
     await world.answered(world.node!.close(), 'the end of the node');

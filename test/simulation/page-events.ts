@@ -1,6 +1,6 @@
 /** Counts what nodes do with their page files, so that tests can require that it happens. */
 
-import { Catalog } from '../../src/core/engine/database/catalog.ts';
+import { DatabaseCatalog } from '../../src/core/engine/database/catalog.ts';
 import { Flusher } from '../../src/core/engine/database/flusher.ts';
 import { PageStorage } from '../../src/core/log/page-storage.ts';
 import { ReceivedPages } from '../../src/core/log/received-pages.ts';
@@ -55,7 +55,7 @@ export function countPageEvents(count: Count): () => void {
     watch(PageStorage, 'sweep', swept => after(swept, () => count('sweeps'))),
     watch(PageStorage, 'trim', isTrimmed => isTrimmed && count('page file truncations')),
     watch(Flusher, 'relocate', moved => after(moved, pages => pages > 0 && count('relocations'))),
-    watch(Catalog, 'makeDormant', isDormant => isDormant && count('dormant databases')),
+    watch(DatabaseCatalog, 'makeDormant', isDormant => isDormant && count('dormant databases')),
   ];
   return () => restores.forEach(restore => restore());
 }

@@ -1,4 +1,4 @@
-/** An object store in a directory. Nodes use it through `isolated-folder.ts`, because a directory can hang. */
+/** An object store in a directory. Nodes use it through `isolated-directory.ts`, because a directory can hang. */
 
 import { link, opendir, rmdir, stat } from 'node:fs/promises';
 import { DqliteError } from '../lib/errors.ts';
@@ -26,7 +26,7 @@ const DIRECTORY_BUFFER_ENTRIES = 1024;
 const NO_HARD_LINKS = ['EPERM', 'ENOTSUP', 'ENOSYS'];
 
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
-export type DiskSpace = (folder: string) => Promise<Space>;
+export type DiskSpace = (directory: string) => Promise<Space>;
 
 export class DirectoryObjects implements Objects {
   readonly name: string;
@@ -42,20 +42,20 @@ export class DirectoryObjects implements Objects {
     files: Files,
     random: Pick<Random, 'uint32'>,
     space: DiskSpace,
-    folder: string,
+    directory: string,
     progressed = (): void => {},
   ) {
-    this.name = folder;
+    this.name = directory;
     this.#files = files;
     this.#random = random;
     this.#space = space;
     this.#progressed = progressed;
   }
 
-  async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+  async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
     const listed: ListedObject[] = [];
-    for (const name of await this.#firstNames(folder, after, limit)) {
-      const stats = name.endsWith('/') ? undefined : await stat(this.#path(folder + name)).catch(() => undefined);
+    for (const name of await this.#firstNames(directory, after, limit)) {
+      const stats = name.endsWith('/') ? undefined : await stat(this.#path(directory + name)).catch(() => undefined);
       listed.push({ name, size: stats?.size ?? 0 });
       this.#progressed();
     }
@@ -63,19 +63,19 @@ export class DirectoryObjects implements Objects {
   }
 
   /** A directory is not sorted, so this reads all of it, but holds at most twice `limit` names. */
-  async #firstNames(folder: string, after: string, limit: number): Promise<string[]> {
-    const path = this.#path(folder);
+  async #firstNames(directory: string, after: string, limit: number): Promise<string[]> {
+    const path = this.#path(directory);
     let names: string[] = [];
     let bound: string | undefined;
     try {
       for await (const entry of await opendir(path, { bufferSize: DIRECTORY_BUFFER_ENTRIES })) {
         this.#progressed();
         if (entry.name.includes(TEMPORARY)) {
-          if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(folder + entry.name);
+          if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(directory + entry.name);
           continue;
         }
-        const isFolder = entry.isDirectory() || (entry.isSymbolicLink() && !entry.name.includes('.'));
-        const name = isFolder ? `${entry.name}/` : entry.name;
+        const isPrefix = entry.isDirectory() || (entry.isSymbolicLink() && !entry.name.includes('.'));
+        const name = isPrefix ? `${entry.name}/` : entry.name;
         if (name <= after || (bound !== undefined && name > bound)) continue;
         if (names.push(name) < 2 * limit) continue;
         names = names.toSorted().slice(0, limit);
@@ -91,7 +91,7 @@ export class DirectoryObjects implements Objects {
     const bytes = await this.#read(name, range);
     if (bytes !== undefined) return bytes;
     // An NFS client remembers for up to a minute that a name is missing. Opening the directory makes it ask the server.
-    const directory = await opendir(this.#path(folderOf(name))).catch(() => undefined);
+    const directory = await opendir(this.#path(directoryOf(name))).catch(() => undefined);
     await directory?.close();
     return this.#read(name, range);
   }
@@ -113,13 +113,13 @@ export class DirectoryObjects implements Objects {
   }
 
   async write(name: string, bytes: Uint8Array, { mayUseReserve = false }: WriteOptions = {}): Promise<void> {
-    await this.#checkSpace(this.#path(folderOf(name)), bytes.length, mayUseReserve ? 0.5 : 1);
+    await this.#checkSpace(this.#path(directoryOf(name)), bytes.length, mayUseReserve ? 0.5 : 1);
     await this.#publish(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
   }
 
   /** May use the reserve: the objects are small, and a full archive on the same disk must not prevent a failover. */
   async create(name: string, bytes: Uint8Array): Promise<boolean> {
-    await this.#files.makeDirectory(this.#path(folderOf(name)));
+    await this.#files.makeDirectory(this.#path(directoryOf(name)));
     let isCreated = true;
     await this.#publish(name, bytes, async (temporary, path) => {
       isCreated = await linkNew(temporary, path);
@@ -149,14 +149,14 @@ export class DirectoryObjects implements Objects {
       await this.#files.remove(temporary).catch(() => {});
       throw error;
     }
-    await this.#files.syncDirectory(this.#path(folderOf(name)));
+    await this.#files.syncDirectory(this.#path(directoryOf(name)));
   }
 
   /** Creates the directory if it is missing. `share` is the fraction of the reserve that must stay free. */
-  async #checkSpace(folder: string, size: number, share: number): Promise<void> {
-    const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(folder).catch(async () => {
-      await this.#files.makeDirectory(folder);
-      return this.#space(folder);
+  async #checkSpace(directory: string, size: number, share: number): Promise<void> {
+    const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(directory).catch(async () => {
+      await this.#files.makeDirectory(directory);
+      return this.#space(directory);
     });
     const bytes = reservedBytes(totalBytes);
     if (freeBytes - size < share * bytes) {
@@ -187,7 +187,8 @@ export class DirectoryObjects implements Objects {
       }
     }
     // An empty directory takes an inode, and appears in listings. This fails unless it is empty.
-    for (const folder of new Set(all.map(folderOf))) if (folder !== '') await rmdir(this.#path(folder)).catch(() => {});
+    for (const directory of new Set(all.map(directoryOf)))
+      if (directory !== '') await rmdir(this.#path(directory)).catch(() => {});
   }
 
   async #abandonedTemporaries(): Promise<string[]> {
@@ -221,6 +222,6 @@ async function linkNew(from: string, to: string): Promise<boolean> {
   }
 }
 
-function folderOf(name: string): string {
+function directoryOf(name: string): string {
   return name.slice(0, name.lastIndexOf('/') + 1);
 }

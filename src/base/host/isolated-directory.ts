@@ -8,7 +8,7 @@ import { spawn, type ChildProcessByStdio } from 'node:child_process';
 import type { Socket } from 'node:net';
 import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../lib/errors.ts';
-import { HELPER_ARGUMENT, openFolder, type HelperResponse } from './folder-helper.ts';
+import { HELPER_ARGUMENT, openDirectory, type HelperResponse } from './directory-helper.ts';
 import type { DirectoryObjects } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { errorOf, perform, RequestedObjects, type ObjectStoreRequest, type Result } from './object-requests.ts';
@@ -43,8 +43,8 @@ export class IsolatedDirectory extends RequestedObjects {
   readonly #clock: Clock;
   #isClosed = false;
 
-  constructor(folder: string, clock: Clock) {
-    super(folder, (request, body) => this.#call(request, body));
+  constructor(directory: string, clock: Clock) {
+    super(directory, (request, body) => this.#call(request, body));
     this.#clock = clock;
   }
 
@@ -62,7 +62,7 @@ export class IsolatedDirectory extends RequestedObjects {
   }
 }
 
-const closed = (folder: string): DqliteError => new DqliteError('CLOSED', `the archive ${folder} was closed`);
+const closed = (directory: string): DqliteError => new DqliteError('CLOSED', `the archive ${directory} was closed`);
 
 /**
  * One run of a helper process. If the process cannot start, the calls run here instead, one at a time, so that they
@@ -82,10 +82,10 @@ class Helper {
   #local: DirectoryObjects | undefined = undefined;
   #lastId = 0;
 
-  constructor(folder: string, clock: Clock) {
-    this.#directory = folder;
+  constructor(directory: string, clock: Clock) {
+    this.#directory = directory;
     this.#clock = clock;
-    const child = (this.#child = startChild(folder));
+    const child = (this.#child = startChild(directory));
     if (child === undefined) {
       this.#state = 'in-process';
       return;
@@ -116,7 +116,7 @@ class Helper {
 
   #send(id: number, { request, body }: Call): void {
     if (this.#child !== undefined) return writeFrame(this.#child.stdin, { id, ...request }, body);
-    const objects = (this.#local ??= openFolder(this.#directory, () => this.#restartTimer()));
+    const objects = (this.#local ??= openDirectory(this.#directory, () => this.#restartTimer()));
     this.#ended = this.#ended.then(async () => {
       if (!this.#calls.has(id)) return;
       await perform(objects, request, body).then(
@@ -186,14 +186,14 @@ class Helper {
 type Child = ChildProcessByStdio<Socket, Socket, null>;
 
 /** Returns undefined if this process cannot or may not start Node.js. */
-function startChild(folder: string): Child | undefined {
+function startChild(directory: string): Child | undefined {
   try {
     // In these cases, `execPath` is not Node.js, and may start the application again.
     const isOther = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
     if (isOther || process.getBuiltinModule('node:sea').isSea()) return undefined;
     const script = fileURLToPath(firstModule());
     const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name));
-    const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, folder], {
+    const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, directory], {
       env: { ...Object.fromEntries(inherited), ...ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,

@@ -42,7 +42,7 @@ export function nodeHost(): Host {
     temporaryFile: directory => new NodeTemporaryFile(directory),
     blockingFile: handle => new NodeBlockingFile(handle),
     net: new NodeNet(),
-    threads: new NodeThreads(folder => objectsAt(own.clock, folder)),
+    threads: new NodeThreads(directory => objectsAt(own.clock, directory)),
     memory: new NodeMemory(),
     computedMs: () => cpuTimeMs(ownNumber()),
   };

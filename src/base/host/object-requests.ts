@@ -12,7 +12,7 @@ import {
 } from './types.ts';
 
 export type ObjectStoreRequest =
-  | { readonly kind: 'list'; readonly folder: string; readonly options: ListOptions }
+  | { readonly kind: 'list'; readonly directory: string; readonly options: ListOptions }
   | { readonly kind: 'read'; readonly name: string; readonly range: ByteRange | undefined }
   | { readonly kind: 'write'; readonly name: string; readonly options: WriteOptions | undefined }
   | { readonly kind: 'create'; readonly name: string }
@@ -44,8 +44,8 @@ export class RequestedObjects implements Objects {
     this.#send = send;
   }
 
-  async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
-    return (await this.#send({ kind: 'list', folder, options: { after, limit: finite(limit) } })).listed!;
+  async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+    return (await this.#send({ kind: 'list', directory, options: { after, limit: finite(limit) } })).listed!;
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
@@ -71,7 +71,7 @@ export async function perform(
   request: ObjectStoreRequest,
   body: Uint8Array | undefined,
 ): Promise<Result> {
-  if (request.kind === 'list') return { listed: await objects.list(request.folder, request.options) };
+  if (request.kind === 'list') return { listed: await objects.list(request.directory, request.options) };
   if (request.kind === 'read') return { bytes: await objects.read(request.name, request.range) };
   if (request.kind === 'create') return { isCreated: await objects.create(request.name, body!) };
   if (request.kind === 'write') await objects.write(request.name, body!, request.options);

@@ -3,17 +3,19 @@
 import { absolutePath } from './node-files.ts';
 import type { Clock, Objects, ObjectsLocation } from './types.ts';
 
-let openBorrowed: ((folder: string) => Objects) | undefined;
+let openBorrowed: ((directory: string) => Objects) | undefined;
 
-/** Replaces how this thread opens directories: see `lent-folders.ts`. */
-export function openDirectoriesWith(open: (folder: string) => Objects): void {
+/** Replaces how this thread opens directories: see `lent-directories.ts`. */
+export function openDirectoriesWith(open: (directory: string) => Objects): void {
   openBorrowed = open;
 }
 
 export async function objectsAt(clock: Clock, location: ObjectsLocation): Promise<Objects> {
   if (typeof location === 'string') {
-    const folder = absolutePath(location);
-    return openBorrowed?.(folder) ?? new (await import('./isolated-directory.ts')).IsolatedDirectory(folder, clock);
+    const directory = absolutePath(location);
+    return (
+      openBorrowed?.(directory) ?? new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
+    );
   }
   const { S3Objects } = await import('./s3-objects.ts');
   return new S3Objects(location, clock);

@@ -18,9 +18,9 @@ import type { ThreadMain } from './types.ts';
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
-    const { HELPER_ARGUMENT, serveDirectory } = await import('./folder-helper.ts');
-    const [, , role, folder] = process.argv;
-    if (role === HELPER_ARGUMENT && folder !== undefined) return serveDirectory(folder);
+    const { HELPER_ARGUMENT, serveDirectory } = await import('./directory-helper.ts');
+    const [, , role, directory] = process.argv;
+    if (role === HELPER_ARGUMENT && directory !== undefined) return serveDirectory(directory);
     throw new DqliteError(
       'USAGE',
       "this file is the entry point of dqlite-node's worker threads and cannot be run directly",
@@ -29,8 +29,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
       },
     );
   }
-  const { module, isBackground, number, folders } = workerData as ThreadStart;
-  if (folders !== undefined) openDirectoriesWith(useSharedDirectories(folders));
+  const { module, isBackground, number, directories } = workerData as ThreadStart;
+  if (directories !== undefined) openDirectoriesWith(useSharedDirectories(directories));
   const thread = ownNumber();
   if (isBackground && thread !== NO_THREAD) yieldCpu(thread);
   Atomics.store(number, 0, thread);

@@ -34,8 +34,8 @@ export class S3Objects implements Objects {
   }
 
   /** Rejects rather than return an incomplete listing, which would look like an older archive. */
-  async list(folder: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
-    const prefix = this.#prefix + folder;
+  async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
+    const prefix = this.#prefix + directory;
     const found = new Map<string, number>();
     const idleTokens = new Set<string>();
     let last = after;
@@ -44,7 +44,7 @@ export class S3Objects implements Objects {
       const query: Record<string, string> = { 'list-type': '2', prefix, delimiter: '/' };
       query['max-keys'] = String(Math.min(PAGE_KEYS, limit - found.size));
       if (token !== undefined) query['continuation-token'] = token;
-      // "0" follows "/", so this skips the content of a subfolder.
+      // "0" follows "/", so this skips the content of a subdirectory.
       else if (last !== '') query['start-after'] = prefix + last.replace(/\/$/, '0');
       const page = await this.#client.run({ method: 'GET', query, done: 'listed', parse: pageOf });
       const { size: before } = found;
@@ -52,7 +52,7 @@ export class S3Objects implements Objects {
       for (const { name: key, size } of page.objects) {
         if (!key.startsWith(prefix))
           throw this.#client.failure('listed', `the listing of ${prefix} contains the unexpected key ${key}`);
-        // A server that ignores the delimiter returns the content of subfolders.
+        // A server that ignores the delimiter returns the content of subdirectories.
         const name = key.slice(prefix.length).replace(/\/.*/s, '/');
         isNested = prefix + name !== key;
         if (name > after) found.set(name, name.endsWith('/') ? 0 : size);

@@ -1,6 +1,6 @@
 /**
  * Lets a thread access archive directories through its parent thread. A thread that is terminated cannot reap a helper
- * process of its own (`isolated-folder.ts`), so each one would leave a zombie.
+ * process of its own (`isolated-directory.ts`), so each one would leave a zombie.
  */
 
 import type { MessagePort } from 'node:worker_threads';
@@ -19,7 +19,7 @@ import type { Objects } from './types.ts';
 interface Lender {
   /** Returns the error as data, because an RPC would lose the class of a FileError. */
   perform(
-    folder: string,
+    directory: string,
     request: ObjectStoreRequest,
     body: Uint8Array | undefined,
   ): Promise<Result | { failure: ObjectFailure }>;
@@ -31,13 +31,13 @@ function bytesOfResult(value: unknown): ArrayBuffer[] {
 }
 
 /** The parent's side. Returns a function that cancels the thread's requests. */
-export function shareDirectories(port: MessagePort, open: (folder: string) => Promise<Objects>): () => void {
+export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<Objects>): () => void {
   const stores = new Map<string, Promise<Objects>>();
   const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<Lender>({
-    async perform(folder, request, body) {
+    async perform(directory, request, body) {
       try {
-        if (!stores.has(folder)) stores.set(folder, open(folder));
-        return await perform(await stores.get(folder)!, request, body);
+        if (!stores.has(directory)) stores.set(directory, open(directory));
+        return await perform(await stores.get(directory)!, request, body);
       } catch (error) {
         return { failure: failureOf(error) };
       }
@@ -52,12 +52,12 @@ export function shareDirectories(port: MessagePort, open: (folder: string) => Pr
 }
 
 /** The thread's side. Returns a function that opens a directory. */
-export function useSharedDirectories(port: MessagePort): (folder: string) => Objects {
+export function useSharedDirectories(port: MessagePort): (directory: string) => Objects {
   const lender = new Rpc<Lender>({ post: port.postMessage.bind(port) });
   port.on('message', lender.receive);
-  return folder =>
-    new RequestedObjects(folder, async (request, body) => {
-      const result = await lender.call('perform', folder, request, body);
+  return directory =>
+    new RequestedObjects(directory, async (request, body) => {
+      const result = await lender.call('perform', directory, request, body);
       if ('failure' in result) throw errorOf(result.failure);
       return result;
     });

@@ -22,8 +22,8 @@ export interface ThreadStart {
   readonly isBackground: boolean;
   /** Shared memory that receives the thread's operating system id. */
   readonly number: Int32Array;
-  /** See `ThreadProgram.borrowsFolders`. */
-  readonly folders: MessagePort | undefined;
+  /** See `ThreadProgram.borrowsDirectories`. */
+  readonly directories: MessagePort | undefined;
 }
 
 /**
@@ -39,18 +39,18 @@ const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 const FIRST_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {
-  readonly #openFolder: ((folder: string) => Promise<Objects>) | undefined;
+  readonly #openDirectory: ((directory: string) => Promise<Objects>) | undefined;
 
-  constructor(openFolder?: (folder: string) => Promise<Objects>) {
-    this.#openFolder = openFolder;
+  constructor(openDirectory?: (directory: string) => Promise<Objects>) {
+    this.#openDirectory = openDirectory;
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
     const { module, isBackground = false, hasSmallHeap = false, keepsProcess = false } = program;
     const number = new Int32Array(new SharedArrayBuffer(4));
-    const open = program.borrowsFolders === true ? this.#openFolder : undefined;
+    const open = program.borrowsDirectories === true ? this.#openDirectory : undefined;
     const channel = open && new MessageChannel();
-    const workerData: ThreadStart = { module, isBackground, number, folders: channel?.port2 };
+    const workerData: ThreadStart = { module, isBackground, number, directories: channel?.port2 };
     const worker = newWorker({
       name: 'dqlite-node',
       workerData,

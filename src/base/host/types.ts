@@ -168,9 +168,9 @@ export interface AwsCredentials {
  */
 export type S3KeySource = () => S3Keys | AwsCredentials | Promise<S3Keys | AwsCredentials>;
 
-/** An object in a listing, or a subfolder: then the name ends in a slash and the size is 0. */
+/** An object in a listing, or a subdirectory: then the name ends in a slash and the size is 0. */
 export interface ListedObject {
-  /** Relative to the listed folder. */
+  /** Relative to the listed directory. */
   readonly name: string;
   readonly size: number;
 }
@@ -202,10 +202,10 @@ export interface Objects {
   /** The location, for messages. It contains no credentials. */
   readonly name: string;
   /**
-   * Returns the objects and subfolders directly in `folder`, which is empty or ends in a slash, sorted by name. Returns
+   * Returns the objects and subdirectories directly in `directory`, which is empty or ends in a slash, sorted by name. Returns
    * fewer than `limit` only if no more follow. An object that was just written may be missing.
    */
-  list(folder: string, options?: ListOptions): Promise<ListedObject[]>;
+  list(directory: string, options?: ListOptions): Promise<ListedObject[]>;
   /** Returns undefined if the object does not exist. A range is cut off at the end of the object. */
   read(name: string, range?: ByteRange): Promise<Uint8Array | undefined>;
   /** Writes an object completely or not at all. When this resolves, it is durable and `bytes` may be freed. */
@@ -405,7 +405,7 @@ export interface ThreadProgram {
   /** Whether the thread keeps the process alive. By default it does not. */
   readonly keepsProcess?: boolean;
   /** The thread accesses archive directories through the thread that starts it. Needed if `stop` ends it. */
-  readonly borrowsFolders?: boolean;
+  readonly borrowsDirectories?: boolean;
 }
 
 export interface ThreadHandlers {

@@ -1,4 +1,4 @@
-/** The warnings and problems that a node reports. `client/cluster/health.ts` derives the cluster's health from them. */
+/** The warnings and problems that a node reports. They determine the health of the cluster. */
 
 export interface Finding {
   /** A stable name in kebab case, for alerts. The monitoring guide lists all kinds. */

@@ -1,61 +1,62 @@
 /**
- * A simulated disk with directories and files. `file-content.ts` and `folder.ts` define what a power failure leaves.
+ * A simulated disk with directories and files. `file-content.ts` and `directory.ts` define what a power failure leaves.
  * Creating a directory is durable at once, unlike on a real disk.
  */
 
 import type { SeededRandom } from '../lib/random.ts';
 import type { FileContent } from './file-content.ts';
-import { Folder, type ContentMap } from './folder.ts';
+import { Directory, type ContentMap } from './directory.ts';
 
 export class Disk {
-  readonly #directories = new Map<string, Folder>([['/', new Folder()]]);
+  readonly #directories = new Map<string, Directory>([['/', new Directory()]]);
   /** The locked directories, each with the process that holds its lock. */
   readonly locks: Map<string, object> = new Map();
   /** The maximum total size of all linked files. */
   capacity: number = Infinity;
 
   /** Returns a directory. `path` must come from `resolvePath`. */
-  folder(path: string): Folder | undefined {
+  directory(path: string): Directory | undefined {
     return this.#directories.get(path);
   }
 
-  makeFolder(path: string): void {
-    if (!this.#directories.has(path)) this.#directories.set(path, new Folder());
+  addDirectory(path: string): void {
+    if (!this.#directories.has(path)) this.#directories.set(path, new Directory());
   }
 
   /** Replaces a directory by an empty one. Its open files stay readable. */
-  replaceFolder(path: string): void {
-    this.#directories.set(path, new Folder());
+  replaceDirectory(path: string): void {
+    this.#directories.set(path, new Directory());
     this.locks.delete(path);
   }
 
   /** Returns the immediate subdirectories. */
-  subfolders(path: string): string[] {
-    return [...this.#directories.keys()].filter(other => other !== '/' && splitPath(other).folder === path);
+  subdirectories(path: string): string[] {
+    return [...this.#directories.keys()].filter(other => other !== '/' && splitPath(other).directory === path);
   }
 
   get usedBytes(): number {
     let size = 0;
-    for (const folder of this.#directories.values()) for (const content of folder.contents()) size += content.size;
+    for (const directory of this.#directories.values())
+      for (const content of directory.contents()) size += content.size;
     return size;
   }
 
   /** Returns an independent copy without locks, and a function that maps each file to its copy. */
   clone(): { disk: Disk; map: ContentMap } {
     const map = memoized(content => content.clone());
-    return { disk: this.#transform(folder => folder.clone(map)), map };
+    return { disk: this.#transform(directory => directory.clone(map)), map };
   }
 
   /** Returns a disk as a power failure could leave it. */
   afterPowerFailure(random: SeededRandom): Disk {
     const map = memoized(content => content.afterPowerFailure(random));
-    return this.#transform(folder => folder.afterPowerFailure(random, map));
+    return this.#transform(directory => directory.afterPowerFailure(random, map));
   }
 
-  #transform(change: (folder: Folder) => Folder): Disk {
+  #transform(change: (directory: Directory) => Directory): Disk {
     const disk = new Disk();
     disk.capacity = this.capacity;
-    for (const [path, folder] of this.#directories) disk.#directories.set(path, change(folder));
+    for (const [path, directory] of this.#directories) disk.#directories.set(path, change(directory));
     return disk;
   }
 }
@@ -84,7 +85,7 @@ export function resolvePath(path: string): string {
 }
 
 /** Splits a resolved path into its directory and its last name. */
-export function splitPath(path: string): { folder: string; name: string } {
+export function splitPath(path: string): { directory: string; name: string } {
   const slash = path.lastIndexOf('/');
-  return { folder: slash === 0 ? '/' : path.slice(0, slash), name: path.slice(slash + 1) };
+  return { directory: slash === 0 ? '/' : path.slice(0, slash), name: path.slice(slash + 1) };
 }

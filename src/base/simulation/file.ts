@@ -98,8 +98,8 @@ export class SimulatedFile implements File {
   }
 
   isInPlace(): Promise<boolean> {
-    const { folder, name } = splitPath(resolvePath(this.path));
-    return Promise.resolve(this.#process.disk.folder(folder)?.get(name) === this.#content);
+    const { directory, name } = splitPath(resolvePath(this.path));
+    return Promise.resolve(this.#process.disk.directory(directory)?.get(name) === this.#content);
   }
 
   blocking(): BlockingFile {

@@ -1,5 +1,5 @@
 /**
- * `Files` of one simulated process on a simulated disk. `file-content.ts` and `folder.ts` define what a power failure
+ * `Files` of one simulated process on a simulated disk. `file-content.ts` and `directory.ts` define what a power failure
  * leaves, `faults.ts` what a failing operation does.
  *
  * An operation has three moments. It is called. Later it takes effect, and other operations see the result. Later it
@@ -30,7 +30,7 @@ import { Disk, resolvePath, splitPath } from './disk.ts';
 import { FaultPlan, type DiskFault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 import { SimulatedFile } from './file.ts';
-import type { Folder } from './folder.ts';
+import type { Directory } from './directory.ts';
 import { simulatedError, type DiskOperation, type Performer, type DiskTarget } from './operation.ts';
 import type { SimulatedCpu } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -153,15 +153,16 @@ export class SimulatedFiles implements Files, Performer {
       kind: mode === 'create' ? 'create' : 'open',
       path,
       begin: place => {
-        const { folder, name } = this.#find(place, path);
-        const present = folder.get(name);
+        const { directory, name } = this.#find(place, path);
+        const present = directory.get(name);
         if (mode === 'create') {
           if (present !== undefined) throw simulatedError('EEXIST', path);
           const created = new FileContent();
-          folder.change([[name, created]]);
+          directory.change([[name, created]]);
           return created;
         }
-        if (place.disk.folder(resolvePath(path)) !== undefined) throw simulatedError('OTHER', path, 'is a directory');
+        if (place.disk.directory(resolvePath(path)) !== undefined)
+          throw simulatedError('OTHER', path, 'is a directory');
         if (present === undefined) throw simulatedError('ENOENT', path);
         return present;
       },
@@ -179,23 +180,26 @@ export class SimulatedFiles implements Files, Performer {
       path,
       begin: ({ disk }) => {
         const resolved = resolvePath(path);
-        const folder = disk.folder(resolved);
-        if (folder === undefined) {
-          const { folder: parent, name } = splitPath(resolved);
-          const isFile = disk.folder(parent)?.get(name) !== undefined;
+        const directory = disk.directory(resolved);
+        if (directory === undefined) {
+          const { directory: parent, name } = splitPath(resolved);
+          const isFile = disk.directory(parent)?.get(name) !== undefined;
           throw isFile ? simulatedError('OTHER', path, 'is not a directory') : simulatedError('ENOENT', path);
         }
-        return this.#shuffled([...folder.names, ...disk.subfolders(resolved).map(other => splitPath(other).name)]);
+        return this.#shuffled([
+          ...directory.names,
+          ...disk.subdirectories(resolved).map(other => splitPath(other).name),
+        ]);
       },
     });
   }
 
   /** Takes no time and never fails, like `File.isInPlace`. */
-  stamps(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>> {
-    const folder = this.disk.folder(resolvePath(directory));
+  stamps(path: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>> {
+    const directory = this.disk.directory(resolvePath(path));
     const stamps = new Map<string, FileStamp>();
-    for (const name of typeof wanted === 'function' ? [...(folder?.names ?? [])].filter(wanted) : wanted) {
-      const content = folder?.get(name);
+    for (const name of typeof wanted === 'function' ? [...(directory?.names ?? [])].filter(wanted) : wanted) {
+      const content = directory?.get(name);
       if (content !== undefined) stamps.set(name, { identity: content.identity, version: String(content.lastChange) });
     }
     return Promise.resolve(stamps);
@@ -208,9 +212,9 @@ export class SimulatedFiles implements Files, Performer {
       begin: ({ disk }) => {
         let made = '';
         for (const part of resolvePath(path).split('/').slice(1)) {
-          if (disk.folder(made === '' ? '/' : made)?.get(part) !== undefined) throw simulatedError('EEXIST', path);
+          if (disk.directory(made === '' ? '/' : made)?.get(part) !== undefined) throw simulatedError('EEXIST', path);
           made += `/${part}`;
-          if (part !== '') disk.makeFolder(made);
+          if (part !== '') disk.addDirectory(made);
         }
       },
     });
@@ -223,12 +227,12 @@ export class SimulatedFiles implements Files, Performer {
       begin: place => {
         const source = this.#find(place, from);
         const target = this.#find(place, to);
-        const content = source.folder.get(source.name);
+        const content = source.directory.get(source.name);
         if (content === undefined) throw simulatedError('ENOENT', from);
         const removal = [source.name, undefined] as const;
         // Between two directorys, a power failure can keep either half of the change.
-        if (source.folder !== target.folder) source.folder.change([removal]);
-        target.folder.change([...(source.folder === target.folder ? [removal] : []), [target.name, content]]);
+        if (source.directory !== target.directory) source.directory.change([removal]);
+        target.directory.change([...(source.directory === target.directory ? [removal] : []), [target.name, content]]);
       },
     });
   }
@@ -238,23 +242,23 @@ export class SimulatedFiles implements Files, Performer {
       kind: 'remove',
       path,
       begin: place => {
-        const { folder, name } = this.#find(place, path);
-        if (folder.get(name) === undefined) throw simulatedError('ENOENT', path);
-        folder.change([[name, undefined]]);
+        const { directory, name } = this.#find(place, path);
+        if (directory.get(name) === undefined) throw simulatedError('ENOENT', path);
+        directory.change([[name, undefined]]);
       },
     });
   }
 
   async syncDirectory(path: string): Promise<void> {
-    await this.perform<{ folder: Folder; lastChange: number }>({
+    await this.perform<{ directory: Directory; lastChange: number }>({
       kind: 'syncDirectory',
       path,
       begin: ({ disk }) => {
-        const folder = disk.folder(resolvePath(path));
-        if (folder === undefined) throw simulatedError('ENOENT', path);
-        return { folder, lastChange: folder.lastChange };
+        const directory = disk.directory(resolvePath(path));
+        if (directory === undefined) throw simulatedError('ENOENT', path);
+        return { directory, lastChange: directory.lastChange };
       },
-      resolved: ({ folder, lastChange }) => folder.synced(lastChange),
+      resolved: ({ directory, lastChange }) => directory.synced(lastChange),
     });
   }
 
@@ -267,17 +271,17 @@ export class SimulatedFiles implements Files, Performer {
     await (this.#halted ? new Promise(() => {}) : Promise.resolve());
     const { locks } = this.disk;
     const resolved = resolvePath(path);
-    if (this.disk.folder(resolved) === undefined) throw simulatedError('ENOENT', path);
+    if (this.disk.directory(resolved) === undefined) throw simulatedError('ENOENT', path);
     if (locks.has(resolved)) {
       throw new DqliteError('LOCKED', `${path} is in use by another simulated process`, { hint: 'stop that process' });
     }
     const owner = {};
     locks.set(resolved, owner);
-    const folder = this.disk.folder(resolved);
+    const directory = this.disk.directory(resolved);
     return {
       check: async () => {
         await Promise.resolve();
-        if (this.disk.folder(resolved) === folder) return;
+        if (this.disk.directory(resolved) === directory) return;
         throw new DqliteError('IO', `${path} was deleted or replaced while the node was using it`);
       },
       release: async () => {
@@ -370,10 +374,10 @@ export class SimulatedFiles implements Files, Performer {
     return names;
   }
 
-  #find({ disk }: DiskTarget, path: string): { folder: Folder; name: string } {
-    const { folder: folderPath, name } = splitPath(resolvePath(path));
-    const folder = disk.folder(folderPath);
-    if (folder === undefined) throw simulatedError('ENOENT', path);
-    return { folder, name };
+  #find({ disk }: DiskTarget, path: string): { directory: Directory; name: string } {
+    const { directory: directoryPath, name } = splitPath(resolvePath(path));
+    const directory = disk.directory(directoryPath);
+    if (directory === undefined) throw simulatedError('ENOENT', path);
+    return { directory, name };
   }
 }

@@ -56,11 +56,11 @@ export class SimulatedObjects {
     ): Promise<Result> => this.#send(clock, { kind, names, caller }, work);
     return {
       name: caller,
-      list: async (folder, { after = '', limit = Infinity } = {}) => {
+      list: async (directory, { after = '', limit = Infinity } = {}) => {
         const found: ListedObject[] = [];
         for (;;) {
           const page = { after: found.at(-1)?.name ?? after, limit: Math.min(PAGE_KEYS, limit - found.length) };
-          const listed = await send('list', [folder], () => this.#list(folder, page, clock.wallMs()));
+          const listed = await send('list', [directory], () => this.#list(directory, page, clock.wallMs()));
           found.push(...listed);
           if (listed.length < page.limit || found.length === limit) return found;
         }
@@ -117,12 +117,12 @@ export class SimulatedObjects {
     });
   }
 
-  #list(folder: string, { after = '', limit }: ListOptions, nowMs: number): ListedObject[] {
+  #list(directory: string, { after = '', limit }: ListOptions, nowMs: number): ListedObject[] {
     const sizes = new Map<string, number>();
     for (const [key, { bytes, listedMs }] of this.stored) {
-      if (!key.startsWith(folder) || (this.faults.listLagMs > 0 && listedMs > nowMs)) continue;
-      const slash = key.indexOf('/', folder.length);
-      const name = key.slice(folder.length, slash === -1 ? undefined : slash + 1);
+      if (!key.startsWith(directory) || (this.faults.listLagMs > 0 && listedMs > nowMs)) continue;
+      const slash = key.indexOf('/', directory.length);
+      const name = key.slice(directory.length, slash === -1 ? undefined : slash + 1);
       if (name > after) sizes.set(name, slash === -1 ? bytes.length : 0);
     }
     return [...sizes.keys()]

@@ -4,7 +4,7 @@ import { FileError, type FileErrorCode } from '../host/types.ts';
 import type { BlockingFile } from '../lib/blocking-file.ts';
 import type { Disk } from './disk.ts';
 import type { DiskFault, OperationKind } from './faults.ts';
-import type { ContentMap } from './folder.ts';
+import type { ContentMap } from './directory.ts';
 
 /** Where an operation takes effect: the disk itself, or a copy of it after the process has ended. */
 export interface DiskTarget {

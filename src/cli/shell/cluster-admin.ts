@@ -7,11 +7,11 @@ import type { Cluster, Server, ServerRole } from '../../client/index.ts';
 import { serverAddresses } from '../../base/host/index.ts';
 import { knownSpelling } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { SqlValue } from './session.ts';
+import type { ShellValue } from './session.ts';
 
-export interface Table {
+export interface TextTable {
   readonly columns: readonly string[];
-  readonly rows: SqlValue[][];
+  readonly rows: ShellValue[][];
 }
 
 const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerRole[];
@@ -71,7 +71,7 @@ export async function transferLeadership(
 }
 
 /** Returns the databases of the cluster, as a table. */
-export async function listDatabases(cluster: Cluster, signal?: AbortSignal): Promise<Table> {
+export async function listDatabases(cluster: Cluster, signal?: AbortSignal): Promise<TextTable> {
   const databases = await cluster.databases({ signal });
   return { columns: ['name', 'bytes'], rows: databases.map(({ name, bytes }) => [name, BigInt(bytes)]) };
 }
@@ -84,10 +84,10 @@ export async function describeServers(
   cluster: Cluster,
   address: string | undefined,
   signal?: AbortSignal,
-): Promise<Table> {
+): Promise<TextTable> {
   const addresses =
     address === undefined ? (await cluster.servers({ signal })).map(server => server.address) : [address];
-  const describe = async (one: string): Promise<SqlValue[]> => {
+  const describe = async (one: string): Promise<ShellValue[]> => {
     try {
       const { failureDomain, weight } = await cluster.describe(one, { signal, timeoutMs: ANSWER_MS });
       return [one, failureDomain, weight, null];

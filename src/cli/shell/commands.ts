@@ -5,7 +5,7 @@ import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { systemText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { isWithoutEffect } from './absent-commands.ts';
+import { isIgnoredCommand } from './unsupported-commands.ts';
 import {
   ANSWER_MS,
   describeServers,
@@ -15,14 +15,14 @@ import {
   serverNamed,
   serverRole,
   transferLeadership,
-  type Table,
+  type TextTable,
 } from './cluster-admin.ts';
 import { likeAny, SqlDump, type DumpOptions, statementText, texts } from './dump.ts';
 import { IMPORT_HELP, IMPORT_USAGE, importFile } from './import-command.ts';
 import { fileText } from './io.ts';
 import { MODES, type Mode } from './modes.ts';
-import { inTurn } from './session.ts';
-import { Script } from './script.ts';
+import { asyncItems } from './session.ts';
+import { ShellScript } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
 import { words } from './words.ts';
 import { displayWidth, onOneLine, padEnd } from './width.ts';
@@ -216,7 +216,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
       const wasInTransaction = shell.inTransaction;
       shell.depth++;
       try {
-        const isGood = await new Script(shell, file).file(fileText(file!, shell.options.encoding));
+        const isGood = await new ShellScript(shell, file).file(fileText(file!, shell.options.encoding));
         if (!isGood) throw new AlreadyReported();
         if (shell.depth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
           shell.say('(the file left a transaction open: run COMMIT to save its changes or ROLLBACK to discard them)\n');
@@ -302,7 +302,7 @@ export async function runCommand(shell: Shell, line: string): Promise<void> {
   const [word = '', ...rest] = words(line.slice(1).replace(/(?<=\S);$/, ''));
   const isHere = (name: string): boolean => Object.hasOwn(COMMANDS, name);
   const alias = Object.hasOwn(ALIASES, word) ? ALIASES[word]! : word;
-  if (!isHere(alias) && isWithoutEffect(word)) {
+  if (!isHere(alias) && isIgnoredCommand(word)) {
     if (rest[0] === 'on' || rest[0] === 'full') shell.say(`(.${word} has no effect in this shell)\n`);
     return;
   }
@@ -354,8 +354,8 @@ function isOn(value: string): boolean {
   throw new DqliteError('USAGE', `expected on or off, not "${value}"`);
 }
 
-async function showTable(shell: Shell, { columns, rows }: Table): Promise<void> {
-  await shell.show({ columns, batches: inTurn(rows) });
+async function showTable(shell: Shell, { columns, rows }: TextTable): Promise<void> {
+  await shell.show({ columns, batches: asyncItems(rows) });
 }
 
 /** Prints names from the schema: in columns on a terminal, one per line for programs. */

@@ -4,7 +4,7 @@
  */
 
 import { isUtf8 } from 'node:buffer';
-import type { Query, SqlValue } from './session.ts';
+import type { ShellQuery, ShellValue } from './session.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isPlainName } from '../../base/sql/keywords.ts';
 import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
@@ -16,7 +16,7 @@ import { StatementSplitter } from './splitter.ts';
 const admin = () => import('../../recovery/index.ts');
 
 interface DumpTarget {
-  readonly query: Query;
+  readonly query: ShellQuery;
   exec(sql: string): Promise<void>;
   write(text: string): Promise<void>;
   warn(text: string): void;
@@ -31,8 +31,8 @@ interface DumpedTable {
 }
 
 /** Returns the rows of a query whose columns all contain text. */
-export async function texts(query: Query, sql: string): Promise<string[][]> {
-  const rows: SqlValue[][] = [];
+export async function texts(query: ShellQuery, sql: string): Promise<string[][]> {
+  const rows: ShellValue[][] = [];
   for await (const batch of (await query(sql)).batches) rows.push(...batch);
   return rows.map(row => row.map(value => (typeof value === 'string' ? value : '')));
 }
@@ -131,7 +131,7 @@ export class SqlDump {
     const shadows = new Map<string, boolean>();
     for (const [name = '', sql = '', isChosen] of all) {
       if (isChosen !== '1') continue;
-      const obstacle = await this.#obstacle(name, sql);
+      const obstacle = await this.#unsupportedReason(name, sql);
       for (const shadow of shadowTables(name, sql)) shadows.set(shadow, obstacle !== undefined);
       if (obstacle === undefined) continue;
       if (this.#options.dataOnly) {
@@ -148,7 +148,7 @@ export class SqlDump {
   }
 
   /** Returns why a table cannot be dumped as its definition and its rows, or undefined. */
-  async #obstacle(name: string, sql: string): Promise<string | undefined> {
+  async #unsupportedReason(name: string, sql: string): Promise<string | undefined> {
     const module = moduleOf(sql);
     if (module === undefined || COMPUTED_MODULES.includes(module)) return undefined;
     if (!Object.hasOwn(COPYABLE_MODULES, module)) return `the virtual table "${name}" uses the module ${module}`;
@@ -220,7 +220,7 @@ export class SqlDump {
     );
     const rows = await this.#target.query(`SELECT ${values.join(', ')} FROM ${from}`);
     const insert = `INSERT INTO ${isPlainName(target) ? target : quoteName(target)}${into} VALUES(`;
-    const literal = this.#options.newlines ? literalOf : (value: SqlValue) => withoutLineEnds(literalOf(value));
+    const literal = this.#options.newlines ? literalOf : (value: ShellValue) => withoutLineEnds(literalOf(value));
     for await (const batch of rows.batches) {
       await this.#write(batch.map(row => `${insert}${row.map(literal).join(',')});\n`).join(''));
     }
@@ -242,7 +242,7 @@ interface RowDump {
  * Decodes the SQL literal that the server returned as a blob. Text that is not UTF-8 is written in hexadecimal, so that
  * the dump itself is valid UTF-8.
  */
-function literalOf(value: SqlValue): string {
+function literalOf(value: ShellValue): string {
   if (!(value instanceof Uint8Array)) return 'NULL';
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
   if (isUtf8(bytes)) return bytes.toString('utf8');
@@ -259,7 +259,7 @@ function withoutLineEnds(literal: string): string {
   let text = literal;
   for (const [character, code, marks] of LINE_ENDS) {
     if (!text.includes(character)) continue;
-    const mark = marks.find(candidate => !literal.includes(candidate)) ?? unusedMark(literal);
+    const mark = marks.find(candidate => !literal.includes(candidate)) ?? unusedPlaceholder(literal);
     text = `replace(${text.replaceAll(character, mark)},'${mark}',char(${code}))`;
   }
   return text;
@@ -270,7 +270,7 @@ const LINE_ENDS: readonly (readonly [character: string, code: number, marks: rea
   ['\n', 10, ['\\n', '\\012']],
 ];
 
-function unusedMark(text: string): string {
+function unusedPlaceholder(text: string): string {
   let count = 0;
   while (text.includes(`(${count})`)) count++;
   return `(${count})`;

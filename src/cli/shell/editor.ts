@@ -33,7 +33,7 @@ export class Editor {
   readonly #history: string | undefined;
   readonly #lines: string[] = [];
   #isClosed = false;
-  #take: ((line: string | undefined) => void) | undefined = undefined;
+  #resolveLine: ((line: string | undefined) => void) | undefined = undefined;
 
   /** `interrupted` is called on Ctrl-C, and `complete` with the text before and after the cursor. */
   constructor(interrupted: () => void, complete: (before: string, after: string) => Promise<Completions>) {
@@ -50,10 +50,10 @@ export class Editor {
         void complete(before, after).then(completions => done(null, completions));
       },
     });
-    this.#readline.on('line', line => this.#entered(line));
+    this.#readline.on('line', line => this.#onLine(line));
     this.#readline.on('close', () => {
       this.#isClosed = true;
-      this.#give(undefined);
+      this.#deliver(undefined);
     });
     // The terminal must be read even while a statement runs, so that Ctrl-C arrives.
     this.#readline.on('SIGINT', interrupted);
@@ -66,7 +66,7 @@ export class Editor {
     this.#readline.setPrompt(prompt);
     this.#readline.prompt();
     return new Promise(resolve => {
-      this.#take = resolve;
+      this.#resolveLine = resolve;
     });
   }
 
@@ -79,14 +79,14 @@ export class Editor {
 
   /** Resolves the pending `line` call with an empty string. */
   skip(): void {
-    this.#give('');
+    this.#deliver('');
   }
 
   close(): void {
     this.#readline.close();
   }
 
-  #entered(line: string): void {
+  #onLine(line: string): void {
     if (this.#history !== undefined && line.trim() !== '') {
       try {
         appendFileSync(this.#history, `${line}\n`, { mode: 0o600 });
@@ -94,13 +94,13 @@ export class Editor {
         // The shell also works without a history.
       }
     }
-    if (this.#take === undefined) this.#lines.push(line);
-    else this.#give(line);
+    if (this.#resolveLine === undefined) this.#lines.push(line);
+    else this.#deliver(line);
   }
 
-  #give(line: string | undefined): void {
-    const take = this.#take;
-    this.#take = undefined;
+  #deliver(line: string | undefined): void {
+    const take = this.#resolveLine;
+    this.#resolveLine = undefined;
     take?.(line);
   }
 }

@@ -4,7 +4,7 @@ import { tokensOf } from '../../base/sql/tokens.ts';
 import { fold, unquoted } from '../../base/sql/quote.ts';
 import { displayWidth, onOneLine } from './width.ts';
 
-export interface Place {
+export interface SqlSpan {
   readonly start: number;
   readonly end: number;
 }
@@ -27,10 +27,10 @@ const NEAR = /^near "(.*)": syntax error$/s;
 const plain = (text: string): string => fold(unquoted(text));
 
 /** Returns all occurrences of `name`, which may be qualified with dots. */
-function placesOf(sql: string, name: string): Place[] {
+function spansOf(sql: string, name: string): SqlSpan[] {
   const tokens = [...tokensOf(sql)];
   const wanted = plain(name);
-  const places: Place[] = [];
+  const places: SqlSpan[] = [];
   for (const [position, { start, end }] of tokens.entries()) {
     const text = sql.slice(start, end);
     if (plain(text) === wanted) places.push({ start, end });
@@ -49,16 +49,16 @@ function placesOf(sql: string, name: string): Place[] {
  * Returns the position that a message refers to, if any. If the token of a syntax error occurs several times, `check`
  * compiles the statement up to each occurrence, and the first one that produces the same message wins.
  */
-export async function placeOf(
+export async function errorSpan(
   sql: string,
   message: string,
   check: (sql: string) => Promise<string | undefined>,
-): Promise<Place | undefined> {
+): Promise<SqlSpan | undefined> {
   if (message === 'incomplete input') return { start: sql.length, end: sql.length };
   const near = NEAR.exec(message)?.[1];
   if (near !== undefined) {
     // The message quotes the token exactly as it appears in the statement.
-    const places = placesOf(sql, near).filter(({ start, end }) => sql.slice(start, end) === near);
+    const places = spansOf(sql, near).filter(({ start, end }) => sql.slice(start, end) === near);
     if (places.length <= 1) return places[0];
     for (const place of places) {
       if ((await check(sql.slice(0, place.end))) === message) return place;
@@ -69,7 +69,7 @@ export async function placeOf(
     const name = pattern.exec(message)?.[1];
     if (name === undefined) continue;
     const exact = sql.indexOf(name);
-    const [first] = placesOf(sql, name);
+    const [first] = spansOf(sql, name);
     return (
       first ?? (exact === -1 || message.startsWith('no such') ? undefined : { start: exact, end: exact + name.length })
     );
@@ -106,7 +106,7 @@ const BEFORE = 50;
 const AFTER = 25;
 
 /** Returns the line that contains the error, followed by a line that underlines it. */
-export function marked(sql: string, { start, end }: Place): string {
+export function underlined(sql: string, { start, end }: SqlSpan): string {
   const lineStart = sql.lastIndexOf('\n', start - 1) + 1;
   const lineEnd = sql.indexOf('\n', start) === -1 ? sql.length : sql.indexOf('\n', start);
   const from = start - lineStart > BEFORE ? start - BEFORE : lineStart;

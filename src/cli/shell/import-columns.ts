@@ -4,7 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { counted } from '../../base/lib/counted.ts';
 import { fold } from '../../base/sql/quote.ts';
 import type { CsvOptions, CsvRecord } from './csv.ts';
-import { isForeignNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
+import { isLocalizedNumber, isSqliteNumber, numberText, type DecimalSign } from './import-numbers.ts';
 
 export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
   /** Whether the first record names the target columns of an existing table. */
@@ -15,7 +15,7 @@ export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
   readonly say: (text: string) => void;
 }
 
-export interface Column {
+export interface CsvColumn {
   readonly name: string;
   /** The declared type. */
   readonly type: string;
@@ -44,7 +44,7 @@ export class ImportColumns {
   #firstText = '';
 
   /** `hint` is shown if a record has the wrong number of fields. */
-  constructor(table: string, columns: readonly Column[], options: HeaderOptions, isNew: boolean, hint?: string) {
+  constructor(table: string, columns: readonly CsvColumn[], options: HeaderOptions, isNew: boolean, hint?: string) {
     this.names = columns.map(({ name }) => name);
     this.#table = table;
     this.#options = options;
@@ -68,7 +68,7 @@ export class ImportColumns {
         },
       );
     }
-    const foreign = this.#isWatching ? fields.find(isForeignNumber) : undefined;
+    const foreign = this.#isWatching ? fields.find(isLocalizedNumber) : undefined;
     if (foreign !== undefined) {
       this.#isWatching = false;
       this.#options.say(
@@ -140,7 +140,7 @@ export function newColumns(
  */
 export function existingColumns(
   table: string,
-  columns: readonly Column[],
+  columns: readonly CsvColumn[],
   first: CsvRecord,
   skipped: CsvRecord | undefined,
   options: HeaderOptions,
@@ -163,10 +163,10 @@ export function existingColumns(
 
 function columnsNamed(
   table: string,
-  columns: readonly Column[],
+  columns: readonly CsvColumn[],
   { fields, line }: CsvRecord,
   options: HeaderOptions,
-): Column[] {
+): CsvColumn[] {
   const named = fields.map(field => {
     const column =
       columns.find(({ name }) => fold(name) === fold(field)) ??

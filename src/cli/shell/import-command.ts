@@ -3,7 +3,7 @@
 import { stat } from 'node:fs/promises';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { counted } from '../../base/lib/counted.ts';
-import { importRecords, type ImportOptions } from './import.ts';
+import { importRecords, type CsvImportOptions } from './import.ts';
 import type { DecimalSign } from './import-numbers.ts';
 import { fileText } from './io.ts';
 import type { FormatSettings } from './modes.ts';
@@ -53,7 +53,7 @@ function separatorOfMode({ mode, separator }: FormatSettings): string | undefine
   return mode === 'tabs' ? '\t' : undefined;
 }
 
-interface Arguments extends Omit<ImportOptions, 'checkInterrupt' | 'say'> {
+interface Arguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'say'> {
   readonly file: string;
   readonly table: string;
   readonly encoding: string | undefined;

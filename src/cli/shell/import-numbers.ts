@@ -10,10 +10,13 @@ function pattern(group: string, decimal: string): RegExp {
   return new RegExp(String.raw`^[-+]?(?:\d+|\d{1,3}(?:[${group}${BLANKS}]\d{3})+)(?:${decimal}\d+)?$`);
 }
 
-const WRITTEN: Readonly<Record<DecimalSign, RegExp>> = { ',': pattern('.', ','), '.': pattern(',', String.raw`\.`) };
+const NUMBER_PATTERNS: Readonly<Record<DecimalSign, RegExp>> = {
+  ',': pattern('.', ','),
+  '.': pattern(',', String.raw`\.`),
+};
 
 /** These characters never occur in a number that SQLite accepts. */
-const FOREIGN = /[,\u00a0\u202f]/;
+const LOCALE_CHARACTERS = /[,\u00a0\u202f]/;
 
 /** Returns whether SQLite converts the text to a number in a numeric column. */
 export function isSqliteNumber(text: string): boolean {
@@ -21,8 +24,8 @@ export function isSqliteNumber(text: string): boolean {
 }
 
 /** Returns whether a value is a number that SQLite would store as text, such as 2,50. */
-export function isForeignNumber(value: string): boolean {
-  return FOREIGN.test(value) && Object.values(WRITTEN).some(written => written.test(value.trim()));
+export function isLocalizedNumber(value: string): boolean {
+  return LOCALE_CHARACTERS.test(value) && Object.values(NUMBER_PATTERNS).some(written => written.test(value.trim()));
 }
 
 /**
@@ -31,8 +34,8 @@ export function isForeignNumber(value: string): boolean {
  */
 export function numberText(value: string, decimal: DecimalSign | undefined): string {
   const text = value.trim();
-  if (decimal === undefined && !FOREIGN.test(text)) return value;
-  const possible = (Object.keys(WRITTEN) as DecimalSign[]).filter(sign => WRITTEN[sign].test(text));
+  if (decimal === undefined && !LOCALE_CHARACTERS.test(text)) return value;
+  const possible = (Object.keys(NUMBER_PATTERNS) as DecimalSign[]).filter(sign => NUMBER_PATTERNS[sign].test(text));
   if (decimal !== undefined && possible.includes(decimal)) {
     return text.replaceAll(decimal === ',' ? /[^-+\d,]/g : /[^-+\d.]/g, '').replace(',', '.');
   }

@@ -7,9 +7,15 @@ import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
 import { texts } from './dump.ts';
-import { existingColumns, newColumns, type Column, type HeaderOptions, type ImportColumns } from './import-columns.ts';
+import {
+  existingColumns,
+  newColumns,
+  type CsvColumn,
+  type HeaderOptions,
+  type ImportColumns,
+} from './import-columns.ts';
 
-export interface ImportOptions extends CsvOptions, HeaderOptions {
+export interface CsvImportOptions extends CsvOptions, HeaderOptions {
   /** The number of leading records to skip. */
   readonly skip: number;
   /** The number of rows per transaction, or 0 for a single transaction. */
@@ -29,7 +35,7 @@ export async function importRecords(
   session: SqlSession,
   table: string,
   text: AsyncIterable<string>,
-  options: ImportOptions,
+  options: CsvImportOptions,
 ): Promise<number> {
   const importer = new Importer(session, table, options);
   const isOwn = await session.begin();
@@ -65,7 +71,7 @@ export async function importRecords(
 class Importer {
   readonly #session: SqlSession;
   readonly #table: string;
-  readonly #options: ImportOptions;
+  readonly #options: CsvImportOptions;
   #columns: ImportColumns | undefined = undefined;
   #skipped = 0;
   #lastSkipped: CsvRecord | undefined = undefined;
@@ -78,7 +84,7 @@ class Importer {
   count = 0;
   committed = 0;
 
-  constructor(session: SqlSession, table: string, options: ImportOptions) {
+  constructor(session: SqlSession, table: string, options: CsvImportOptions) {
     this.#session = session;
     this.#table = table;
     this.#options = options;
@@ -156,7 +162,7 @@ class Importer {
     try {
       await this.#insert(rows.map(row => row.values));
     } catch (error) {
-      if (!isAboutValues(error)) throw error;
+      if (!isValueError(error)) throw error;
       for (const { line, values } of rows) {
         try {
           await this.#insert([values]);
@@ -169,7 +175,7 @@ class Importer {
     }
   }
 
-  async #existing(): Promise<Column[]> {
+  async #existing(): Promise<CsvColumn[]> {
     const rows = await texts(
       sql => this.#session.query(sql),
       `SELECT name, type FROM pragma_table_info(${quoteText(this.#table)})`,
@@ -188,7 +194,7 @@ class Importer {
 }
 
 /** Returns whether an error concerns a single row: a constraint violation, a type mismatch or unsendable text. */
-function isAboutValues(error: unknown): boolean {
+function isValueError(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return error.code === 'USAGE' || [SQLITE_CONSTRAINT, SQLITE_MISMATCH].includes((error.sqliteCode ?? 0) & 0xff);
 }

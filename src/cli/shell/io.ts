@@ -13,7 +13,7 @@ export class OutputClosed extends Error {
   override readonly name = 'OutputClosed';
 }
 
-export class Output {
+export class ShellOutput {
   readonly #stream: Writable;
   readonly isTerminal: boolean;
   #isClosed = false;
@@ -33,9 +33,9 @@ export class Output {
   }
 
   /** Creates or truncates a file. Rejects with DqliteError IO. */
-  static async toFile(path: string): Promise<Output> {
+  static async toFile(path: string): Promise<ShellOutput> {
     try {
-      return new Output((await open(path, 'w')).createWriteStream());
+      return new ShellOutput((await open(path, 'w')).createWriteStream());
     } catch (error) {
       throw new DqliteError('IO', `cannot write ${path}: ${systemText(error)}`, { cause: error });
     }

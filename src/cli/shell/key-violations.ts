@@ -4,7 +4,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { texts } from './dump.ts';
-import type { Query } from './session.ts';
+import type { ShellQuery } from './session.ts';
 
 /** Violation counts, keyed by description. */
 export type Violations = ReadonlyMap<string, number>;
@@ -12,7 +12,7 @@ export type Violations = ReadonlyMap<string, number>;
 const MAX_LISTED = 5;
 const KEYS = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
 
-export async function violationsIn(query: Query): Promise<Violations> {
+export async function violationsIn(query: ShellQuery): Promise<Violations> {
   const found = new Map<string, number>();
   for (const [child = ''] of await texts(query, `SELECT DISTINCT t.name FROM ${KEYS}`)) {
     try {
@@ -29,7 +29,7 @@ export async function violationsIn(query: Query): Promise<Violations> {
 }
 
 /** Describes the violations that have been added since `before`; undefined if there are none. */
-export async function newViolations(query: Query, before: Violations): Promise<string | undefined> {
+export async function newViolations(query: ShellQuery, before: Violations): Promise<string | undefined> {
   const found = [...(await violationsIn(query))].filter(([what, count]) => count > (before.get(what) ?? 0));
   const listed = found.slice(0, MAX_LISTED).map(([what, count]) => `${what} (${count})`);
   if (found.length > MAX_LISTED) listed.push(`${found.length - MAX_LISTED} more`);
@@ -37,7 +37,7 @@ export async function newViolations(query: Query, before: Violations): Promise<s
 }
 
 /** Returns a child table whose rows an ON DELETE action would delete or change if `parent` were dropped. */
-export async function childAtRisk(query: Query, parent: string): Promise<string | undefined> {
+export async function childAtRisk(query: ShellQuery, parent: string): Promise<string | undefined> {
   const name = `${quoteText(parent)} COLLATE NOCASE`;
   const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
   const keys = await texts(query, `SELECT t.name, k."from" FROM ${KEYS} AND ${actions}`);
@@ -49,12 +49,12 @@ export async function childAtRisk(query: Query, parent: string): Promise<string 
 }
 
 /** Returns the value of a boolean PRAGMA. */
-export async function isSet(query: Query, pragma: 'foreign_keys' | 'legacy_alter_table'): Promise<boolean> {
+export async function isSet(query: ShellQuery, pragma: 'foreign_keys' | 'legacy_alter_table'): Promise<boolean> {
   return (await texts(query, `SELECT '' FROM pragma_${pragma} WHERE ${pragma}`)).length > 0;
 }
 
 /** Returns whether a statement may have failed only because foreign keys are on. */
-export function isAboutKeys(error: unknown): error is DqliteError {
+export function isForeignKeyError(error: unknown): error is DqliteError {
   if (!(error instanceof DqliteError)) return false;
   const { sqliteCode, message } = error;
   if (sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY) return true;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { SqlValue } from './session.ts';
+import type { ShellValue } from './session.ts';
 import { formatter, type Mode } from './modes.ts';
 import { valueJson, valueText } from './values.ts';
 import { displayWidth, onOneLine, padEnd, withoutControls } from './width.ts';
@@ -32,7 +32,7 @@ test('escapes control characters instead of sending them to the terminal', () =>
 });
 
 test('formats each type of SQL value as text and as JSON', () => {
-  const values: [SqlValue, string, string][] = [
+  const values: [ShellValue, string, string][] = [
     [null, 'NULL', 'null'],
     [9223372036854775807n, '9223372036854775807', '9223372036854775807'],
     [5, '5.0', '5.0'],

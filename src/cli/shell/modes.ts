@@ -4,7 +4,7 @@
  * known, values are wrapped to fit.
  */
 
-import type { SqlValue } from './session.ts';
+import type { ShellValue } from './session.ts';
 import { displayWidth, onOneLine, padEnd, padStart, wrapped } from './width.ts';
 import { valueJson, valueSql, valueText } from './values.ts';
 import { isPlainName } from '../../base/sql/keywords.ts';
@@ -40,7 +40,7 @@ export interface FormatSettings {
 }
 
 export interface Formatter {
-  rows(rows: readonly (readonly SqlValue[])[]): string;
+  rows(rows: readonly (readonly ShellValue[])[]): string;
   /** Returns any buffered text. More rows may follow. */
   flush(): string;
   /** Returns the text after the last row. */
@@ -50,7 +50,7 @@ export interface Formatter {
 /** The number of rows used to determine column widths. */
 const WIDTH_ROWS = 100;
 /** If a column would have to shrink below this width, each value is printed on its own line instead. */
-const LEAST_WIDTH = 8;
+const MIN_WIDTH = 8;
 
 export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {
   switch (settings.mode) {
@@ -140,11 +140,11 @@ interface Cell {
 }
 
 /** Narrows the widest columns until all fit into `room`. Returns undefined if they would become too narrow. */
-function fitted(widths: readonly number[], room: number): readonly number[] | undefined {
+function fitWidths(widths: readonly number[], room: number): readonly number[] | undefined {
   let left = room;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
     const share = Math.floor(left / (widths.length - position));
-    if (width > share) return share < LEAST_WIDTH ? undefined : widths.map(own => Math.min(own, share));
+    if (width > share) return share < MIN_WIDTH ? undefined : widths.map(own => Math.min(own, share));
     left -= width;
   }
   return widths;
@@ -157,23 +157,23 @@ class Grid implements Formatter {
   readonly #settings: FormatSettings;
   readonly #style: Style;
   /** The screen width minus the borders. */
-  readonly #room: number;
-  #waiting: (readonly SqlValue[])[] = [];
+  readonly #availableWidth: number;
+  #waiting: (readonly ShellValue[])[] = [];
   #widths: readonly number[] | undefined = undefined;
   /** The fallback formatter, used if the screen is too narrow for a table. */
-  #instead: Formatter | undefined = undefined;
+  #fallback: Formatter | undefined = undefined;
 
   constructor(columns: readonly string[], settings: FormatSettings, style: Style) {
     const { left, between, right } = style;
     this.#columns = columns;
     this.#settings = settings;
     this.#style = style;
-    this.#room =
+    this.#availableWidth =
       (settings.screenWidth ?? Infinity) - left.length - right.length - between.length * (columns.length - 1);
   }
 
-  rows(rows: readonly (readonly SqlValue[])[]): string {
-    if (this.#instead !== undefined) return this.#instead.rows(rows);
+  rows(rows: readonly (readonly ShellValue[])[]): string {
+    if (this.#fallback !== undefined) return this.#fallback.rows(rows);
     if (this.#widths !== undefined) return this.#print(rows.map(row => this.#cells(row)));
     this.#waiting.push(...rows);
     return this.#waiting.length < WIDTH_ROWS ? '' : this.flush();
@@ -189,10 +189,10 @@ class Grid implements Formatter {
     const widths = header.map((cell, column) =>
       deciding.reduce((widest, row) => Math.max(widest, widthOf(row[column]!)), widthOf(cell)),
     );
-    this.#widths = fitted(widths, this.#room);
+    this.#widths = fitWidths(widths, this.#availableWidth);
     if (this.#widths === undefined) {
-      this.#instead = line(this.#columns, this.#settings);
-      return this.#instead.rows(waiting);
+      this.#fallback = line(this.#columns, this.#settings);
+      return this.#fallback.rows(waiting);
     }
     const { top, middle } = this.#style;
     return this.#rule(top) + this.#print([header]) + this.#rule(middle) + this.#print(rows);
@@ -203,7 +203,7 @@ class Grid implements Formatter {
     return this.#widths === undefined ? head : head + this.#rule(this.#style.bottom);
   }
 
-  #cells(row: readonly SqlValue[]): Cell[] {
+  #cells(row: readonly ShellValue[]): Cell[] {
     const { nullText = 'NULL' } = this.#settings;
     return row.map(value => {
       const isNumber = typeof value === 'bigint' || typeof value === 'number';
@@ -223,7 +223,7 @@ class Grid implements Formatter {
     const widths = this.#widths!;
     let text = '';
     for (const row of rows) {
-      const wrappedRow = this.#room === Infinity ? row : this.#wrapped(row);
+      const wrappedRow = this.#availableWidth === Infinity ? row : this.#wrapped(row);
       const height = wrappedRow.reduce((most, cell) => Math.max(most, cell.lines.length), 1);
       for (let line = 0; line < height; line++) {
         const cells = wrappedRow.map(({ lines, isNumber }, column) =>
@@ -238,7 +238,7 @@ class Grid implements Formatter {
   /** Wraps values that are wider than their columns, after letting them use any spare screen width. */
   #wrapped(row: readonly Cell[]): Cell[] {
     const widths = this.#widths!;
-    let free = widths.reduce((left, width) => left - width, this.#room);
+    let free = widths.reduce((left, width) => left - width, this.#availableWidth);
     return row.map((cell, column) => {
       const width = widths[column]!;
       const more = Math.min(Math.max(widthOf(cell) - width, 0), free);
@@ -249,7 +249,7 @@ class Grid implements Formatter {
 }
 
 /** Returns an unbuffered formatter. */
-function direct(header: string, row: (values: readonly SqlValue[]) => string): Formatter {
+function direct(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
   let isFirst = true;
   return {
     rows(rows) {
@@ -309,7 +309,7 @@ class Json implements Formatter {
     this.#names = columns.map(name => JSON.stringify(name));
   }
 
-  rows(rows: readonly (readonly SqlValue[])[]): string {
+  rows(rows: readonly (readonly ShellValue[])[]): string {
     return rows
       .map(row => {
         const fields = row.map((value, column) => `${this.#names[column]}:${valueJson(value)}`);

@@ -8,13 +8,13 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { texts } from './dump.ts';
 import { EarlierFailure } from './error.ts';
 import { newViolations, violationsIn, type Violations } from './key-violations.ts';
-import type { Query } from './session.ts';
+import type { ShellQuery } from './session.ts';
 import { SavepointStack } from '../../base/sql/savepoints.ts';
 
 /** The parts of the shell that run SQL. */
 export interface SqlRunner {
   readonly inTransaction: boolean;
-  readonly query: Query;
+  readonly query: ShellQuery;
   /** Runs a statement and prints its rows. */
   run(sql: string): Promise<void>;
   /** Runs statements and prints nothing. */
@@ -24,7 +24,7 @@ export interface SqlRunner {
 }
 
 /** The statement that could not run with foreign keys on. */
-export interface Obstacle {
+export interface BlockedStatement {
   readonly error: DqliteError;
   readonly where: string;
 }
@@ -35,7 +35,7 @@ const MAX_CHECKS = 100;
 const HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
 
-export const lastRowid = async (query: Query): Promise<string> =>
+export const lastRowid = async (query: ShellQuery): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
 /** The only way to set `last_insert_rowid()` from SQL is with an INSERT. */
@@ -44,20 +44,20 @@ export const settingRowid = (rowid: string): string =>
 
 export class PostponedCheck {
   readonly #shell: SqlRunner;
-  readonly #obstacle: Obstacle;
+  readonly #blocked: BlockedStatement;
   readonly #before: Violations;
   /** The transaction state as the script sees it. */
   readonly #script = new SavepointStack();
   #checks = 0;
 
-  private constructor(shell: SqlRunner, obstacle: Obstacle, before: Violations) {
+  private constructor(shell: SqlRunner, obstacle: BlockedStatement, before: Violations) {
     this.#shell = shell;
-    this.#obstacle = obstacle;
+    this.#blocked = obstacle;
     this.#before = before;
   }
 
   /** Rolls back any open transaction, where `PRAGMA foreign_keys` has no effect. The caller must replay it. */
-  static async begin(shell: SqlRunner, obstacle: Obstacle): Promise<PostponedCheck> {
+  static async begin(shell: SqlRunner, obstacle: BlockedStatement): Promise<PostponedCheck> {
     await shell.rollback();
     const before = await violationsIn(shell.query);
     try {
@@ -102,7 +102,7 @@ export class PostponedCheck {
   /** Commits if the violations are resolved. Otherwise rolls back, and throws the error of the original statement. */
   async end(): Promise<void> {
     const shell = this.#shell;
-    const { error, where } = this.#obstacle;
+    const { error, where } = this.#blocked;
     try {
       // Losing the leader also ends the transaction.
       const mayCommit = shell.inTransaction && !this.#script.isOpen;

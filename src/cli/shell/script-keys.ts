@@ -14,9 +14,16 @@ import { isTransactionControl, scanSql } from '../../base/sql/statements.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
 import { foreignKeysSetting } from '../../base/sql/pragma.ts';
-import { childAtRisk, isAboutKeys, isSet, newViolations, violationsIn, type Violations } from './key-violations.ts';
+import {
+  childAtRisk,
+  isForeignKeyError,
+  isSet,
+  newViolations,
+  violationsIn,
+  type Violations,
+} from './key-violations.ts';
 import { lastRowid, PostponedCheck, settingRowid, type SqlRunner } from './postponed-check.ts';
-import { tableDefinition, type TableDefinition } from './statement.ts';
+import { tableDefinition, type TableDdl } from './statement.ts';
 
 interface Runner extends SqlRunner {
   readonly options: { readonly foreignKeys: boolean | undefined };
@@ -46,7 +53,7 @@ export class ScriptKeys {
   readonly #shell: Runner;
   readonly #scopes: Scope[] = [];
   /** The value that the script has set with `PRAGMA foreign_keys`. */
-  #wanted: boolean | undefined = undefined;
+  #requested: boolean | undefined = undefined;
   #definesTables = false;
   #postponed: PostponedCheck | undefined = undefined;
   /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
@@ -75,7 +82,7 @@ export class ScriptKeys {
   /** Must be called when a script begins. */
   enter(): void {
     if (this.#scopes.push({}) > 1) return;
-    this.#wanted = this.#steps = this.#unchecked = undefined;
+    this.#requested = this.#steps = this.#unchecked = undefined;
     this.#definesTables = false;
   }
 
@@ -83,7 +90,7 @@ export class ScriptKeys {
   async leave(isGood: boolean): Promise<void> {
     const { isDump, before } = this.#scopes.pop()!;
     if (isDump === true && before !== undefined && this.#postponed === undefined) {
-      this.#wanted = before.wanted;
+      this.#requested = before.wanted;
       this.#toRestore = before.areOn;
       await this.restore();
     }
@@ -122,7 +129,7 @@ export class ScriptKeys {
 
   /** Must be called when the shell has opened another database. */
   opened(): void {
-    this.#wanted = this.#toRestore = undefined;
+    this.#requested = this.#toRestore = undefined;
     for (const scope of this.#scopes) delete scope.before;
   }
 
@@ -171,9 +178,9 @@ export class ScriptKeys {
 
   async #set(areOn: boolean): Promise<void> {
     await this.settle();
-    this.#scopes.at(-1)!.before ??= { areOn: await isSet(this.#shell.query, 'foreign_keys'), wanted: this.#wanted };
+    this.#scopes.at(-1)!.before ??= { areOn: await isSet(this.#shell.query, 'foreign_keys'), wanted: this.#requested };
     if (!areOn) this.#unchecked ??= { before: await violationsIn(this.#shell.query) };
-    this.#wanted = areOn;
+    this.#requested = areOn;
     await this.#shell.setForeignKeys(areOn);
   }
 
@@ -181,7 +188,7 @@ export class ScriptKeys {
   #changes(definesTable: boolean): void {
     this.#definesTables ||= definesTable;
     for (const scope of this.#scopes) scope.isDump ??= definesTable;
-    if (this.#wanted === false && this.#unchecked !== undefined)
+    if (this.#requested === false && this.#unchecked !== undefined)
       this.#unchecked.isDump ??= this.#scopes.at(-1)!.isDump!;
   }
 
@@ -192,7 +199,7 @@ export class ScriptKeys {
       await step(false);
       this.#record(length, step);
     } catch (error) {
-      if (!this.#mayPostpone || !isAboutKeys(error) || !(await isSet(shell.query, 'foreign_keys'))) throw error;
+      if (!this.#mayPostpone || !isForeignKeyError(error) || !(await isSet(shell.query, 'foreign_keys'))) throw error;
       const steps = this.#steps!;
       this.#postponed = await PostponedCheck.begin(shell, { error, where });
       // Only the first value is restored, because the replayed statements may get other rowids.
@@ -203,7 +210,7 @@ export class ScriptKeys {
   }
 
   get #isAutomatic(): boolean {
-    return this.#wanted === undefined && this.#postponed === undefined;
+    return this.#requested === undefined && this.#postponed === undefined;
   }
 
   /** False with `.bail off`, where a failure of this statement must not roll back later ones. */
@@ -233,9 +240,9 @@ export class ScriptKeys {
   }
 
   /** Rejects statements that would silently damage child tables. */
-  async #guard({ verb, table }: TableDefinition): Promise<void> {
+  async #guard({ verb, table }: TableDdl): Promise<void> {
     const { query } = this.#shell;
-    if (verb === 'CREATE' || this.#wanted === false) return;
+    if (verb === 'CREATE' || this.#requested === false) return;
     if (!(await this.#lock(table)) || !(await isSet(query, 'foreign_keys'))) return;
     const details = { sqliteCode: SQLITE_CONSTRAINT_FOREIGNKEY, hint: DROP_HINT };
     if (verb === 'RENAME') {
@@ -245,7 +252,7 @@ export class ScriptKeys {
     }
     const child = await childAtRisk(query, table);
     if (child === undefined) return;
-    if (this.#wanted === true) return this.#shell.say(`(DROP TABLE ${table} deletes or changes rows of ${child})\n`);
+    if (this.#requested === true) return this.#shell.say(`(DROP TABLE ${table} deletes or changes rows of ${child})\n`);
     throw new DqliteError(
       'SQLITE',
       'DROP TABLE would delete or change rows in tables that reference this one',

@@ -4,7 +4,7 @@ import { scanSql } from '../../base/sql/statements.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
 import { calledCounter, firstWords } from '../../base/sql/words.ts';
 import { linesOf } from './io.ts';
-import { StatementSplitter, type Statement } from './splitter.ts';
+import { StatementSplitter, type SplitStatement } from './splitter.ts';
 import type { Shell } from './shell.ts';
 
 /** Commands that users know from other shells. None of them is valid SQL. */
@@ -39,14 +39,14 @@ function isFileSetting(sql: string): boolean {
   return pragma?.value !== undefined && FILE_SETTINGS.has(pragma.name);
 }
 
-export class Script {
+export class ShellScript {
   readonly #shell: Shell;
   /** The name for error messages; undefined for interactive input or a command-line argument. */
   readonly #name: string | undefined;
   #splitter = new StatementSplitter();
   #lineNumber = 0;
   /** Statements waiting to be sent as a batch. */
-  #waiting: Statement[] = [];
+  #waiting: SplitStatement[] = [];
   #waitingLength = 0;
 
   constructor(shell: Shell, name: string | undefined) {
@@ -149,7 +149,7 @@ export class Script {
   }
 
   /** Runs a statement, or adds it to the batch. */
-  async #take(statement: Statement): Promise<boolean> {
+  async #take(statement: SplitStatement): Promise<boolean> {
     if (!this.#mayWait(statement.sql)) return (await this.#flush()) && this.#run(statement);
     this.#waiting.push(statement);
     this.#waitingLength += statement.sql.length;
@@ -184,7 +184,7 @@ export class Script {
     return true;
   }
 
-  #run({ sql, line }: Statement): Promise<boolean> {
+  #run({ sql, line }: SplitStatement): Promise<boolean> {
     const where = this.#where(line);
     const work = async (): Promise<void> => {
       if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptKeys.run(sql, where);

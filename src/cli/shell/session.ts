@@ -18,19 +18,19 @@ import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 
 /** INTEGERs are bigints and REALs are numbers. BOOLEANs are returned as the stored integers. */
-export type SqlValue = Exclude<Value, boolean | Date>;
+export type ShellValue = Exclude<Value, boolean | Date>;
 
-export interface Rows {
+export interface ShellRows {
   readonly columns: readonly string[];
   /** The rows in batches, as they arrive. The server waits until the next batch is requested. */
-  readonly batches: AsyncIterable<SqlValue[][]>;
+  readonly batches: AsyncIterable<ShellValue[][]>;
 }
 
-export type Query = (sql: string) => Promise<Rows>;
+export type ShellQuery = (sql: string) => Promise<ShellRows>;
 
 /** The result of a statement: its rows, or the number of changed rows. */
-export interface Outcome {
-  readonly rows?: Rows;
+export interface ShellResult {
+  readonly rows?: ShellRows;
   readonly changed?: number;
 }
 
@@ -41,7 +41,7 @@ export function isInterrupted(error: unknown): boolean {
   return error instanceof DqliteError && (error.code === 'ABORTED' || error.sqliteCode === SQLITE_INTERRUPT);
 }
 
-export async function* inTurn<T>(...items: readonly T[]): AsyncGenerator<T> {
+export async function* asyncItems<T>(...items: readonly T[]): AsyncGenerator<T> {
   yield* items;
 }
 
@@ -98,7 +98,7 @@ export class SqlSession {
   }
 
   /** Runs a user's statement. The caller must read all rows, or call `return`. */
-  async run(sql: string): Promise<Outcome> {
+  async run(sql: string): Promise<ShellResult> {
     const plan = new Plan(sql);
     const { first } = plan;
     if (plan.givesRows && !first.returning) {
@@ -107,7 +107,7 @@ export class SqlSession {
     }
     const { columns, rows, rowsAffected } = await this.#collectFrom(plan);
     if (first.returning) {
-      return { rows: { columns: columns.map(({ name }) => name), batches: inTurn(rows as SqlValue[][]) } };
+      return { rows: { columns: columns.map(({ name }) => name), batches: asyncItems(rows as ShellValue[][]) } };
     }
     return first.kind === 'change' ? { changed: rowsAffected } : {};
   }
@@ -169,13 +169,13 @@ export class SqlSession {
   }
 
   /** Runs a query. The caller must read all rows, or call `return`. */
-  query(sql: string): Promise<Rows> {
+  query(sql: string): Promise<ShellRows> {
     return this.#open(new Plan(sql));
   }
 
-  async #open(plan: Plan): Promise<Rows> {
+  async #open(plan: Plan): Promise<ShellRows> {
     const bound = { plan, parameters: [] };
-    return (await openBatches(this.#session, bound, STORED, this.#cancellation())) as Rows;
+    return (await openBatches(this.#session, bound, STORED, this.#cancellation())) as ShellRows;
   }
 
   async #collect(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {

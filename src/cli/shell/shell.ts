@@ -15,11 +15,11 @@ import {
 } from '../../base/lib/sqlite-codes.ts';
 import { firstWords } from '../../base/sql/words.ts';
 import { counted } from '../../base/lib/counted.ts';
-import { EarlierFailure, hintFor, marked, placeOf } from './error.ts';
-import { Output, OutputClosed } from './io.ts';
+import { EarlierFailure, hintFor, underlined, errorSpan } from './error.ts';
+import { ShellOutput, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';
 import { planLines } from './plan.ts';
-import { isInterrupted, SqlSession, type Outcome, type Rows } from './session.ts';
+import { isInterrupted, SqlSession, type ShellResult, type ShellRows } from './session.ts';
 import { ScriptKeys } from './script-keys.ts';
 import { withoutControls } from './width.ts';
 
@@ -32,7 +32,7 @@ export interface ShellOptions {
   readonly host: Host;
   readonly servers: readonly string[];
   readonly database: string;
-  readonly output: Output;
+  readonly output: ShellOutput;
   /** Prints errors and notices. */
   readonly say: (text: string) => void;
   readonly mode: Mode;
@@ -77,7 +77,7 @@ export class Shell {
   database: string;
   format: FormatSettings;
   /** Where results are printed: standard output, or the file set by `.output`. */
-  output: Output;
+  output: ShellOutput;
   /** Whether `output` was set by `.once`. */
   isOutputForOne = false;
   isTimed = false;
@@ -100,7 +100,7 @@ export class Shell {
   #interrupts = 0;
   /** Aborts the running command. */
   #stop = new AbortController();
-  #patience: NodeJS.Timeout | undefined = undefined;
+  #interruptTimer: NodeJS.Timeout | undefined = undefined;
 
   constructor(options: ShellOptions) {
     this.options = options;
@@ -182,11 +182,11 @@ export class Shell {
 
   /** Warns an interactive user if the database does not exist yet, since its name may be misspelled. */
   async warnOfNewDatabase(): Promise<void> {
-    const absent = this.options.isInteractive ? await this.#absence() : undefined;
+    const absent = this.options.isInteractive ? await this.#missingDatabaseHint() : undefined;
     if (absent !== undefined) this.say(`(${absent})\n`);
   }
 
-  async #absence(): Promise<string | undefined> {
+  async #missingDatabaseHint(): Promise<string | undefined> {
     const absent = await absentDatabase(this.cluster, this.database);
     return absent && `${absent.message}: ${absent.hint}`;
   }
@@ -210,7 +210,7 @@ export class Shell {
       this.#session?.close();
     } else {
       this.#stop.abort();
-      this.#patience = setTimeout(
+      this.#interruptTimer = setTimeout(
         () => this.say('(the statement is still running; press Ctrl-C again to close the connection)\n'),
         PATIENCE_MS,
       );
@@ -239,7 +239,7 @@ export class Shell {
     this.isOutputForOne = false;
     if (output !== this.output) await output.end();
     if (file === undefined) return;
-    this.output = await Output.toFile(file);
+    this.output = await ShellOutput.toFile(file);
     this.isOutputForOne = forOne;
   }
 
@@ -249,13 +249,13 @@ export class Shell {
   }
 
   /** Runs a query for a command. */
-  readonly query = async (sql: string): Promise<Rows> => {
+  readonly query = async (sql: string): Promise<ShellRows> => {
     this.checkInterrupt();
     return (await this.session()).query(sql);
   };
 
   /** Prints rows in the current mode. */
-  async show({ columns, batches }: Rows): Promise<void> {
+  async show({ columns, batches }: ShellRows): Promise<void> {
     const { output } = this;
     const { isInteractive } = this.options;
     const format = formatter(columns, { ...this.format, screenWidth: output.columns });
@@ -302,7 +302,7 @@ export class Shell {
       return false;
     } finally {
       this.#isRunning = isInner;
-      clearTimeout(this.#patience);
+      clearTimeout(this.#interruptTimer);
       if (isTimed && this.isTimed) this.say(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
     }
   }
@@ -326,7 +326,7 @@ export class Shell {
     );
   }
 
-  async #showPlan({ batches }: Rows): Promise<void> {
+  async #showPlan({ batches }: ShellRows): Promise<void> {
     const steps = [];
     for await (const rows of batches) {
       for (const [id, parent, , detail] of rows)
@@ -346,7 +346,7 @@ export class Shell {
     return (await this.session()).runTogether(statements);
   }
 
-  async #run(sql: string): Promise<Outcome> {
+  async #run(sql: string): Promise<ShellResult> {
     const session = await this.session();
     try {
       return await session.run(sql);
@@ -371,7 +371,7 @@ export class Shell {
     } else {
       const code = error.sqliteCode === undefined || error.sqliteCode <= 1 ? '' : ` (${error.sqliteCode})`;
       this.say(`Error${where}: ${error.message}${code}\n`);
-      if (sql !== undefined) await this.#mark(sql, error.message);
+      if (sql !== undefined) await this.#underlineError(sql, error.message);
       // NOT_LEADER needs no hint, because the shell reconnects automatically.
       const hint =
         error.code === 'NOT_LEADER'
@@ -379,7 +379,7 @@ export class Shell {
           : (HINTS.get(error.sqliteCode ?? 0) ??
             hintFor(error.message) ??
             error.hint ??
-            (NO_TABLE.test(error.message) ? await this.#absence() : undefined));
+            (NO_TABLE.test(error.message) ? await this.#missingDatabaseHint() : undefined));
       if (hint !== undefined) this.say(`  hint: ${hint}\n`);
     }
     if (this.#session?.isLostBy(error) === true) {
@@ -390,11 +390,11 @@ export class Shell {
     }
   }
 
-  async #mark(sql: string, message: string): Promise<void> {
+  async #underlineError(sql: string, message: string): Promise<void> {
     try {
       const session = this.#session;
-      const place = await placeOf(sql, message, async text => session?.complaintAbout(text));
-      if (place !== undefined) this.say(`${marked(sql, place)}\n`);
+      const place = await errorSpan(sql, message, async text => session?.complaintAbout(text));
+      if (place !== undefined) this.say(`${underlined(sql, place)}\n`);
     } catch {
       // The underline is optional. If the connection is broken, the next statement reports it.
     }

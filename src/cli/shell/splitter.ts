@@ -6,7 +6,7 @@
 import { stageAfter, type Stage } from '../../base/sql/statements.ts';
 import { endOfQuoted, tokenAt } from '../../base/sql/tokens.ts';
 
-export interface Statement {
+export interface SplitStatement {
   /** The text from the first token to the semicolon. The last statement may omit the semicolon. */
   readonly sql: string;
   /** The 1-based line number of the first token in the whole input. */
@@ -16,7 +16,7 @@ export interface Statement {
 export class StatementSplitter {
   /** The part of the statement that came from earlier chunks. */
   #before: string[] = [];
-  #piece = '';
+  #chunk = '';
   /** The scan position in the current chunk. */
   #position = 0;
   /** The offset of the next newline in the current chunk. Infinity if there is none. */
@@ -40,31 +40,31 @@ export class StatementSplitter {
 
   /** The text of the incomplete statement. */
   get pending(): string {
-    return this.#stage === 'none' ? '' : [...this.#before, this.#piece.slice(this.#start)].join('');
+    return this.#stage === 'none' ? '' : [...this.#before, this.#chunk.slice(this.#start)].join('');
   }
 
   /** Adds a chunk of complete lines, or the final line. Call it only after `next` has returned undefined. */
   push(piece: string): void {
-    if (this.#stage !== 'none') this.#before.push(this.#piece.slice(this.#start));
-    this.#piece = piece;
+    if (this.#stage !== 'none') this.#before.push(this.#chunk.slice(this.#start));
+    this.#chunk = piece;
     this.#position = 0;
     this.#findLineEnd(0);
     this.#start = 0;
   }
 
   /** Returns the next complete statement. */
-  next(): Statement | undefined {
-    while (this.#position < this.#piece.length) {
+  next(): SplitStatement | undefined {
+    while (this.#position < this.#chunk.length) {
       if (this.#open !== undefined) {
-        const end = endOfQuoted(this.#piece, this.#position, this.#open);
+        const end = endOfQuoted(this.#chunk, this.#position, this.#open);
         if (end !== -1) this.#open = undefined;
-        this.#moveTo(end === -1 ? this.#piece.length : end);
+        this.#moveTo(end === -1 ? this.#chunk.length : end);
         continue;
       }
-      const token = tokenAt(this.#piece, this.#position);
+      const token = tokenAt(this.#chunk, this.#position);
       this.#open = token.open;
       if (token.kind !== 'space' && token.kind !== 'comment') {
-        const stage = stageAfter(this.#stage, this.#piece, token);
+        const stage = stageAfter(this.#stage, this.#chunk, token);
         if (stage === 'end') {
           this.#moveTo(token.end);
           return this.#take();
@@ -81,12 +81,12 @@ export class StatementSplitter {
   }
 
   /** Returns the last statement, if it has no semicolon. */
-  rest(): Statement | undefined {
+  rest(): SplitStatement | undefined {
     if (this.#stage === 'none') {
       this.#open = undefined;
       return undefined;
     }
-    this.#position = this.#piece.length;
+    this.#position = this.#chunk.length;
     return this.#take();
   }
 
@@ -99,12 +99,12 @@ export class StatementSplitter {
   }
 
   #findLineEnd(from: number): void {
-    const at = this.#piece.indexOf('\n', from);
+    const at = this.#chunk.indexOf('\n', from);
     this.#lineEnd = at === -1 ? Infinity : at;
   }
 
-  #take(): Statement {
-    const sql = [...this.#before, this.#piece.slice(this.#start, this.#position)].join('').trimEnd();
+  #take(): SplitStatement {
+    const sql = [...this.#before, this.#chunk.slice(this.#start, this.#position)].join('').trimEnd();
     this.#before = [];
     this.#start = this.#position;
     this.#stage = 'none';

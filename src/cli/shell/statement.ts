@@ -3,7 +3,7 @@
 import { foldUpper, unquoted } from '../../base/sql/quote.ts';
 import { firstWords } from '../../base/sql/words.ts';
 
-export interface TableDefinition {
+export interface TableDdl {
   readonly verb: 'CREATE' | 'DROP' | 'RENAME';
   readonly table: string;
 }
@@ -15,7 +15,7 @@ const DEFINITIONS = [
 ] as const;
 
 /** Returns undefined unless the statement creates, drops or renames a table that is not temporary. */
-export function tableDefinition(sql: string): TableDefinition | undefined {
+export function tableDefinition(sql: string): TableDdl | undefined {
   const words = firstWords(sql, 9);
   const text = foldUpper(words.map(({ keyword }) => keyword || '?').join(' '));
   for (const [verb, pattern] of DEFINITIONS) {

@@ -1,7 +1,7 @@
 /** Converts values to text. */
 
 import { quoteText } from '../../base/sql/quote.ts';
-import type { SqlValue } from './session.ts';
+import type { ShellValue } from './session.ts';
 
 function hex(bytes: Uint8Array): string {
   return `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`;
@@ -17,7 +17,7 @@ function realText(value: number): string {
 }
 
 /** Formats a value for display or CSV. Blobs are written as SQL literals. */
-export function valueText(value: SqlValue, nullText: string): string {
+export function valueText(value: ShellValue, nullText: string): string {
   if (value === null) return nullText;
   if (typeof value === 'string') return value;
   if (typeof value === 'number') return realText(value);
@@ -27,7 +27,7 @@ export function valueText(value: SqlValue, nullText: string): string {
 /**
  * Returns a value as JSON. Integers keep all digits. An infinite REAL becomes a number that is too large for a double.
  */
-export function valueJson(value: SqlValue): string {
+export function valueJson(value: ShellValue): string {
   if (value === null) return 'null';
   if (typeof value === 'string') return JSON.stringify(value);
   if (typeof value === 'number') return Number.isFinite(value) ? realText(value) : value > 0 ? '1e999' : '-1e999';
@@ -35,7 +35,7 @@ export function valueJson(value: SqlValue): string {
 }
 
 /** Returns a value as SQL. */
-export function valueSql(value: SqlValue): string {
+export function valueSql(value: ShellValue): string {
   if (typeof value === 'string') return quoteText(value);
   if (typeof value === 'number' && !Number.isFinite(value)) return value > 0 ? '9e999' : '-9e999';
   return valueText(value, 'NULL');

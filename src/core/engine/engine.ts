@@ -18,7 +18,7 @@ import { decodeCommand, isFork, type FramesCommand } from '../disk-format/index.
 import { ReplicatedDatabase } from './database/database.ts';
 import { ChangeIndex } from './database/change-index.ts';
 import { DatabaseImage } from './database/database-image.ts';
-import { Catalog, type DatabaseSize } from './database/catalog.ts';
+import { DatabaseCatalog, type DatabaseSize } from './database/catalog.ts';
 import { Flusher } from './database/flusher.ts';
 import { Forks } from './database/forks.ts';
 import { whenAllPassed, type LockBarrier } from './database/lock-barrier.ts';
@@ -70,7 +70,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   recordedBytes = 0;
   readonly options: EngineOptions;
   readonly pool: PagePool = new PagePool();
-  readonly catalog: Catalog = new Catalog(this.pool, key => this.#newDatabase(key), isSystemDatabase);
+  readonly catalog: DatabaseCatalog = new DatabaseCatalog(this.pool, key => this.#newDatabase(key), isSystemDatabase);
   readonly changeIndex: ChangeIndex = new ChangeIndex(this.catalog);
   readonly flusher: Flusher = new Flusher(this);
   readonly forks: Forks = new Forks(this);

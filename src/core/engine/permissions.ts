@@ -33,13 +33,13 @@ export const EVERYBODY = 'everybody';
 export const NODE = 'node';
 
 export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
-export type Permission = (typeof PERMISSIONS)[number];
+export type PermissionLevel = (typeof PERMISSIONS)[number];
 
 /** Numeric permission levels. Each level includes the lower ones. */
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
 /** What the client tries to do, for the error message. */
-const ACTIONS: Readonly<Record<Permission, string>> = {
+const ACTIONS: Readonly<Record<PermissionLevel, string>> = {
   read: 'read',
   write: 'write to',
   owner: 'change the schema of',
@@ -53,7 +53,7 @@ export interface PermissionGrant {
   readonly name: string;
   /** An empty string means all databases. */
   readonly database: string;
-  readonly right: Permission;
+  readonly right: PermissionLevel;
 }
 
 export interface PermissionState {
@@ -131,12 +131,12 @@ export class Permissions {
   }
 
   /** Returns the error for a client that lacks a permission on a database, or undefined. */
-  refusal(client: string, key: string, right: Permission): SqlError | undefined {
+  refusal(client: string, key: string, right: PermissionLevel): SqlError | undefined {
     return this.levelOf(client, key) >= LEVEL[right] ? undefined : accessDenied(key, right);
   }
 
   /** Throws SqlError if the client lacks a permission on a database. */
-  check(client: string, key: string, right: Permission): void {
+  check(client: string, key: string, right: PermissionLevel): void {
     const refusal = this.refusal(client, key, right);
     if (refusal !== undefined) throw refusal;
   }
@@ -220,7 +220,7 @@ function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
 }
 
 /** The error for a client that lacks a permission. `key` is the database name as a byte string. */
-export function accessDenied(key: string, right: Permission): SqlError {
+export function accessDenied(key: string, right: PermissionLevel): SqlError {
   const name = decodeUtf8(keyBytes(key));
   const what = right === 'admin' ? 'the cluster' : `the database ${JSON.stringify(name)}`;
   return new SqlError(SQLITE_PERM, `this client has no right to ${ACTIONS[right]} ${what}`);

@@ -5,9 +5,9 @@
 
 import { assert } from '../../base/lib/assert.ts';
 import { DecodeError, encodeUtf8, Reader, textLength, Writer } from '../../base/lib/bytes.ts';
+import type { ServerRole } from '../../protocol/report.ts';
 
-/** Voters vote and can lead. Standbys receive the log but do not vote. Spares do not receive it. */
-export type ServerRole = 'voter' | 'standby' | 'spare';
+export type { ServerRole };
 
 export interface RaftServer {
   /** Never 0. */

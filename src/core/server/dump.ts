@@ -15,23 +15,23 @@ const WAL_SUFFIX = encodeUtf8('-wal');
 /** A response that is sent in chunks: rows or a dump. Unless `mayStop` is set, only a disconnect can cut it short. */
 export type ChunkSource = Omit<RowSource, 'whenSendable'>;
 
-export type DumpedDatabase = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
+export type DumpSource = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'release'>;
 
 export class DumpStream implements ChunkSource {
-  readonly #image: DumpedDatabase;
+  readonly #image: DumpSource;
   readonly #pages: Iterator<Uint8Array>;
   /** A dump is one message, which must be complete. */
   readonly mayStop = false;
   #started = false;
 
   /** Throws SqlError if there is no database. */
-  static of(image: DumpedDatabase | undefined): DumpStream {
+  static of(image: DumpSource | undefined): DumpStream {
     if (image === undefined) throw new SqlError(DQLITE_NOTFOUND, 'database does not exists');
     return new DumpStream(image);
   }
 
   /** Takes over the image: `close` releases it. */
-  private constructor(image: DumpedDatabase) {
+  private constructor(image: DumpSource) {
     this.#image = image;
     this.#pages = image.pages();
   }

@@ -6,7 +6,7 @@ import type { Clock, Connection } from '../../base/host/types.ts';
 import type { Writer } from '../../base/lib/bytes.ts';
 import type { WireRequest, WireResponse } from '../../protocol/wire/index.ts';
 import type { MembershipChange, Configuration, RaftEntry, RaftErrorCode, ServerId } from '../raft/index.ts';
-import type { DumpedDatabase } from './dump.ts';
+import type { DumpSource } from './dump.ts';
 import type { Leases } from './leases.ts';
 import type { ProtocolHandler } from './stream.ts';
 
@@ -35,7 +35,7 @@ export interface GatewayNode {
     /** Must be called before the engine opens a database. */
     prepare(key: string): void;
     /** Returns undefined if the database is not in the archive. */
-    image(key: string): DumpedDatabase | undefined;
+    image(key: string): DumpSource | undefined;
   };
   /** Undefined for a restore point. */
   readonly feeds?: Feeds;

@@ -85,7 +85,7 @@ export function chooseCluster(
   const [newest] = candidates;
   const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
-      hint: waysOut(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
+      hint: remedies(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
     });
   if (!autoRestore) {
     if (newest === undefined) return undefined;
@@ -146,7 +146,7 @@ function describe(cluster: ArchivedCluster): string {
   return `cluster ${shortId(cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
 }
 
-function waysOut(
+function remedies(
   location: string,
   likely: ArchivedCluster,
   obstacles: readonly ArchivedCluster[],

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { nodeHost } from '../../base/host/index.ts';
 import type { Files } from '../../base/host/types.ts';
-import { finishGivingUp } from './damaged-directory.ts';
+import { finishDiscarding } from './damaged-directory.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
 
 const FOLDER = 'damaged-7';
@@ -33,8 +33,8 @@ test('the next startup finishes moving damaged files aside if the previous one w
     const idFile = await IdFile.open(files, directory);
     await idFile.write({ id: 5n, address: 'a:1' }, { state: 'joining', aside: FOLDER });
 
-    await assert.rejects(finishGivingUp(killedAfter(count), directory), /killed/);
-    await finishGivingUp(files, directory);
+    await assert.rejects(finishDiscarding(killedAfter(count), directory), /killed/);
+    await finishDiscarding(files, directory);
     assert.deepEqual(readdirSync(path.join(directory, FOLDER)).sort(), DATA);
     const left = readdirSync(directory).filter(name => !name.includes('lock') && !name.endsWith('.new'));
     assert.deepEqual(left.sort(), [FOLDER, 'dqlite-node-id', 'mine.txt']);

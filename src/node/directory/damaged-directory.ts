@@ -13,7 +13,7 @@ import type { NodeOptions } from '../options.ts';
 
 /** Note in `dqlite-node-id`: this node may have asked its cluster to remove it. Written before the request. */
 const LEAVING = 'leaving';
-/** Note in `dqlite-node-id`: the folder that the files are being moved to. */
+/** Note in `dqlite-node-id`: the subdirectory that the files are being moved to. */
 const NOTE = 'aside';
 /** Files in which go-dqlite's application layer describes the old node. */
 const APPLICATION_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
@@ -22,7 +22,7 @@ const APPLICATION_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join
  * Removes the node from its cluster and moves its files aside, so that the next start joins. If the cluster does not
  * remove the node, rejects with `damage` and the reason, and leaves all files where they are.
  */
-export async function giveUpData(
+export async function discardData(
   host: Host,
   options: NodeOptions,
   servers: readonly string[],
@@ -47,27 +47,27 @@ export async function giveUpData(
       const message = `${damage.message}. The other members did not remove this node: ${messageOf(error)}`;
       throw new DqliteError('DAMAGED', message, { cause: damage, hint: damage.hint });
     }
-    const folder = `damaged-${Math.floor(clock.wallMs())}`;
-    // If the process ends from here on, `finishGivingUp` moves the remaining files at the next start.
+    const subdirectory = `damaged-${Math.floor(clock.wallMs())}`;
+    // If the process ends from here on, `finishDiscarding` moves the remaining files at the next start.
     await idFile.write(
       { id: options.id ?? randomId(random), address },
-      { state: 'joining', [LEAVING]: undefined, [NOTE]: folder },
+      { state: 'joining', [LEAVING]: undefined, [NOTE]: subdirectory },
     );
-    await moveAside(files, directory, idFile, folder);
-    const fields = { error: damage.message, files: files.join(directory, folder) };
+    await moveAside(files, directory, idFile, subdirectory);
+    const fields = { error: damage.message, files: files.join(directory, subdirectory) };
     logger.warn(fields, 'the data of this node is damaged: it was moved aside, and the node joins its cluster anew');
   } finally {
     await lock.release();
   }
 }
 
-/** Moves the remaining files aside if an earlier start was interrupted in `giveUpData`. */
-export async function finishGivingUp(files: Files, directory: string): Promise<void> {
-  const folder = await interrupted(files, directory);
-  if (folder === undefined) return;
+/** Moves the remaining files aside if an earlier start was interrupted in `discardData`. */
+export async function finishDiscarding(files: Files, directory: string): Promise<void> {
+  const subdirectory = await interrupted(files, directory);
+  if (subdirectory === undefined) return;
   const lock = await files.lock(directory);
   try {
-    await moveAside(files, directory, await IdFile.open(files, directory), folder);
+    await moveAside(files, directory, await IdFile.open(files, directory), subdirectory);
   } finally {
     await lock.release();
   }
@@ -83,8 +83,8 @@ async function interrupted(files: Files, directory: string): Promise<string | un
   }
 }
 
-async function moveAside(files: Files, directory: string, idFile: IdFile, folder: string): Promise<void> {
-  const target = files.join(directory, folder);
+async function moveAside(files: Files, directory: string, idFile: IdFile, subdirectory: string): Promise<void> {
+  const target = files.join(directory, subdirectory);
   await files.makeDirectory(target);
   for (const name of await files.list(directory)) {
     if (!isDirectoryFile(name) && !APPLICATION_FILES.includes(name)) continue;

@@ -8,14 +8,14 @@ import { test } from 'node:test';
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { IdFile } from '../../core/replica/id-file.ts';
-import { beginningOf, knownSelf, warnOfSecondCluster, type Beginning } from './identity.ts';
+import { startModeOf, storedIdentity, warnOfSecondCluster, type StartMode } from './identity.ts';
 import type { NodeOptions } from '../options.ts';
 
 type Given = Partial<NodeOptions> & { readonly isEmpty?: boolean; readonly file?: string; readonly info?: bigint };
 
 const JOINING = '5 a:1\nstate joining\n';
 
-const CASES: readonly (readonly [Given, Beginning | RegExp])[] = [
+const CASES: readonly (readonly [Given, StartMode | RegExp])[] = [
   [{}, 'found'],
   [{ id: 1n }, 'found'],
   [{ id: 5n }, /is empty: node 5 may have lost its data/],
@@ -46,8 +46,8 @@ test('startup accepts or rejects each combination of directory state and options
     rmSync(name, { force: true });
     if (file !== undefined) writeFileSync(name, file);
     const idFile = await IdFile.open(nodeHost().files, directory);
-    const begin = (): Beginning =>
-      beginningOf(
+    const begin = (): StartMode =>
+      startModeOf(
         { address: 'a:1', directory, ...options },
         isEmpty,
         idFile,
@@ -70,7 +70,9 @@ test('the error for a changed node address explains how to keep the data', async
     if (file !== undefined) writeFileSync(name, file);
     const idFile = await IdFile.open(nodeHost().files, directory);
     try {
-      knownSelf({ address: 'new:1', directory, ...options }, idFile, undefined, { servers: VOTERS.slice(0, members) });
+      storedIdentity({ address: 'new:1', directory, ...options }, idFile, undefined, {
+        servers: VOTERS.slice(0, members),
+      });
     } catch (error) {
       return (error as DqliteError).hint!;
     }

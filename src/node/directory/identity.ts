@@ -23,10 +23,10 @@ import type { NodeOptions } from '../options.ts';
  * - `wait`: the node was never a member, as its operator promises. It answers the leader that adds it.
  * - `continue`: the node goes on with the data in the directory.
  */
-export type Beginning = 'found' | 'join' | 'wait' | 'continue';
+export type StartMode = 'found' | 'join' | 'wait' | 'continue';
 
 /** Decides what to do with a directory. `isEmpty`: its log has no entries. Throws DqliteError CONFIGURATION. */
-export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): Beginning {
+export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): StartMode {
   const { directory, id } = options;
   const state = idFile.note('state');
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
@@ -68,7 +68,7 @@ export function beginningOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
 /** Returns the id for a node whose directory has none yet. */
 export function newId(
   { id }: NodeOptions,
-  beginning: Beginning,
+  beginning: StartMode,
   noted: ServerId | undefined,
   random: Random,
 ): ServerId {
@@ -87,7 +87,7 @@ export function randomId(random: Random): ServerId {
  * Returns id and address of the node that a directory with a log belongs to. Throws DqliteError CONFIGURATION if the
  * options name another node, or if nothing shows that the directory belongs to this node.
  */
-export function knownSelf(
+export function storedIdentity(
   options: NodeOptions,
   idFile: IdFile,
   info: Info | undefined,

@@ -45,7 +45,7 @@ export async function moveIfNeeded(
   const former = formerOf(idFile) ?? self;
   // A spare has no log, and the log of a new member may end before the entry that adds it.
   const listed = findServer(configuration, former.id)?.address ?? former.address;
-  if (listed !== former.address || !canSpare(configuration, former)) return;
+  if (listed !== former.address || !hasQuorumWithout(configuration, former)) return;
   const { runsAt } = await import('../../client/cluster/index.ts');
   if (await runsAt(host, former.address, former.id)) {
     throw new DqliteError(
@@ -81,7 +81,7 @@ function endMove(address: string, idFile: IdFile, configuration: Configuration):
 }
 
 /** Whether the other voters are a majority. */
-function canSpare({ servers }: Configuration, { id }: Identity): boolean {
+function hasQuorumWithout({ servers }: Configuration, { id }: Identity): boolean {
   const voters = servers.filter(({ role }) => role === 'voter');
   const others = voters.filter(voter => voter.id !== id);
   return voters.length === 0 || others.length > voters.length / 2;

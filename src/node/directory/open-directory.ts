@@ -13,9 +13,9 @@ import { Raft, type Configuration, type LoadedState } from '../../core/raft/inde
 import { bindingOf, newClusterId } from '../../core/replica/index.ts';
 import { restoreAlone } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
-import { tryHttp } from '../http-access.ts';
+import { checkHttpStart } from '../http-access.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
-import { beginningOf, knownSelf, newId, warnOfSecondCluster, type Beginning } from './identity.ts';
+import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
 import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
@@ -24,7 +24,7 @@ import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../optio
 export const LEASES = 'leases';
 export const NO_LEASES = 'none';
 
-export interface Parts {
+export interface NodeParts {
   readonly options: NodeOptions;
   readonly host: Host;
   readonly logger: Logger;
@@ -38,16 +38,16 @@ export interface Parts {
 }
 
 /** What is known before the consensus core exists. */
-interface Opened extends Pick<Parts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
+interface OpenedFiles extends Pick<NodeParts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
   readonly info: Info | undefined;
 }
 
-interface Approved extends Pick<Opened, 'info' | 'idFile'> {
-  readonly beginning: Beginning;
+interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
+  readonly beginning: StartMode;
 }
 
 /** Rejects with DqliteError. Otherwise the caller must close the log. */
-export async function openDirectory(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<Parts> {
+export async function openDirectory(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<NodeParts> {
   const { host } = encryption;
   const { clock, files } = host;
   const { directory } = options;
@@ -69,7 +69,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     });
   }
   const mustHaveData = names.includes(PAGES) && !(await mayAwaitSnapshot(options, host));
-  let approved: Approved | undefined;
+  let approved: CheckedFiles | undefined;
   const approve = async (found: ExistingLog): Promise<void> => {
     approved = await checkStart({ options, host, logger, encryption }, found);
   };
@@ -96,21 +96,21 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
 
 /** Makes all checks that can refuse a readable directory or the options. Changes no file (design rules, "Refused starts"). */
 async function checkStart(
-  { options, host, logger, encryption }: Pick<Parts, 'options' | 'host' | 'logger' | 'encryption'>,
+  { options, host, logger, encryption }: Pick<NodeParts, 'options' | 'host' | 'logger' | 'encryption'>,
   { files, isNew, state }: ExistingLog,
-): Promise<Approved> {
+): Promise<CheckedFiles> {
   const info = await readInfo(files, options);
   const idFile = await IdFile.open(files, options.directory);
   encryption.checkForgotten(options, idFile);
-  const beginning = beginningOf(options, isNew, idFile, info);
+  const beginning = startModeOf(options, isNew, idFile, info);
   if (beginning === 'continue') {
     await moveIfNeeded(options, host, logger, idFile, configurationOf(state));
-    knownSelf(options, idFile, info, configurationOf(state));
+    storedIdentity(options, idFile, info, configurationOf(state));
   } else {
     await encryption.checkExposure(options);
   }
   await tryAddress(host, options.bind ?? options.address);
-  await tryHttp(options.http, options.insecure === true);
+  await checkHttpStart(options.http, options.insecure === true);
   const archive = archiveOf(options);
   if (archive !== undefined) await openLocation(host, archive);
   return { info, idFile, beginning };
@@ -145,7 +145,7 @@ export async function closeAfterError<T>(log: Log, directory: string, work: () =
 
 async function newEngine(
   limits: EngineOptions,
-  { host, logger, directory }: Pick<Parts, 'host' | 'logger'> & { readonly directory: string },
+  { host, logger, directory }: Pick<NodeParts, 'host' | 'logger'> & { readonly directory: string },
   pages: PageStorage,
 ): Promise<Engine> {
   const { clock, random, sameBytes, threads, temporaryFile } = host;
@@ -174,8 +174,8 @@ async function newEngine(
  * log entry or the restored snapshot.
  */
 async function begin(
-  beginning: Exclude<Beginning, 'continue'>,
-  { options, host, logger, log, idFile, info, encryption }: Opened,
+  beginning: Exclude<StartMode, 'continue'>,
+  { options, host, logger, log, idFile, info, encryption }: OpenedFiles,
 ): Promise<void> {
   const { random } = host;
   const { address, directory } = options;
@@ -199,10 +199,13 @@ async function begin(
 }
 
 /** Creates the consensus core from the log. Rejects with DqliteError if the log belongs to another node. */
-async function loadCore({ options, host, logger, log, idFile, info }: Opened, limits: EngineOptions): Promise<Raft> {
+async function loadCore(
+  { options, host, logger, log, idFile, info }: OpenedFiles,
+  limits: EngineOptions,
+): Promise<Raft> {
   const state = await log.loadState();
   const configuration = configurationOf(state);
-  const self = knownSelf(options, idFile, info, configuration);
+  const self = storedIdentity(options, idFile, info, configuration);
   // The directory is a copy of another node's, made after `recover`.
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
   warnOfSecondCluster(options, configuration, logger);

@@ -7,7 +7,7 @@ import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { HttpMemory } from './memory.ts';
 import { object, type Fields } from './shape.ts';
-import { Turns } from './turns.ts';
+import { TimeSlicer } from './time-slicer.ts';
 
 const MIB = 1024 * 1024;
 /** Limit for one body that is read into memory. */
@@ -89,7 +89,7 @@ export async function withJson(
       pieces.push(piece);
     }
     held.complete();
-    const turns = new Turns(memory.clock);
+    const turns = new TimeSlicer(memory.clock);
     const body = parsed(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
     // If parsing was slow, let other requests run first.
     await turns.next();

@@ -5,7 +5,7 @@ import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, UnreadResponse, type UnreadResponses } from '../../core/engine/index.ts';
 import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
-import type { Output } from './statement.ts';
+import type { JsonOutput } from './statement.ts';
 
 const MIB = 1024 * 1024;
 const MAX_BYTES = 64 * MIB;
@@ -20,7 +20,7 @@ function takeWriter(): Writer {
   return writer;
 }
 
-export class Buffered implements Output {
+export class Buffered implements JsonOutput {
   readonly writer: Writer = takeWriter();
   readonly #unread: UnreadResponse;
 

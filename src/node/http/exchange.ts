@@ -22,7 +22,7 @@ export interface Exchange {
 }
 
 /** The header that carries the read token, both in responses and in requests for local reads. */
-export const SEEN_HEADER = 'dqlite-seen';
+export const READ_TOKEN_HEADER = 'dqlite-seen';
 
 export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
@@ -30,7 +30,7 @@ export function sendText({ response }: Exchange, status: number, text: string, t
 
 export function sendJson({ response, seen }: Exchange, writer: Writer): void {
   const body = writer.written();
-  const headers = { 'content-type': 'application/json', 'content-length': body.length, [SEEN_HEADER]: seen() };
+  const headers = { 'content-type': 'application/json', 'content-length': body.length, [READ_TOKEN_HEADER]: seen() };
   response.writeHead(200, headers).end(body);
 }
 
@@ -72,7 +72,7 @@ export function endResponse({ request, response }: Pick<Exchange, 'request' | 'r
 }
 
 /** Answers the opening handshake of a WebSocket with an error. */
-export function refuseUpgrade(socket: Duplex, failure: Failure): void {
+export function rejectUpgrade(socket: Duplex, failure: Failure): void {
   const { status } = failure;
   const body = bodyOf(failure);
   const headers = Object.entries(headersOf(failure, body)).map(([name, value]) => `${name}: ${String(value)}`);
@@ -85,20 +85,20 @@ export function refuseUpgrade(socket: Duplex, failure: Failure): void {
  * SqliteError, and sends nothing, if too many bytes wait for clients to read them. Rejects with Failure if the client
  * disconnects.
  */
-export async function sendPiece(response: ServerResponse, writer: Writer, unread: UnreadResponse): Promise<void> {
+export async function sendChunk(response: ServerResponse, writer: Writer, unread: UnreadResponse): Promise<void> {
   unread.grow(writer.offset);
   try {
     // Send a copy, because the response may need the memory longer than this function.
     const isTaken = response.write(writer.copy());
     writer.clear();
-    if (!isTaken) await taken(response);
+    if (!isTaken) await whenFlushed(response);
   } finally {
     unread.set(0);
   }
 }
 
 /** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
-function taken(response: ServerResponse): Promise<void> {
+function whenFlushed(response: ServerResponse): Promise<void> {
   return new Promise((resolve, reject) => {
     const gone = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
     if (response.destroyed) return gone();

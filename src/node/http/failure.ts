@@ -26,13 +26,13 @@ export class Failure extends Error {
   }
 
   /** Returns the error as a field of a response. */
-  get report(): Report {
+  get report(): ErrorBody {
     const { message, code, extendedCode } = this;
     return extendedCode === undefined ? { message, code } : { message, code, extended_code: extendedCode };
   }
 }
 
-export interface Report {
+export interface ErrorBody {
   readonly message: string;
   readonly code: string;
   readonly extended_code?: string;
@@ -54,7 +54,7 @@ export const outcomeUnknown = (reason: string): Failure =>
   new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
 /** The leader failed while processing a forwarded request. */
-export class LeaderGone extends Failure {
+export class LeaderLost extends Failure {
   constructor(address: string) {
     const { code, message, status } = outcomeUnknown(
       `the connection to the leader ${address} was lost while the leader was processing the request`,

@@ -7,7 +7,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Clock, Timer } from '../../base/host/types.ts';
 import type { AppliedIndex } from '../../base/lib/applied-index.ts';
 import { formatToken, isForeign, parseToken } from '../../protocol/read-token.ts';
-import { SEEN_HEADER } from './exchange.ts';
+import { READ_TOKEN_HEADER } from './exchange.ts';
 import { Failure } from './failure.ts';
 
 export interface ReplicaState {
@@ -48,7 +48,7 @@ export class FollowerReads {
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */
   async serves({ headers }: IncomingMessage): Promise<boolean> {
     this.#noteReader();
-    const { [SEEN_HEADER]: seen } = headers;
+    const { [READ_TOKEN_HEADER]: seen } = headers;
     const token = typeof seen === 'string' ? parseToken(seen) : undefined;
     const written = token === undefined || isForeign(token, this.#state.clusterId) ? 0 : token.index;
     const { leaderCommit = 0, applied } = this.#state;

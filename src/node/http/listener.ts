@@ -17,7 +17,7 @@ import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { EVERYBODY } from '../../core/engine/index.ts';
 import { Access } from './access.ts';
 import { consoleFile, consoleFileName } from '../console/index.ts';
-import { refuseUpgrade, SEEN_HEADER, sendFailure } from './exchange.ts';
+import { rejectUpgrade, READ_TOKEN_HEADER, sendFailure } from './exchange.ts';
 import { Failure, failureOf } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 import type { HttpService } from './service.ts';
@@ -96,14 +96,14 @@ export class HttpListener {
     this.#server = serverFor(options, isInsecure);
     this.#service = service;
     this.#access = new Access(options, isInsecure);
-    this.#server.on('request', (request, response) => this.#answer(request, response));
+    this.#server.on('request', (request, response) => this.#respond(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#server.on('connection', () => this.#accepted++);
     this.#server.maxConnections = MAX_CONNECTIONS;
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse): void {
-    if (this.#held !== undefined) return void this.#held.push(() => this.#answer(request, response));
+  #respond(request: IncomingMessage, response: ServerResponse): void {
+    if (this.#held !== undefined) return void this.#held.push(() => this.#respond(request, response));
     this.#track(request, response);
     useOriginForm(request);
     const page = request.method === 'GET' ? consoleFileName(request.url ?? '/', request.headers.accept) : undefined;
@@ -124,7 +124,7 @@ export class HttpListener {
       if (this.#access.hasTokens && request.headers.origin !== undefined) {
         // Any origin is safe, because clients authenticate with a token that browsers never send automatically.
         response.setHeader('access-control-allow-origin', '*');
-        response.setHeader('access-control-expose-headers', SEEN_HEADER);
+        response.setHeader('access-control-expose-headers', READ_TOKEN_HEADER);
         if (request.method === 'OPTIONS') return void response.writeHead(204, preflight(request)).end();
       }
       if (this.#isStopping && request.url === '/ready')
@@ -145,7 +145,7 @@ export class HttpListener {
       if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
       this.#access.check(request, true);
     } catch (error) {
-      return refuseUpgrade(socket, failureOf(error));
+      return rejectUpgrade(socket, failureOf(error));
     }
     return this.#service.upgrade(request, socket, head, this.#access);
   }

@@ -15,11 +15,11 @@ import { forwardedUser, peerOf, type Access } from './access.ts';
 import { withJson } from './body.ts';
 import { Buffered } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
-import { refuseUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
-import { Failure, failureOf, LeaderGone, Misdirected, NoHttp } from './failure.ts';
+import { rejectUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
+import { Failure, failureOf, LeaderLost, Misdirected, NoHttp } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
-import { fingerprintOf, type Endpoint } from './plain/fingerprint.ts';
-import { cursor, pipeline, single, type StreamKeeper } from './hrana/pipeline.ts';
+import { fingerprintOf, type SqlRoute } from './plain/fingerprint.ts';
+import { cursor, pipeline, single, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
 import type { Loss } from './hrana/loss.ts';
 import { Leadership, NO_BODY } from './forwarding/leadership.ts';
@@ -27,25 +27,25 @@ import { HttpMemory } from './memory.ts';
 import { streamChanges } from './plain/changes.ts';
 import { keyOf, once } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
-import { Operators, type OperatedNode } from './admin/operators.ts';
-import { answerPast, type PastReader } from './admin/point-in-time.ts';
+import { AdminRoutes, type AdminNode } from './admin/routes.ts';
+import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { PlainSql } from './plain/requests.ts';
 import { mayReadLocally, onlyReads, runsSql } from './forwarding/repeatable.ts';
-import { processFigures, type ProcessFigures } from './admin/process.ts';
+import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { text, type Fields } from './shape.ts';
 import { Sockets } from './hrana/sockets.ts';
 import { sharedCall } from './shared-call.ts';
-import { holderOf, lossElsewhere, Streams, type Lease } from './hrana/streams.ts';
-import { Turns } from './turns.ts';
+import { holderOf, remoteLoss, Streams, type StreamLease } from './hrana/streams.ts';
+import { TimeSlicer } from './time-slicer.ts';
 
 /** What the HTTP endpoint needs from the node. */
-export interface HttpNode extends OperatedNode {
+export interface HttpNode extends AdminNode {
   readonly logger: Logger;
   /** Undefined if the node has no archive. */
-  readonly past: PastReader | undefined;
+  readonly past: HistoryReader | undefined;
   /** Returns the metrics of this node in Prometheus' text format. */
-  metrics(process: ProcessFigures): Promise<string>;
+  metrics(process: ProcessMetrics): Promise<string>;
   /** Resolves with the state of the whole cluster as JSON. */
   status(): Promise<string>;
   readonly replica: ReplicaState;
@@ -66,7 +66,7 @@ export class HttpService {
   readonly #inner: http.Server;
   readonly #members = new Set<ConnectionStream>();
   readonly #feedClients = new Set<Exchange>();
-  readonly #operators: Operators;
+  readonly #operators: AdminRoutes;
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
 
@@ -77,7 +77,7 @@ export class HttpService {
     this.#streams = new Streams(node.id, node.clock);
     this.#memory = new HttpMemory(node.clock);
     this.#leadership = new Leadership(node);
-    this.#operators = new Operators(node, this.#leadership, this.#memory);
+    this.#operators = new AdminRoutes(node, this.#leadership, this.#memory);
     this.#status = sharedCall(() => node.status());
     this.#followerReads = new FollowerReads(node.replica, node.clock);
     this.#inner = http.createServer({ requestTimeout: 0 }, (request, response) => {
@@ -124,7 +124,7 @@ export class HttpService {
       const target = (): ReturnType<Leadership['find']> => this.#leadership.find(access === undefined);
       this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
     } catch (error) {
-      refuseUpgrade(socket, failureOf(error));
+      rejectUpgrade(socket, failureOf(error));
     }
   }
 
@@ -182,7 +182,7 @@ export class HttpService {
         });
       case 'POST past':
         return withJson(exchange, this.#memory, ({ fields }) =>
-          answerPast(exchange, engine, this.#node.past, first, fields),
+          handleHistory(exchange, engine, this.#node.past, first, fields),
         );
       case 'POST execute':
         return this.#plain(exchange, first, 'execute');
@@ -221,7 +221,7 @@ export class HttpService {
         });
       }
       case 'metrics':
-        return this.#node.metrics(processFigures()).then(text => send(text, 'text/plain; version=0.0.4'));
+        return this.#node.metrics(processMetrics()).then(text => send(text, 'text/plain; version=0.0.4'));
       case 'status':
         return this.#status().then(status => send(status, 'application/json'));
       default:
@@ -298,9 +298,9 @@ export class HttpService {
       try {
         if (await this.#leadership.forward(exchange, address, body)) return;
       } catch (error) {
-        if (!(error instanceof LeaderGone) || !onlyReads(fields)) throw error;
+        if (!(error instanceof LeaderLost) || !onlyReads(fields)) throw error;
       }
-      return atLeader(lossElsewhere(baton, `cannot reach ${address}, the node that holds the stream`, 502));
+      return atLeader(remoteLoss(baton, `cannot reach ${address}, the node that holds the stream`, 502));
     });
   }
 
@@ -309,9 +309,9 @@ export class HttpService {
     { response }: Exchange,
     stream: HranaStream,
     database: string,
-    serve: (keeper: StreamKeeper) => Promise<void>,
+    serve: (keeper: StreamHolder) => Promise<void>,
   ): Promise<void> {
-    let lease: Lease | undefined;
+    let lease: StreamLease | undefined;
     const gone = (): void => stream.disconnected();
     response.once('close', gone);
     try {
@@ -322,7 +322,7 @@ export class HttpService {
           lease = this.#streams.keep(stream, database, state, interrupt);
           return lease.baton;
         },
-        turns: new Turns(this.#node.clock),
+        turns: new TimeSlicer(this.#node.clock),
         unread: this.#node.engine.unread,
         // Clients append `v2/pipeline` to the base URL.
         baseUrl: this.#baseUrl && new URL(`${encodeURIComponent(database)}/`, this.#baseUrl).href,
@@ -369,7 +369,7 @@ export class HttpService {
     for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
   }
 
-  #plain(exchange: Exchange, database: string, endpoint: Endpoint, isReader = false): Promise<void> {
+  #plain(exchange: Exchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
     return withJson(exchange, this.#memory, async ({ fields, json, body }) => {
@@ -384,7 +384,7 @@ export class HttpService {
           const output = Buffered.for(exchange, engine.unread);
           const sql = new PlainSql(session, clock, json);
           const serve = (): Promise<void> => sql[endpoint](fields, output);
-          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new Turns(clock));
+          const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new TimeSlicer(clock));
           await (key === undefined ? serve() : once(sql, { key, fingerprint, run: serve }, output));
           sendJson(exchange, output.writer);
         } finally {

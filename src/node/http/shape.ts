@@ -7,26 +7,26 @@ const MAX_ITEMS = 1_000_000;
 
 export type Fields = Readonly<Record<string, unknown>>;
 
-function wrong(name: string, wanted: string): Failure {
+function invalidField(name: string, wanted: string): Failure {
   return new Failure('REQUEST_INVALID', `"${name}" in the request must be ${wanted}`);
 }
 
 export function object(value: unknown, name: string): Fields {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw wrong(name, 'an object');
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) throw invalidField(name, 'an object');
   return value as Fields;
 }
 
 /** Returns a list. A field that is missing or null counts as an empty list. */
 export function list(fields: Fields, name: string): readonly unknown[] {
   const value = fields[name] ?? [];
-  if (!Array.isArray(value)) throw wrong(name, 'an array');
+  if (!Array.isArray(value)) throw invalidField(name, 'an array');
   if (value.length > MAX_ITEMS) throw new Failure('LIMIT', `"${name}" has more than ${MAX_ITEMS} items`, 413);
   return value;
 }
 
 export function text(fields: Fields, name: string): string {
   const value = fields[name];
-  if (typeof value !== 'string') throw wrong(name, 'a string');
+  if (typeof value !== 'string') throw invalidField(name, 'a string');
   return wellFormed(value);
 }
 
@@ -38,14 +38,14 @@ export function wellFormed(value: string): string {
 }
 
 /** Returns a boolean field that defaults to true. */
-export function isWanted(fields: Fields, name: string): boolean {
+export function flagOrTrue(fields: Fields, name: string): boolean {
   const value = fields[name] ?? true;
-  if (typeof value !== 'boolean') throw wrong(name, 'true or false');
+  if (typeof value !== 'boolean') throw invalidField(name, 'true or false');
   return value;
 }
 
 export function integer(fields: Fields, name: string): number {
   const value = fields[name];
-  if (!Number.isSafeInteger(value)) throw wrong(name, 'an integer');
+  if (!Number.isSafeInteger(value)) throw invalidField(name, 'an integer');
   return value as number;
 }

@@ -14,7 +14,7 @@ import {
 } from '../../core/engine/index.ts';
 
 /** Receives the JSON of results. */
-export interface Output {
+export interface JsonOutput {
   readonly writer: Writer;
   /** Called after each piece of a result. Resolves when more may be written, rejects if the result cannot be sent. */
   flush(): Promise<void> | void;
@@ -28,7 +28,7 @@ export interface StatementRequest {
   readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }
 
-export interface Effect {
+export interface WriteResult {
   /** Whether the statement has columns. Without columns, nothing is written to the output. */
   readonly hasRows: boolean;
   readonly affectedRows: number;
@@ -38,15 +38,20 @@ export interface Effect {
 export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 
 /** The rows of a result are produced in pieces of about this many bytes. Other clients have their turn in between. */
-const PIECE_SIZE = 64 * 1024;
+const CHUNK_SIZE = 64 * 1024;
 
 /** Runs one request. Rejects with SqliteError, or with the error of `flush`. */
-export function run(session: Session, clock: Clock, request: StatementRequest, output: Output): Promise<Effect> {
+export function run(
+  session: Session,
+  clock: Clock,
+  request: StatementRequest,
+  output: JsonOutput,
+): Promise<WriteResult> {
   return new Promise((resolve, reject) => {
     const { mode, parameters, style, compiled } = request;
     const form = { parameters, style, compiled };
     const before = session.counters.totalChanges;
-    const effect = (hasRows: boolean): Effect => {
+    const effect = (hasRows: boolean): WriteResult => {
       const { totalChanges, changes, lastInsertId } = session.counters;
       return { hasRows, affectedRows: totalChanges === before ? 0 : changes, lastInsertId };
     };
@@ -80,13 +85,13 @@ export function sendable(source: Pick<RowSource, 'whenSendable'>): Promise<void>
   );
 }
 
-async function fetchRows(source: RowSource, clock: Clock, output: Output): Promise<void> {
+async function fetchRows(source: RowSource, clock: Clock, output: JsonOutput): Promise<void> {
   const { writer } = output;
   let isDone = false;
   let failure: unknown = undefined;
   const fill = (): void => {
     try {
-      isDone = source.fill(writer, writer.offset + PIECE_SIZE);
+      isDone = source.fill(writer, writer.offset + CHUNK_SIZE);
     } catch (error) {
       isDone = true;
       failure = error;

@@ -1,7 +1,7 @@
 /** The metrics of a node in Prometheus' text format 0.0.4, with base units and names by its conventions. */
 
 import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
-import type { ProcessFigures } from '../http/index.ts';
+import type { ProcessMetrics } from '../http/index.ts';
 import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { Observations } from './observations.ts';
 
@@ -53,7 +53,7 @@ export function exposition(
   report: NodeReport,
   isHealthy: boolean | undefined,
   observed: Observations,
-  process: ProcessFigures,
+  process: ProcessMetrics,
 ): string {
   const to = new Exposition();
   const { metrics, members, version, id, address } = report;
@@ -105,7 +105,7 @@ export function exposition(
   return to.text;
 }
 
-function writeProcess(to: Exposition, process: ProcessFigures): void {
+function writeProcess(to: Exposition, process: ProcessMetrics): void {
   to.gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', process.residentBytes);
   to.gauge(
     'process_start_time_seconds',

@@ -4,16 +4,16 @@ import type { Archiver } from '../../recovery/archive/index.ts';
 import { bytesText } from '../../base/lib/bytes-text.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import type { Replica } from '../../core/replica/index.ts';
-import type { Parts } from '../directory/open-directory.ts';
+import type { NodeParts } from '../directory/open-directory.ts';
 import { initialWitness } from '../witness.ts';
 
-interface Inspected extends Parts {
+interface InspectedNode extends NodeParts {
   readonly replica: Replica;
   readonly archiver: Archiver | undefined;
 }
 
 /** Runs for every status request, so it reads only what the parts already know. */
-export function findingsOf(node: Inspected): Finding[] {
+export function findingsOf(node: InspectedNode): Finding[] {
   const findings: Finding[] = [];
   findings.push(...node.replica.storageFindings);
   findings.push(...(node.archiver?.findings ?? []));
@@ -48,7 +48,7 @@ function witnessFindings(
 }
 
 /** A freeze checks the members once, and an older one can be promoted or added later. Only the leader knows their versions. */
-function freezeFindings({ raft, engine }: Parts): Finding[] {
+function freezeFindings({ raft, engine }: NodeParts): Finding[] {
   const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.freezes === false);
   if (older.length === 0 || engine.permissions.frozen.length === 0) return [];
   const addresses = older.map(({ address }) => address).join(', ');
@@ -56,7 +56,7 @@ function freezeFindings({ raft, engine }: Parts): Finding[] {
   return [{ kind: 'freeze-not-enforced', severity: 'problem', message }];
 }
 
-function heldSpaceFinding({ bytes, reads, oldestMs }: NonNullable<Parts['engine']['heldSpace']>): Finding {
+function heldSpaceFinding({ bytes, reads, oldestMs }: NonNullable<NodeParts['engine']['heldSpace']>): Finding {
   const message =
     `long reads keep up to ${bytesText(bytes)} of old pages on disk (reads: ${reads}, oldest: ${Math.round(oldestMs / 1000)} s): ` +
     'end idle transactions and unfinished queries, or the node cancels the oldest when the disk is nearly full';

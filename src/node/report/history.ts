@@ -2,7 +2,7 @@
 
 import type { Timer } from '../../base/host/types.ts';
 import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
-import type { Parts } from '../directory/open-directory.ts';
+import type { NodeParts } from '../directory/open-directory.ts';
 import type { Observations } from './observations.ts';
 import type { StorageMeter } from './storage.ts';
 
@@ -28,8 +28,8 @@ const COLUMNS = [
   'cacheMisses',
 ] as const;
 
-export class History {
-  readonly #parts: Parts;
+export class MetricHistory {
+  readonly #parts: NodeParts;
   readonly #observations: Observations;
   readonly #storage: StorageMeter;
   /** A ring: row `count` is at `count % ROWS`. */
@@ -39,7 +39,7 @@ export class History {
   #readsBefore = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(parts: Parts, observations: Observations, storage: StorageMeter) {
+  constructor(parts: NodeParts, observations: Observations, storage: StorageMeter) {
     this.#storage = storage;
     this.#parts = parts;
     this.#observations = observations;

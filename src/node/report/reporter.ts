@@ -6,12 +6,12 @@ import { VERSION } from '../../base/lib/version.ts';
 import type { RaftServer } from '../../core/raft/index.ts';
 import type { Followers, Replica, ReplicaEvent } from '../../core/replica/index.ts';
 import type { Leases } from '../../core/server/index.ts';
-import type { Parts } from '../directory/open-directory.ts';
+import type { NodeParts } from '../directory/open-directory.ts';
 import { rolesOf } from '../options.ts';
 import { findingsOf } from './findings.ts';
 import type { StorageMeter } from './storage.ts';
 
-interface Reported extends Parts {
+interface ReportedNode extends NodeParts {
   readonly followers: Followers;
   readonly replica: Replica;
   readonly joiner: Joiner | undefined;
@@ -22,20 +22,20 @@ interface Reported extends Parts {
 }
 
 export class Reporter {
-  readonly #of: Reported;
+  readonly #node: ReportedNode;
   #leaderSinceMs: number;
 
-  constructor(of: Reported) {
-    this.#of = of;
+  constructor(of: ReportedNode) {
+    this.#node = of;
     this.#leaderSinceMs = of.host.clock.monotonicMs();
   }
 
   noted(event: ReplicaEvent): void {
-    if (event.kind === 'leader') this.#leaderSinceMs = this.#of.host.clock.monotonicMs();
+    if (event.kind === 'leader') this.#leaderSinceMs = this.#node.host.clock.monotonicMs();
   }
 
   report(): NodeReport {
-    const { options, host, raft, engine, encryption, replica, archiver } = this.#of;
+    const { options, host, raft, engine, encryption, replica, archiver } = this.#node;
     const { leader } = raft;
     const nowMs = host.clock.monotonicMs();
     return {
@@ -55,10 +55,10 @@ export class Reporter {
       archiveFormat: ARCHIVE_FORMAT,
       witness: replica.witness.state,
       pageDamage: replica.pageDamage,
-      applications: this.#of.leases.status(),
+      applications: this.#node.leases.status(),
       supervises: options.supervisedApplication,
       isStandalone: options.isStandalone,
-      findings: findingsOf(this.#of),
+      findings: findingsOf(this.#node),
       metrics: this.metrics(),
     };
   }
@@ -66,11 +66,11 @@ export class Reporter {
   /** Asks all members for their state. */
   async status(): Promise<ClusterStatus> {
     const { clusterStatus } = await import('../../client/cluster/index.ts');
-    return clusterStatus(this.#of.host, this.#of.options.join ?? [], this.report());
+    return clusterStatus(this.#node.host, this.#node.options.join ?? [], this.report());
   }
 
   metrics(): NodeMetrics {
-    const { raft, replica, engine, storage, connectionCount } = this.#of;
+    const { raft, replica, engine, storage, connectionCount } = this.#node;
     const { pool, sqlite } = engine;
     const { slabs } = pool;
     return {
@@ -92,7 +92,7 @@ export class Reporter {
   }
 
   #member({ id, address, role }: RaftServer, nowMs: number): MemberReport {
-    const { raft, log, followers } = this.#of;
+    const { raft, log, followers } = this.#node;
     const progress = raft.progress?.get(id);
     if (progress === undefined) return { id, address, role };
     const { match, heardMs } = progress;
@@ -105,7 +105,7 @@ export class Reporter {
 
   /** Why this node belongs to no cluster yet; undefined if it belongs to one. */
   get #waits(): string | undefined {
-    const { raft, replica, joiner } = this.#of;
+    const { raft, replica, joiner } = this.#node;
     const { id, address, configuration } = raft;
     // A node that moves to another address has a configuration, but is no member yet.
     if (configuration.servers.length > 0 && !replica.isNew) return undefined;

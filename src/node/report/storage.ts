@@ -2,14 +2,14 @@
 
 import type { StorageMetrics } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
-import type { Parts } from '../directory/open-directory.ts';
+import type { NodeParts } from '../directory/open-directory.ts';
 
 /** Also short enough that the 32-bit counters of the page file do not wrap. */
 const INTERVAL_MS = 10_000;
 const SLOT_BYTES = 4096;
 
 export class StorageMeter {
-  readonly #parts: Parts;
+  readonly #parts: NodeParts;
   #cacheHits = 0;
   #cacheMisses = 0;
   #disk = { diskBytes: 0, diskFreeBytes: 0 };
@@ -18,7 +18,7 @@ export class StorageMeter {
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
-  constructor(parts: Parts) {
+  constructor(parts: NodeParts) {
     this.#parts = parts;
   }
 

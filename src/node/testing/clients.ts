@@ -9,7 +9,7 @@ import {
   type ConnectionHandlers,
   type Timer,
 } from '../../base/host/index.ts';
-import { Connections, Machine } from './machine.ts';
+import { Connections, TestMachine } from './machine.ts';
 
 /** How often to check whether a client still waits. */
 const POLL_MS = 20;
@@ -33,7 +33,7 @@ export async function openPort(accept: (connection: Connection) => ConnectionHan
 }
 
 /** Returns a host whose clients keep the process alive only while they wait for a node. */
-export function clientHost(find: (address: string) => Machine | undefined): ClientHost {
+export function clientHost(find: (address: string) => TestMachine | undefined): ClientHost {
   const clients: { readonly isBusy: boolean }[] = [];
   let timer: Timer | undefined;
   const check = (): void => {
@@ -42,7 +42,7 @@ export function clientHost(find: (address: string) => Machine | undefined): Clie
     timer = undefined;
   };
   const connect: ClientHost['net']['connect'] = async address => {
-    const connection = Machine.dial(find(address), address);
+    const connection = TestMachine.dial(find(address), address);
     const send = connection.send.bind(connection);
     connection.send = bytes => {
       timer ??= every(realClock, POLL_MS, check);

@@ -7,7 +7,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { clientHost, openPort, type Port } from './clients.ts';
 import { checkClientOptions, type TestClientOptions } from './database.ts';
 import { argumentsOf, CLOSE_MS, closeWith, type TestContext } from './lifetime.ts';
-import { Machine } from './machine.ts';
+import { TestMachine } from './machine.ts';
 
 export interface TestClusterOptions {
   /** The number of nodes, from 1 to 7. All are voters. Default 3. */
@@ -63,11 +63,11 @@ export async function createTestCluster(
 class InProcessCluster implements TestCluster {
   readonly servers: string[] = [];
   readonly close: () => Promise<void>;
-  readonly #machines = new Map<string, Machine>();
+  readonly #machines = new Map<string, TestMachine>();
   /** They stay open while a node is down, so that nothing else takes its address. */
   readonly #ports: Port[] = [];
   readonly #clients: Client[] = [];
-  readonly #find = (address: string): Machine | undefined => this.#machines.get(address);
+  readonly #find = (address: string): TestMachine | undefined => this.#machines.get(address);
   readonly #host = clientHost(this.#find);
   readonly #keepAlive = every(realClock, 60_000, () => {});
   #isClosed = false;
@@ -80,7 +80,7 @@ class InProcessCluster implements TestCluster {
     for (let id = 1n; id <= size; id++) {
       const port: Port = await openPort(connection => machine.accept(connection));
       const { address } = port;
-      const machine: Machine = new Machine(address, this.#find);
+      const machine: TestMachine = new TestMachine(address, this.#find);
       this.#ports.push(port);
       this.#machines.set(address, machine);
       await machine.start(id === 1n ? {} : { id, new: true });

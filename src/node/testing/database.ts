@@ -7,10 +7,10 @@ import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { checkRuntime } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import type { OwnClientOptions } from '../own-clients.ts';
+import type { OwnClientOptions } from '../clients.ts';
 import { clientHost, openPort } from './clients.ts';
 import { argumentsOf, CLOSE_MS, closeWith, keepingProcess, type TestContext } from './lifetime.ts';
-import { Machine } from './machine.ts';
+import { TestMachine } from './machine.ts';
 
 /** The options of `connect` that do not concern the location of the database. */
 export type TestClientOptions = Omit<OwnClientOptions, 'reads' | 'maxStalenessMs'>;
@@ -33,7 +33,7 @@ export interface TestDatabase extends Client {
 /** The node has no port itself. Each database has one. */
 const ADDRESS = '127.0.0.1:0';
 
-const machine = new Machine(ADDRESS);
+const machine = new TestMachine(ADDRESS);
 let started: Promise<void> | undefined;
 let lastNumber = 0;
 const openDatabases = new WeakSet<TestDatabase>();

@@ -57,15 +57,15 @@ class Run {
   isKilled = false;
 }
 
-export class Machine {
+export class TestMachine {
   readonly address: string;
-  readonly #find: (address: string) => Machine | undefined;
+  readonly #find: (address: string) => TestMachine | undefined;
   readonly #files = new AnonymousFiles();
   #run: Run | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
   /** `find` returns the machine of another member. */
-  constructor(address: string, find: (address: string) => Machine | undefined = () => undefined) {
+  constructor(address: string, find: (address: string) => TestMachine | undefined = () => undefined) {
     this.address = address;
     this.#find = find;
   }
@@ -99,7 +99,7 @@ export class Machine {
   }
 
   /** Returns the caller's end of a new connection without a socket. Throws DqliteError CONNECTION. */
-  static dial(machine: Machine | undefined, address: string): PairedConnection {
+  static dial(machine: TestMachine | undefined, address: string): PairedConnection {
     if (machine?.isRunning !== true)
       throw new DqliteError('CONNECTION', `cannot connect to ${address}: the node is not running`);
     const [ours, theirs] = PairedConnection.pair(address, 'member');
@@ -168,7 +168,7 @@ export class Machine {
       },
       connect: async address => {
         if (run.isKilled) return never();
-        const ours = Machine.dial(this.#find(address), address);
+        const ours = TestMachine.dial(this.#find(address), address);
         return handlers => {
           if (run.isKilled) ours.destroy();
           return ours.start(run.connections.add(ours, handlers));

@@ -14,15 +14,15 @@ type Functions = 'logger' | 'dial' | 'onFailure' | 'host';
 export const STORES = ['archive', 'witness'] as const;
 export type Store = (typeof STORES)[number];
 
-export interface Start {
+export interface NodeThreadData {
   readonly options: Omit<NodeOptions, Functions>;
   /** Which of the functions the application has set. */
   readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly Store[] };
-  readonly shared: SharedFigures;
+  readonly shared: SharedMetrics;
 }
 
 /** Numbers in shared memory, so that neither thread has to wait for the other. */
-export interface SharedFigures {
+export interface SharedMetrics {
   /** The values of `METRICS`, in that order. The node updates them regularly. */
   readonly metrics: Float64Array;
   /** The number of log lines that the application has processed. */
@@ -34,7 +34,7 @@ export interface NodeMethods extends Pick<
   RunningNode,
   'handover' | 'status' | 'reach' | 'renew' | 'renewHttp' | 'share'
 > {
-  start(start: Start): Promise<NodeSelf>;
+  start(start: NodeThreadData): Promise<NodeSelf>;
   close(): void;
   /** Sets whether the application has clients that read the local replica. */
   setHasReaders(hasReaders: boolean): void;

@@ -18,7 +18,7 @@ import {
 import { packError, unpackError } from '../../base/lib/packed-error.ts';
 import { LocalNode } from '../local-node.ts';
 import type { NodeState, NodeSelf } from '../running-node.ts';
-import { METRICS, type LogLine, type Start, type NodeMethods, type ApplicationMethods } from './messages.ts';
+import { METRICS, type LogLine, type NodeThreadData, type NodeMethods, type ApplicationMethods } from './messages.ts';
 
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;
@@ -83,7 +83,7 @@ class HostedNode {
     },
   };
 
-  async #start({ options, has, shared }: Start): Promise<NodeSelf> {
+  async #start({ options, has, shared }: NodeThreadData): Promise<NodeSelf> {
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,

@@ -36,7 +36,7 @@ import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
 import {
   METRICS,
   STORES,
-  type SharedFigures,
+  type SharedMetrics,
   type Store,
   type NodeMethods,
   type ApplicationMethods,
@@ -53,7 +53,7 @@ export class RemoteNode implements RunningNode {
   readonly #thread: Thread;
   readonly #rpc: Rpc<NodeMethods>;
   readonly #keys = new Map<Store, S3KeySource>();
-  readonly #shared: SharedFigures = {
+  readonly #shared: SharedMetrics = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
     linesTaken: new Int32Array(new SharedArrayBuffer(4)),
   };

@@ -56,21 +56,21 @@ export async function decryptionKeys(
 
 /** Reads each key under each secret, because the name of an object does not prove that it can be decrypted. */
 async function readKeys(objects: Objects, cluster: string, secrets: readonly Uint8Array[]): Promise<StoredKeys> {
-  const folder = keyPrefix(cluster);
-  const names = new Set((await objects.list(folder)).map(({ name }) => name));
+  const directory = keyPrefix(cluster);
+  const names = new Set((await objects.list(directory)).map(({ name }) => name));
   const ids = new Set([...names].flatMap(name => /^([\da-f]+)-[\da-f]+\.key$/.exec(name)?.[1] ?? []));
   const [byId, intact] = [new Map<string, Uint8Array>(), new Set<string>()];
   let damaged: string | undefined;
   for (const id of ids) {
     for (const secret of secrets) {
       const name = keyName(id, secret);
-      const stored = names.has(name) ? await objects.read(folder + name) : undefined;
+      const stored = names.has(name) ? await objects.read(directory + name) : undefined;
       if (stored === undefined) continue;
       try {
         byId.set(id, decrypted(stored, name, [secret]));
         intact.add(name);
       } catch {
-        damaged = `${objects.name}/${folder}${name}`;
+        damaged = `${objects.name}/${directory}${name}`;
       }
     }
   }

@@ -16,24 +16,24 @@ const parseName = (name: string): Version | undefined =>
 
 export class Records<Content> {
   readonly #objects: Objects;
-  readonly #folder: SortedListing<Version>;
+  readonly #directory: SortedListing<Version>;
   readonly #validate: (content: Content) => Content | undefined;
 
   /** `validate` receives arbitrary JSON. If it throws or returns undefined, the version is skipped. */
   constructor(objects: Objects, path: string, validate: (content: Content) => Content | undefined) {
     this.#objects = objects;
-    this.#folder = new SortedListing(objects, path, parseName);
+    this.#directory = new SortedListing(objects, path, parseName);
     this.#validate = validate;
   }
 
   /** Returns the newest readable version. */
   async read(): Promise<Content | undefined> {
-    return this.#newestOf(await this.#folder.around(() => true));
+    return this.#newestOf(await this.#directory.around(() => true));
   }
 
   /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
-    const names: StoredVersion[] = [...(await this.#folder.around(() => true))];
+    const names: StoredVersion[] = [...(await this.#directory.around(() => true))];
     let added = this.#versionAfter(names);
     // The listing may not show the newest versions yet, and one of them would outrank an update that is skipped.
     while ((await this.#objects.read(added.path)) !== undefined) {
@@ -51,7 +51,7 @@ export class Records<Content> {
 
   #versionAfter(names: readonly Version[]): StoredVersion {
     const number = (names.at(-1)?.number ?? 0) + 1;
-    return { number, path: `${this.#folder.path}${sortKey(number)}.json` };
+    return { number, path: `${this.#directory.path}${sortKey(number)}.json` };
   }
 
   async #newestOf(names: readonly StoredVersion[]): Promise<Content | undefined> {

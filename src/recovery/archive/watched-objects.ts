@@ -32,8 +32,8 @@ export class WatchedObjects implements Objects {
     return oldest === undefined ? 0 : this.#clock.monotonicMs() - oldest.startMs;
   }
 
-  list(folder: string, options?: ListOptions): Promise<ListedObject[]> {
-    return this.#watch(() => this.#objects.list(folder, options));
+  list(directory: string, options?: ListOptions): Promise<ListedObject[]> {
+    return this.#watch(() => this.#objects.list(directory, options));
   }
 
   read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {

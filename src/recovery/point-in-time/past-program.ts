@@ -1,4 +1,4 @@
-/** The worker thread that holds a restore point and answers queries about it (`node/past-thread.ts`). */
+/** The worker thread that holds a restore point and answers queries about it (`node/history-thread.ts`). */
 
 import { Rpc, type ThreadMain } from '../../base/host/index.ts';
 import { firstRows } from '../index.ts';

@@ -26,11 +26,11 @@ import {
   type ImportedObject,
 } from './import-plan.ts';
 import { inserts } from './insert.ts';
-import { connectServer, type DatabaseAddress, type ServerConnection } from './server-connection.ts';
+import { connectServer, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
 import { acceptsUploads, isSendable, upload } from './upload.ts';
 
-export interface ImportOptions {
+export interface DatabaseImportOptions {
   readonly source: SourceDatabase;
   readonly target: DatabaseAddress;
   /** The file name to store in the marker table. */
@@ -84,7 +84,7 @@ const NOTHING_CHANGED = 'nothing was imported';
 const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 
 /** Rejects with DqliteError. Its message describes the state of the database. */
-export async function importDatabase(options: ImportOptions): Promise<Imported> {
+export async function importDatabase(options: DatabaseImportOptions): Promise<Imported> {
   const plan = planImport(options.source);
   const server = await connectServer(options.target);
   const run = new ImportRun(options, plan, server);
@@ -96,8 +96,8 @@ export async function importDatabase(options: ImportOptions): Promise<Imported> 
 }
 
 class ImportRun {
-  server: ServerConnection;
-  readonly #options: ImportOptions;
+  server: TransferConnection;
+  readonly #options: DatabaseImportOptions;
   readonly #plan: ImportPlan;
   readonly #isOneTransaction: boolean;
   /** The objects created so far, in order. The newest may not be committed yet. */
@@ -109,7 +109,7 @@ class ImportRun {
   #committing = false;
   #isMarked = false;
 
-  constructor(options: ImportOptions, plan: ImportPlan, server: ServerConnection) {
+  constructor(options: DatabaseImportOptions, plan: ImportPlan, server: TransferConnection) {
     this.#options = options;
     this.#plan = plan;
     this.server = server;
@@ -318,7 +318,7 @@ class ImportRun {
   }
 
   /** Runs a statement, and prefixes its error with `about`. */
-  async #run(sql: string, about: string, parameters?: Parameters<ServerConnection['exec']>[1]): Promise<void> {
+  async #run(sql: string, about: string, parameters?: Parameters<TransferConnection['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);
     } catch (error) {

@@ -32,13 +32,13 @@ export interface DatabaseAddress {
 }
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
-export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<ServerConnection> {
+export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<TransferConnection> {
   // Old schemas can contain double-quoted strings.
-  return new ServerConnection(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
+  return new TransferConnection(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
 }
 
 /** All methods reject with DqliteError. */
-export class ServerConnection {
+export class TransferConnection {
   readonly #session: LeaderSession;
   readonly #plans = new Plans();
 

@@ -3,7 +3,7 @@
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
 import { clearIndex, fillFromContent, isSameIndex } from './fts5.ts';
@@ -24,7 +24,7 @@ export interface ApplyOptions {
 }
 
 /** Adds any problems to the plan's notes and objections. Rejects with DqliteError. */
-export async function applyPlan(server: ServerConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
+export async function applyPlan(server: TransferConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
   const check = await SchemaCheck.before(server, scope);
@@ -70,7 +70,7 @@ async function tablesWithWrites({ copied, completed, reverted, comparison, missi
 
 /** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
 async function createIndexes(
-  server: ServerConnection,
+  server: TransferConnection,
   { scope, notes }: UndoPlan,
   options: ApplyOptions,
 ): Promise<void> {
@@ -90,7 +90,7 @@ async function createIndexes(
   }
 }
 
-async function writeCounters(server: ServerConnection, { sequences, pragmas }: UndoPlan): Promise<void> {
+async function writeCounters(server: TransferConnection, { sequences, pragmas }: UndoPlan): Promise<void> {
   for (const [{ name }, value] of sequences) {
     await server.exec(`DELETE FROM sqlite_sequence WHERE name = ${quoteText(name)} COLLATE NOCASE`);
     if (value !== undefined) await server.exec('INSERT INTO sqlite_sequence VALUES (?, ?)', [name, value]);
@@ -100,7 +100,7 @@ async function writeCounters(server: ServerConnection, { sequences, pragmas }: U
 
 /** DROP also removes the ANALYZE statistics of a table or index. */
 async function writeStatistics(
-  server: ServerConnection,
+  server: TransferConnection,
   { comparison: { past, present }, scope }: UndoPlan,
 ): Promise<void> {
   const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
@@ -115,7 +115,7 @@ async function writeStatistics(
 }
 
 function replaysOf(
-  server: ServerConnection,
+  server: TransferConnection,
   { comparison, reverted, scope: { result } }: UndoPlan,
   index: UndoTable,
 ): [TriggerReplay, string][] {
@@ -144,7 +144,7 @@ function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
   return names.flatMap(withAncestors).filter(name => names.includes(name));
 }
 
-async function prepareReplays(server: ServerConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
+async function prepareReplays(server: TransferConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
   const { comparison, copied, indexes } = plan;
   const { reader, schema } = comparison.present;
   const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
@@ -159,7 +159,7 @@ async function prepareReplays(server: ServerConnection, plan: UndoPlan): Promise
 }
 
 /** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
-async function catchUp(server: ServerConnection, plan: UndoPlan, index: UndoTable, written: Written): Promise<void> {
+async function catchUp(server: TransferConnection, plan: UndoPlan, index: UndoTable, written: Written): Promise<void> {
   const { comparison, scope } = plan;
   const { past } = comparison;
   for (const [replay, source] of replaysOf(server, plan, index)) {
@@ -173,7 +173,7 @@ async function catchUp(server: ServerConnection, plan: UndoPlan, index: UndoTabl
   }
 }
 
-async function rebuild(server: ServerConnection, plan: UndoPlan, { table, isExact }: IndexStep): Promise<void> {
+async function rebuild(server: TransferConnection, plan: UndoPlan, { table, isExact }: IndexStep): Promise<void> {
   const { past, present } = plan.comparison;
   await clearIndex(server, table);
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);

@@ -4,7 +4,7 @@ import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { optionOf } from '../../base/sql/virtual-table.ts';
 import { positionChecksum } from '../transfer/fts5-rows.ts';
 import { literal } from '../transfer/insert.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { isSameRow } from './rows.ts';
 import type { UndoTable, Side } from './schema.ts';
@@ -98,11 +98,11 @@ function firstVarint(bytes: Uint8Array): number {
   return value;
 }
 
-export const clearIndex = (server: ServerConnection, { name }: UndoTable): Promise<void> =>
+export const clearIndex = (server: TransferConnection, { name }: UndoTable): Promise<void> =>
   server.exec(`INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('delete-all')`);
 
 /** Like FTS5's `rebuild`, but in batches, so that no statement exceeds the time limit for one step. */
-export async function fillFromContent(server: ServerConnection, { name, sql, columns }: UndoTable): Promise<void> {
+export async function fillFromContent(server: TransferConnection, { name, sql, columns }: UndoTable): Promise<void> {
   const id = `t.${quoteName(optionOf(sql, 'content_rowid') ?? 'rowid')}`;
   const content = `${quoteName(optionOf(sql, 'content')!)} AS t`;
   const insert = `INSERT INTO ${quoteName(name)} (rowid, ${columns.map(quoteName).join(', ')})`;

@@ -14,7 +14,7 @@ import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { FramesCommand } from '../../core/disk-format/index.ts';
 import { dumpedPages } from '../transfer/dumped-pages.ts';
-import type { DatabaseAddress, LogPosition, ServerConnection } from '../transfer/server-connection.ts';
+import type { DatabaseAddress, LogPosition, TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { sleep } from '../../base/host/index.ts';
 
@@ -47,14 +47,14 @@ export class LivePages {
   /** If set, the overlay is based on it instead of the restore point. */
   #rewrite: Rewrite | undefined = undefined;
   #overlay: PageOverlay;
-  readonly #server: ServerConnection;
+  readonly #server: TransferConnection;
   readonly #target: UndoTarget;
   /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
   #position: LogPosition | undefined = undefined;
   #hasWalked = false;
 
   /** The caller must call `start` or only `walk`, and finally `close`. */
-  constructor(source: SourceDatabase, server: ServerConnection, target: UndoTarget) {
+  constructor(source: SourceDatabase, server: TransferConnection, target: UndoTarget) {
     this.#source = pagesOf(source);
     this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
     this.#server = server;

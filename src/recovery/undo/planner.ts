@@ -1,7 +1,7 @@
 /** Keeps a plan up to date while others write, so that little is left to do under the write lock. */
 
 import type { VersionPair } from '../archive/index.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { Comparison } from './comparison.ts';
 import { KeyHistory } from './key-history.ts';
@@ -17,7 +17,7 @@ const CATCH_UP_ROUNDS = 3;
 /** Methods reject with DqliteError. The caller must call `close`. */
 export class UndoPlanner {
   readonly #source: SourceDatabase;
-  readonly #server: ServerConnection;
+  readonly #server: TransferConnection;
   readonly #live: LivePages;
   readonly #history: KeyHistory;
   readonly #make: MakePlan;
@@ -29,7 +29,7 @@ export class UndoPlanner {
   /** `entry` is the commit to revert, if any. */
   constructor(
     source: SourceDatabase,
-    server: ServerConnection,
+    server: TransferConnection,
     target: UndoTarget,
     make: MakePlan,
     entry?: VersionPair,

@@ -1,7 +1,7 @@
 /** A common interface for reading exact values from the restore point and from the live database. */
 
 import type { Value } from '../../client/index.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import { SourceText, textOf, type SourceDatabase, type SourceValue } from '../transfer/source-database.ts';
 
 export type UndoRow = SourceValue[];
@@ -20,7 +20,7 @@ export function sourceReader(source: SourceDatabase): RowReader {
   };
 }
 
-export function serverReader(server: ServerConnection): RowReader {
+export function serverReader(server: TransferConnection): RowReader {
   return {
     async select(expressions, rest) {
       const rows = await server.rows(`SELECT ${expressions.map(tagged).join(', ')} ${rest}`);

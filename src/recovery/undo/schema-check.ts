@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName } from '../../base/sql/quote.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import type { UndoSchemaObject } from './schema.ts';
 import type { Scope } from './scope.ts';
@@ -16,17 +16,17 @@ interface Probe {
 }
 
 export class SchemaCheck {
-  readonly #server: ServerConnection;
+  readonly #server: TransferConnection;
   readonly #scope: Scope;
   /** The probes that compiled before the change, or whose object did not exist. */
   readonly #probes: Probe[] = [];
 
-  private constructor(server: ServerConnection, scope: Scope) {
+  private constructor(server: TransferConnection, scope: Scope) {
     this.#server = server;
     this.#scope = scope;
   }
 
-  static async before(server: ServerConnection, scope: Scope): Promise<SchemaCheck> {
+  static async before(server: TransferConnection, scope: Scope): Promise<SchemaCheck> {
     const check = new SchemaCheck(server, scope);
     if (scope.created.size + scope.dropped.size === 0) return check;
     for (const probe of probesOf(scope)) {

@@ -6,7 +6,7 @@
 import { fold, quoteName } from '../../base/sql/quote.ts';
 import type { Word } from '../../base/sql/words.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { RowReader } from './reader.ts';
 import type { RowId, RowIds } from './row-ids.ts';
@@ -58,7 +58,7 @@ function rewritten(words: readonly Word[], replace: (row: keyof Change, column: 
 }
 
 export class TriggerReplay {
-  readonly #server: ServerConnection;
+  readonly #server: TransferConnection;
   readonly #reader: RowReader;
   readonly #schema: UndoSchema;
   readonly index: UndoTable;
@@ -68,7 +68,7 @@ export class TriggerReplay {
   readonly #old = new Map<RowId, Values>();
 
   /** `schema` is the schema after the undo. `reader` must read from `server`. */
-  constructor(server: ServerConnection, reader: RowReader, schema: UndoSchema, index: UndoTable, source: UndoTable) {
+  constructor(server: TransferConnection, reader: RowReader, schema: UndoSchema, index: UndoTable, source: UndoTable) {
     this.#server = server;
     this.#reader = reader;
     this.#schema = schema;

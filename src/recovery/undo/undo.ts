@@ -4,7 +4,7 @@ import type { VersionStep } from '../archive/index.ts';
 import { DqliteError, messageOf, TOO_SLOW } from '../../base/lib/errors.ts';
 import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
-import { connectServer, type DatabaseAddress, type ServerConnection } from '../transfer/server-connection.ts';
+import { connectServer, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { isSendable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
@@ -26,7 +26,11 @@ export interface UndoPreview {
   readonly refusal: { readonly message: string; readonly hint: string | undefined } | undefined;
 }
 
-type UndoOperation<Result> = (server: ServerConnection, planner: UndoPlanner, options: UndoOptions) => Promise<Result>;
+type UndoOperation<Result> = (
+  server: TransferConnection,
+  planner: UndoPlanner,
+  options: UndoOptions,
+) => Promise<Result>;
 
 /** Takes no write lock. Rejects with DqliteError. */
 export async function previewUndo(
@@ -113,7 +117,7 @@ async function withPlanner<Result>(
   }
 }
 
-async function preview(_server: ServerConnection, planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
+async function preview(_server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<UndoPreview> {
   const plan = await planner.plan();
   const refusal = rejectionOf(plan, options);
   return {
@@ -123,7 +127,7 @@ async function preview(_server: ServerConnection, planner: UndoPlanner, options:
   };
 }
 
-async function commit(server: ServerConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
+async function commit(server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
   // Otherwise deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
@@ -155,7 +159,7 @@ async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]
 
 /** All checks run before the commit, so a failed check leaves the database unchanged. */
 async function transaction(
-  server: ServerConnection,
+  server: TransferConnection,
   planner: UndoPlanner,
   options: UndoOptions,
   deferred: ReadonlySet<string>,
@@ -211,7 +215,7 @@ function withOutcome(error: unknown, committed: false | 'unknown', hint?: string
   });
 }
 
-async function createDeferred(server: ServerConnection, indexes: ReadonlyMap<string, string>): Promise<string[]> {
+async function createDeferred(server: TransferConnection, indexes: ReadonlyMap<string, string>): Promise<string[]> {
   const notes: string[] = [];
   for (const [name, sql] of indexes) {
     await server.exec(sql).catch((error: unknown) => {

@@ -2,7 +2,7 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import { inserts } from '../transfer/insert.ts';
-import type { ServerConnection } from '../transfer/server-connection.ts';
+import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoPlan } from './plan.ts';
 import type { UndoRow } from './reader.ts';
 import { RowIds, type RowId } from './row-ids.ts';
@@ -12,13 +12,13 @@ import { columnsOf, type UndoTable } from './schema.ts';
 /** The current ids of the written rows, keyed by case-folded table name. */
 export type Written = ReadonlyMap<string, RowIds>;
 
-async function deleteRows(server: ServerConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
+async function deleteRows(server: TransferConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
   for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
 }
 
 /** Removes the rows that are newer than the restore point or have changed. */
 export async function removeRows(
-  server: ServerConnection,
+  server: TransferConnection,
   { copied, reverted, scope, comparison }: UndoPlan,
 ): Promise<void> {
   for (const { table, removed } of reverted) await deleteRows(server, table, removed);
@@ -28,7 +28,7 @@ export async function removeRows(
   }
 }
 
-export async function writeRows(server: ServerConnection, plan: UndoPlan): Promise<Written> {
+export async function writeRows(server: TransferConnection, plan: UndoPlan): Promise<Written> {
   const { comparison, scope, missingRows } = plan;
   const { present } = comparison;
   const written = new Map<string, RowIds>();
@@ -80,7 +80,7 @@ async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds
 }
 
 async function insertRows(
-  server: ServerConnection,
+  server: TransferConnection,
   table: UndoTable,
   onConflict: string,
   rows: readonly UndoRow[],
@@ -94,7 +94,7 @@ async function insertRows(
 }
 
 async function copyRows(
-  server: ServerConnection,
+  server: TransferConnection,
   { comparison }: UndoPlan,
   table: UndoTable,
   ids: RowIds,
@@ -107,7 +107,7 @@ async function copyRows(
   }
 }
 
-async function copyTable(server: ServerConnection, { comparison }: UndoPlan, table: UndoTable): Promise<void> {
+async function copyTable(server: TransferConnection, { comparison }: UndoPlan, table: UndoTable): Promise<void> {
   const { reader } = comparison.past;
   if (table.key.length === 0) {
     const rows = await reader.select(table.columns.map(quoteName), `FROM ${quoteName(table.name)}`);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import type { Permission } from '../../../src/core/engine/index.ts';
+import type { PermissionLevel } from '../../../src/core/engine/index.ts';
 import type { WireRequest } from '../../../src/protocol/wire/index.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { requests } from '../../support/client/connection.ts';
@@ -29,7 +29,7 @@ async function change(world: EngineWorld, fields: object, user?: string): Promis
   return client.take();
 }
 
-async function grant(world: EngineWorld, client: string, right: Permission, database?: string): Promise<void> {
+async function grant(world: EngineWorld, client: string, right: PermissionLevel, database?: string): Promise<void> {
   assert.equal((await change(world, { kind: 'grant', client, right, database })).kind, 'other');
 }
 
@@ -50,7 +50,7 @@ async function limited(): Promise<EngineWorld> {
 const isRefused = (answer: Outcome): boolean => answer.kind === 'failure' && answer.code === NO_RIGHT;
 
 /** Statements, each with the right that it needs. */
-const STATEMENTS: readonly (readonly [Permission, string])[] = [
+const STATEMENTS: readonly (readonly [PermissionLevel, string])[] = [
   ['read', 'SELECT a FROM t'],
   ['read', 'PRAGMA table_info(t)'],
   ['read', 'BEGIN; SELECT 1 FROM t LIMIT 0; COMMIT'],
@@ -78,7 +78,7 @@ const STATEMENTS: readonly (readonly [Permission, string])[] = [
 ];
 
 test('each statement requires its permission, and each permission includes the lower ones', async () => {
-  const order: readonly Permission[] = ['read', 'write', 'owner', 'admin'];
+  const order: readonly PermissionLevel[] = ['read', 'write', 'owner', 'admin'];
   for (const right of order) {
     const world = await limited();
     await grant(world, ANN, right, right === 'admin' ? undefined : 'x');

@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NODE } from '../../../src/core/engine/index.ts';
-import type { Catalog } from '../../../src/core/engine/database/catalog.ts';
+import type { DatabaseCatalog } from '../../../src/core/engine/database/catalog.ts';
 import { SnapshotRestorer } from '../../../src/core/engine/database/snapshot.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, PagePool, type WriteSet } from '../../../src/core/pages/index.ts';
 import { copySnapshot, EngineWorld } from '../../support/engine/engine-world.ts';
@@ -92,7 +92,7 @@ test('a database is not deleted while a member cannot replicate the deletion, wh
 test('a snapshot over 1 GiB includes the lock-byte page, although that page is never written', () => {
   let replaced: WriteSet | undefined;
   const database = { replace: (set: WriteSet) => void (replaced = set) };
-  const databases = { dropDormant() {}, open: () => database } as unknown as Catalog;
+  const databases = { dropDormant() {}, open: () => database } as unknown as DatabaseCatalog;
   const restorer = new SnapshotRestorer(new PagePool(), databases, Infinity);
   const page = new Uint8Array(PAGE_SIZE);
   restorer.beginDatabase(new Uint8Array([0x78]), LOCK_BYTE_PAGE + 1);

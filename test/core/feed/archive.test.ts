@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NodeThreads } from '../../../src/base/host/threads.ts';
 import { Node } from '../../../src/node/index.ts';
-import { PastThread } from '../../../src/node/past-thread.ts';
+import { HistoryThread } from '../../../src/node/history-thread.ts';
 import { bulkWrite, FEED_SCHEMA } from '../../support/client/feed-copy.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -68,11 +68,11 @@ test('resets a feed whose replay from the archive has stalled', async t => {
     t.mock.method(NodeThreads.prototype, 'start', function (this: NodeThreads, ...given: Parameters<typeof start>) {
       return given[0].module.endsWith('past-program.js') ? { post() {}, stop } : start.apply(this, given);
     });
-    const replay = Reflect.get(PastThread.prototype, 'replay');
+    const replay = Reflect.get(HistoryThread.prototype, 'replay');
     t.mock.method(
-      PastThread.prototype,
+      HistoryThread.prototype,
       'replay',
-      function (this: PastThread, ...[task, ms]: Parameters<typeof replay>) {
+      function (this: HistoryThread, ...[task, ms]: Parameters<typeof replay>) {
         return replay.call(this, task, ms / 300);
       },
     );

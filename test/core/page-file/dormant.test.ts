@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
-import { Catalog } from '../../../src/core/engine/database/catalog.ts';
+import { DatabaseCatalog } from '../../../src/core/engine/database/catalog.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
 
 const NAMES = ['a', 'b', 'c'];
@@ -11,11 +11,11 @@ const DELETE = ['BEGIN IMMEDIATE', 'PRAGMA delete_database', 'COMMIT'];
 
 /** Creates the databases, and waits until they are dormant on all nodes. */
 async function prepare(t: TestContext, world: PagedWorld, rows: number): Promise<void> {
-  const { mock } = t.mock.method(Catalog.prototype, 'makeDormant');
+  const { mock } = t.mock.method(DatabaseCatalog.prototype, 'makeDormant');
   for (const name of NAMES) await world.fill(name, rows);
   await world.replaceSnapshots();
   await world.sleep(IDLE_MS);
-  const catalogs = new Set(mock.calls.map(call => call.this as Catalog));
+  const catalogs = new Set(mock.calls.map(call => call.this as DatabaseCatalog));
   assert.equal(catalogs.size, world.nodes.length);
   for (const { active } of catalogs) assert.ok(NAMES.every(name => !active.has(name)));
 }

@@ -4,7 +4,7 @@
  */
 
 import { ReplicatedDatabase } from '../../../src/core/engine/database/database.ts';
-import { Catalog } from '../../../src/core/engine/database/catalog.ts';
+import { DatabaseCatalog } from '../../../src/core/engine/database/catalog.ts';
 import { SnapshotRestorer } from '../../../src/core/engine/database/snapshot.ts';
 import { defaultEngineOptions } from '../../../src/core/engine/index.ts';
 import { FileError, silentLogger, type Clock } from '../../../src/base/host/types.ts';
@@ -70,7 +70,7 @@ export class ModelProcess {
   readonly files: SimulatedFiles;
   readonly snapshots: SnapshotStore;
   readonly pool: PagePool = new PagePool();
-  readonly catalog: Catalog;
+  readonly catalog: DatabaseCatalog;
   readonly expected: Map<string, Expected> = new Map();
   readonly actors: Set<Actor> = new Set();
   /** Steps of lock-free readers, which also run in the middle of an eviction. */
@@ -86,7 +86,7 @@ export class ModelProcess {
     this.files = files;
     this.snapshots = new SnapshotStore(files, DIRECTORY, CLOCK, silentLogger);
     this.pool.limits.spillPages = this.random.pick([1, 2, 4, 8]);
-    this.catalog = new Catalog(
+    this.catalog = new DatabaseCatalog(
       this.pool,
       key => this.#newDatabase(key),
       () => false,

@@ -93,16 +93,16 @@ export class PagedNode {
   }
 
   get names(): string[] {
-    return [...this.host.files.disk.folder(DIRECTORY)!.names].toSorted();
+    return [...this.host.files.disk.directory(DIRECTORY)!.names].toSorted();
   }
 
   file(name: string = PAGES): FileContent {
-    return this.host.files.disk.folder(DIRECTORY)!.get(name)!;
+    return this.host.files.disk.directory(DIRECTORY)!.get(name)!;
   }
 
   /** Durably replaces or removes a file, as another program would. */
   put(name: string, content: FileContent | undefined): void {
-    const folder = this.host.files.disk.folder(DIRECTORY)!;
+    const folder = this.host.files.disk.directory(DIRECTORY)!;
     folder.change([[name, content]]);
     folder.synced(folder.lastChange);
   }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { Writable } from 'node:stream';
 import { test } from 'node:test';
-import { Output } from '../../../src/cli/shell/io.ts';
+import { ShellOutput } from '../../../src/cli/shell/io.ts';
 import type { Mode } from '../../../src/cli/shell/modes.ts';
 import { Shell } from '../../../src/cli/shell/shell.ts';
 import type { StatisticsReport } from '../../../src/client/index.ts';
@@ -115,7 +115,7 @@ test('the shell draws a query plan as a tree only on a terminal and in a human-r
       ...{ host: nodeHost(), servers: [cluster.members[0]!.address], database: 'app', mode, headers: false },
       ...{ doubleQuotedStrings: false, foreignKeys: undefined, encoding: undefined, isInteractive: false },
       ...{ reportsChanges: false, say: assert.fail, command: () => Promise.resolve() },
-      output: new Output(Object.assign(new Writable({ write }), { isTTY })),
+      output: new ShellOutput(Object.assign(new Writable({ write }), { isTTY })),
     });
     await shell.run('explain query plan SELECT * FROM t WHERE a = (SELECT sum(b) FROM t) ORDER BY b');
     shell.close();

@@ -5,7 +5,7 @@ import type { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { resolvePath } from '../../../src/base/simulation/disk.ts';
-import type { Folder } from '../../../src/base/simulation/folder.ts';
+import type { Directory } from '../../../src/base/simulation/directory.ts';
 import type { Disk } from '../../../src/base/simulation/index.ts';
 import { Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
@@ -53,11 +53,11 @@ export function secretFrom(random: SeededRandom): string {
   return `dqlite-secret-${Buffer.from(bytes).toString('base64url')}`;
 }
 
-const folderOf = ({ host }: Machine): Folder => host.files.disk.folder(resolvePath(DIRECTORY))!;
+const folderOf = ({ host }: Machine): Directory => host.files.disk.directory(resolvePath(DIRECTORY))!;
 
 /** Moves files out of the data directory. Returns a function that puts them back, over any new files. */
 function moveAside(machine: Machine, names: readonly string[]): () => void {
-  const change = (files: Parameters<Folder['change']>[0]): void => {
+  const change = (files: Parameters<Directory['change']>[0]): void => {
     const folder = folderOf(machine);
     folder.change(files);
     folder.synced(folder.lastChange);

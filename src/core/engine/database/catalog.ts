@@ -40,7 +40,7 @@ export interface DatabaseSize {
   readonly bytes: number;
 }
 
-export class Catalog {
+export class DatabaseCatalog {
   readonly #pool: PagePool;
   readonly #create: (key: string) => ReplicatedDatabase;
   /** Whether a database must never be dormant. */

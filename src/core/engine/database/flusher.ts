@@ -6,7 +6,7 @@
 import { PAGE_SIZE, pagesBeyond, type Flush, type StoredVersion } from '../../pages/index.ts';
 import { bufferBytesOf } from '../options.ts';
 import { DatabaseImage } from './database-image.ts';
-import type { Catalog } from './catalog.ts';
+import type { DatabaseCatalog } from './catalog.ts';
 import type { EngineBase } from '../interfaces.ts';
 
 /** The number of pages that are written in one turn of the event loop (1 MiB), unless the flush is falling behind. */
@@ -20,7 +20,7 @@ const MIN_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
 const STEP_TABLES = 64;
 
-type FlusherEngine = EngineBase & { readonly catalog: Catalog };
+type FlusherEngine = EngineBase & { readonly catalog: DatabaseCatalog };
 
 export class Flusher {
   readonly #engine: FlusherEngine;

@@ -14,12 +14,12 @@ import type { EngineBase, DoneCallback, ProposedCommand, ObstacleKind } from '..
 import type { Permissions } from '../permissions.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import type { ReplicatedDatabase } from './database.ts';
-import type { Catalog } from './catalog.ts';
+import type { DatabaseCatalog } from './catalog.ts';
 import type { Proposer } from './proposer.ts';
 import type { LockOwner } from './write-lock.ts';
 
 interface ForkEngine extends EngineBase {
-  readonly catalog: Catalog;
+  readonly catalog: DatabaseCatalog;
   readonly proposer: Proposer;
   readonly permissions: Permissions;
   readonly flusher: { readonly maxBytes: number };

@@ -14,7 +14,7 @@ import {
 } from '../../disk-format/index.ts';
 import { bytesKey } from '../text/sql-text.ts';
 import { DatabaseImage } from './database-image.ts';
-import type { Catalog } from './catalog.ts';
+import type { DatabaseCatalog } from './catalog.ts';
 import type { Flusher } from './flusher.ts';
 
 export class EngineSnapshot {
@@ -25,7 +25,7 @@ export class EngineSnapshot {
   /** In bytes. */
   readonly size: number;
 
-  constructor(pool: PagePool, databases: Catalog, flusher: Flusher) {
+  constructor(pool: PagePool, databases: DatabaseCatalog, flusher: Flusher) {
     this.#pool = pool;
     this.#flusher = flusher;
     // A deleted database that is still open would come back as an empty one.
@@ -67,7 +67,7 @@ export class EngineSnapshot {
 /** Fills databases from a snapshot. */
 export class SnapshotRestorer implements SnapshotSink {
   readonly #pool: PagePool;
-  readonly #databases: Catalog;
+  readonly #databases: DatabaseCatalog;
   /** Databases stay in memory while all together have at most this many pages. */
   readonly #residentPages: number;
   #restoredPages = 0;
@@ -75,7 +75,7 @@ export class SnapshotRestorer implements SnapshotSink {
   readonly keys: Set<string> = new Set();
   #current: { readonly key: string; readonly set: WriteSet } | undefined = undefined;
 
-  constructor(pool: PagePool, databases: Catalog, residentBytes: number) {
+  constructor(pool: PagePool, databases: DatabaseCatalog, residentBytes: number) {
     this.#pool = pool;
     this.#databases = databases;
     this.#residentPages = residentBytes / PAGE_SIZE;

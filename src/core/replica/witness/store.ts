@@ -162,17 +162,17 @@ export class WitnessStore {
   /** Removes the probes that a restart or a failed request has left. */
   async pruneProbes(): Promise<void> {
     // Probes are stored next to the id. A separate directory would be removed when empty, under another node's create.
-    const folder = this.#root;
-    const listed = await this.#request(objects => objects.list(folder, { after: 'probe-', limit: LIST_LIMIT }));
+    const directory = this.#root;
+    const listed = await this.#request(objects => objects.list(directory, { after: 'probe-', limit: LIST_LIMIT }));
     const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);
-    if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => folder + name)));
+    if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => directory + name)));
   }
 
   /** Resolves with the newest version of the setting that has records. */
   async newestVersion(): Promise<number | undefined> {
     const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT }));
-    const folder = listed.find(({ name }) => /^\d{16}\/$/.test(name));
-    return folder && LAST_INDEX - Number(folder.name.slice(0, -1));
+    const directory = listed.find(({ name }) => /^\d{16}\/$/.test(name));
+    return directory && LAST_INDEX - Number(directory.name.slice(0, -1));
   }
 
   /** Closes the newest armed configuration. Resolves with its decision; undefined if none is armed. */
@@ -202,11 +202,11 @@ export class WitnessStore {
   }
 
   async #records(version: number, limit: number): Promise<{ name: string; index: Index; kind: string }[]> {
-    const folder = `${this.#root}${inverted(version)}/`;
-    const listed = await this.#request(objects => objects.list(folder, { limit }));
+    const directory = `${this.#root}${inverted(version)}/`;
+    const listed = await this.#request(objects => objects.list(directory, { limit }));
     return listed.flatMap(({ name }) => {
       const [, number, kind] = RECORD_NAME.exec(name) ?? [];
-      return kind === undefined ? [] : [{ name: folder + name, index: LAST_INDEX - Number(number), kind }];
+      return kind === undefined ? [] : [{ name: directory + name, index: LAST_INDEX - Number(number), kind }];
     });
   }
 

@@ -6,7 +6,7 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { text, type Fields } from '../shape.ts';
 import type { AdministeredNode } from './membership.ts';
 
-export function answerApplications(exchange: Exchange, { leases }: AdministeredNode): void {
+export function handleApplications(exchange: Exchange, { leases }: AdministeredNode): void {
   sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
 }
 

@@ -6,11 +6,11 @@ import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../
 import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
 import { HeldRequest } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
-import { SEEN_HEADER, sendPiece, sendText, type Exchange } from '../exchange.ts';
+import { READ_TOKEN_HEADER, sendChunk, sendText, type Exchange } from '../exchange.ts';
 import { Failure, interrupted } from '../failure.ts';
 import { sendable } from '../statement.ts';
 
-const PIECE_SIZE = 256 * 1024;
+const CHUNK_SIZE = 256 * 1024;
 /** If one of these errors occurs before the last chunk of an upload, the database is still empty. */
 const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
@@ -23,13 +23,13 @@ export async function sendFile({ request, response, user }: Exchange, engine: En
   try {
     response.writeHead(200, { 'content-type': 'application/vnd.sqlite3', 'content-length': image.size });
     if (request.method === 'HEAD') return void response.end();
-    const writer = new Writer(PIECE_SIZE);
+    const writer = new Writer(CHUNK_SIZE);
     const unread = new UnreadResponse(engine.unread, () => response.destroy());
     for (const page of image.plainPages()) {
       writer.raw(page);
-      if (writer.offset >= PIECE_SIZE) await sendPiece(response, writer, unread);
+      if (writer.offset >= CHUNK_SIZE) await sendChunk(response, writer, unread);
     }
-    await sendPiece(response, writer, unread);
+    await sendChunk(response, writer, unread);
     response.end();
   } finally {
     image.release();
@@ -55,7 +55,7 @@ export async function receiveFile(
   const held = new HeldRequest(memory, () => response.destroy());
   let size = 0;
   try {
-    for await (const { piece, isLast } of piecesOf(request, held)) {
+    for await (const { piece, isLast } of chunksOf(request, held)) {
       size += piece.length;
       await new Promise<void>((resolve, reject) =>
         upload.add(piece, isLast, error => {
@@ -68,7 +68,7 @@ export async function receiveFile(
     held.release();
     upload.close();
   }
-  response.setHeader(SEEN_HEADER, seen());
+  response.setHeader(READ_TOKEN_HEADER, seen());
   sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
 }
 
@@ -79,7 +79,7 @@ function replaces(url = ''): boolean {
 }
 
 /** Splits the body into pieces for the engine. Each is valid until the next one is requested. */
-async function* piecesOf(
+async function* chunksOf(
   request: IncomingMessage,
   held: HeldRequest,
 ): AsyncGenerator<{ piece: Buffer; isLast: boolean }> {

@@ -7,23 +7,23 @@ import type { RestorePointText, PastProgress, PastTask } from '../../../recovery
 import type { Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { integer, isWanted, list, text, type Fields } from '../shape.ts';
+import { integer, flagOrTrue, list, text, type Fields } from '../shape.ts';
 
 /** The allowed clock skew: the browser computes restore points with its own clock, which may be ahead. */
 const CLOCK_SKEW_MS = 5 * 60_000;
 const [DEFAULT_ENTRIES, MAX_ENTRIES] = [30, 500];
 const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
-export interface PastReader {
+export interface HistoryReader {
   /** Resolves with JSON, rejects with DqliteError. */
   ask(at: RestorePointText | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
 }
 
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
-export async function answerPast(
+export async function handleHistory(
   { user, response }: Exchange,
   { permissions: rights }: Engine,
-  past: PastReader | undefined,
+  past: HistoryReader | undefined,
   database: string,
   fields: Fields,
 ): Promise<void> {
@@ -32,7 +32,7 @@ export async function answerPast(
   if (past === undefined) {
     throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
-  const at = ['read', 'compare', 'undo'].includes(task.kind) ? momentOf(fields, 'at') : undefined;
+  const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointOf(fields, 'at') : undefined;
   const understood = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
@@ -59,7 +59,7 @@ function taskOf(database: string, fields: Fields): PastTask {
     throw new Failure('REQUEST_INVALID', `"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
   };
   if (kind === 'history') {
-    const since = fields['since'] === undefined ? undefined : momentOf(fields, 'since');
+    const since = fields['since'] === undefined ? undefined : restorePointOf(fields, 'since');
     const limit = count('limit', 1, MAX_ENTRIES) ?? DEFAULT_ENTRIES;
     return { database, kind, tables, since, limit, before: count('before', 2), minRows: count('minRows', 0) };
   }
@@ -69,7 +69,7 @@ function taskOf(database: string, fields: Fields): PastTask {
   }
   if (kind !== 'compare' && kind !== 'undo')
     throw new Failure('REQUEST_INVALID', '"do" must be "history", "rows", "compare", "changes" or "undo"');
-  const flag = (name: string): boolean => fields[name] !== undefined && isWanted(fields, name);
+  const flag = (name: string): boolean => fields[name] !== undefined && flagOrTrue(fields, name);
   if (fields['entry'] !== undefined) {
     if (fields['at'] !== undefined || flag('missing')) {
       throw new Failure('REQUEST_INVALID', '"entry" cannot be combined with "at" or "missing"');
@@ -88,7 +88,7 @@ function taskOf(database: string, fields: Fields): PastTask {
 }
 
 /** Throws Failure. */
-function momentOf(fields: Fields, name: string): RestorePointText {
+function restorePointOf(fields: Fields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {

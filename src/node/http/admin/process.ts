@@ -2,14 +2,14 @@
 
 import { performance } from 'node:perf_hooks';
 
-export interface ProcessFigures {
+export interface ProcessMetrics {
   readonly residentBytes: number;
   readonly cpuSeconds: number;
   /** When the process started, in seconds since 1970. */
   readonly startSeconds: number;
 }
 
-export function processFigures(): ProcessFigures {
+export function processMetrics(): ProcessMetrics {
   const { user, system } = process.cpuUsage();
   return {
     residentBytes: process.memoryUsage.rss(),

@@ -7,12 +7,12 @@ import { text, type Fields } from '../shape.ts';
 
 const CAUSE = 'an operator canceled it';
 
-export function answerRunning(exchange: Exchange, { permissions: rights }: Engine, activities: Activities): void {
+export function handleRunning(exchange: Exchange, { permissions: rights }: Engine, activities: Activities): void {
   rights.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
 
-export function endRunning(
+export function cancelRunning(
   exchange: Exchange,
   { permissions: rights }: Engine,
   activities: Activities,

@@ -13,7 +13,7 @@ const FLAGS: ReadonlyMap<string, boolean> = new Map([
   ['false', false],
 ]);
 
-export async function answerStatements(exchange: Exchange, engine: Engine, address: string): Promise<void> {
+export async function handleStatements(exchange: Exchange, engine: Engine, address: string): Promise<void> {
   const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
   const { database, id, sort, limit, explain } = Object.fromEntries(parameters);
   const filter = {

@@ -6,7 +6,7 @@
 import http from 'node:http';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
 import type { Exchange } from '../exchange.ts';
-import { LeaderGone, NoHttp } from '../failure.ts';
+import { LeaderLost, NoHttp } from '../failure.ts';
 import { Unreachable, type MemberAgent } from './member-agent.ts';
 
 /** Headers that apply only to one connection, or to the member that the client contacted. */
@@ -54,7 +54,7 @@ export function sendToMember(
     sent.on('error', error => {
       if (error instanceof Unreachable) resolve(undefined);
       else if (error instanceof NoHttp) reject(error);
-      else reject(new LeaderGone(address));
+      else reject(new LeaderLost(address));
     });
     if (body instanceof Uint8Array) sent.end(body);
     // Do not consume the body until the connection is established, because a retry needs the whole body.

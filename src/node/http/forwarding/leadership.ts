@@ -4,11 +4,11 @@ import { sleep, type Clock, type Net, type Timer } from '../../../base/host/inde
 import type { Engine } from '../../../core/engine/index.ts';
 import { Doubt } from '../plain/doubt.ts';
 import { endResponse, sendHead, type Exchange } from '../exchange.ts';
-import { Failure, interrupted, LeaderGone, Misdirected } from '../failure.ts';
+import { Failure, interrupted, LeaderLost, Misdirected } from '../failure.ts';
 import { sendToMember, type Body } from './forwarder.ts';
 import { MemberAgent } from './member-agent.ts';
 
-export interface Peer {
+export interface LeaderInfo {
   readonly id: bigint;
   readonly address: string;
 }
@@ -19,11 +19,11 @@ export interface LeadershipNode {
   readonly clock: Clock;
   readonly net: Net;
   /** Returns the leader, if this node knows one. */
-  leader(): Peer | undefined;
+  leader(): LeaderInfo | undefined;
 }
 
 /** Work that only the leader can do. */
-export interface Work {
+export interface LeaderTask {
   /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
   readonly body: Body;
   /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
@@ -36,7 +36,7 @@ export interface Work {
   readonly limitMs?: number;
 }
 
-export const NO_BODY: Omit<Work, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
+export const NO_BODY: Omit<LeaderTask, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
 
 /** How long a request waits until there is a leader. */
 const LEADER_MS = 10_000;
@@ -64,7 +64,7 @@ export class Leadership {
    * a leader. Rejects with Misdirected if the request was forwarded and this node is not the leader, so that the
    * forwarding member looks up the leader itself.
    */
-  async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | Peer> {
+  async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | LeaderInfo> {
     const { clock, engine, id } = this.#node;
     const endMs = clock.monotonicMs() + limitMs;
     for (;;) {
@@ -86,7 +86,7 @@ export class Leadership {
    * Does the work locally if this node is the leader, otherwise forwards the request. Retries a request that had no
    * effect. If the leader fails, retries only a read (once) or a request with an idempotency key.
    */
-  async run(exchange: Exchange, work: Work): Promise<void> {
+  async run(exchange: Exchange, work: LeaderTask): Promise<void> {
     const doubt = work.hasKey === true ? new Doubt() : undefined;
     try {
       await this.#run(exchange, work, doubt);
@@ -95,7 +95,7 @@ export class Leadership {
     }
   }
 
-  async #run(exchange: Exchange, work: Work, doubt: Doubt | undefined): Promise<void> {
+  async #run(exchange: Exchange, work: LeaderTask, doubt: Doubt | undefined): Promise<void> {
     const { body, here, isRepeatable, limitMs = LEADER_MS } = work;
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
@@ -107,7 +107,7 @@ export class Leadership {
         if (await this.forward(exchange, leader.address, body, doubt)) return;
       } catch (error) {
         const isDoubtful = doubt?.note(error) === true;
-        if (error instanceof LeaderGone) {
+        if (error instanceof LeaderLost) {
           if (isRepeated || !isRepeatable()) throw error;
           isRepeated = true;
           endMs = clock.monotonicMs() + limitMs;

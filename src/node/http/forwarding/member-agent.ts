@@ -88,12 +88,12 @@ function encoded(request: WireRequest, isFirst: boolean): Uint8Array {
   return writer.copy();
 }
 
-type Answer = 'ours' | 'foreign' | 'refused' | 'none';
+type HandshakeResult = 'ours' | 'foreign' | 'refused' | 'none';
 
 /** Reads the response to `HELLO`, then passes the connection's events to the next handler. */
 class Handshake implements ConnectionHandlers {
-  #settle!: (answer: Answer) => void;
-  readonly answer = new Promise<Answer>(resolve => (this.#settle = resolve));
+  #settle!: (answer: HandshakeResult) => void;
+  readonly answer = new Promise<HandshakeResult>(resolve => (this.#settle = resolve));
   readonly #parser = new FrameParser(MAX_WELCOME_BYTES);
   successor: ConnectionHandlers | undefined = undefined;
   isClosed = false;

@@ -4,18 +4,18 @@ import type { Clock } from '../../../base/host/types.ts';
 import { decodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import type { UnreadResponse } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
-import type { Output } from '../statement.ts';
+import type { JsonOutput } from '../statement.ts';
 
 /** When this many entries are held, the statement must wait for the client. */
 const MAX_HELD = 1000;
 
-interface Piece {
+interface EntryChunk {
   readonly entries: readonly string[];
   readonly isDone: boolean;
 }
 
 export class Entries {
-  readonly output: Output;
+  readonly output: JsonOutput;
   /** Each entry as JSON. */
   #held: string[] = [];
   #isDone = false;
@@ -58,13 +58,13 @@ export class Entries {
    * Resolves with up to `count` entries. Waits for at least one, unless the batch has ended. Rejects with the error
    * that ended the batch.
    */
-  fetch(count: number): Promise<Piece> {
+  fetch(count: number): Promise<EntryChunk> {
     const piece = this.#fetched.then(() => this.#next(count));
     this.#fetched = piece.catch(() => {});
     return piece;
   }
 
-  async #next(count: number): Promise<Piece> {
+  async #next(count: number): Promise<EntryChunk> {
     while (this.#held.length === 0 && !this.#isDone && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeReader = resolve));
     }

@@ -24,7 +24,7 @@ export class StreamLost extends Failure {}
  * new stream. `refuse`: return the error along with a new stream. `fail`: return the error until the client sends
  * ROLLBACK, because the statement may belong to the lost transaction or depend on the lost settings.
  */
-export function verdict(
+export function lostStreamAction(
   { state, wasUsed }: Loss,
   [first, ...more]: readonly StatementText[],
 ): 'acknowledge' | 'run' | 'refuse' | 'fail' {

@@ -7,12 +7,12 @@ import { reported, type HranaStream } from './requests.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
 import { Buffered } from '../buffered.ts';
-import { SEEN_HEADER, sendJson, sendPiece, type Exchange } from '../exchange.ts';
+import { READ_TOKEN_HEADER, sendJson, sendChunk, type Exchange } from '../exchange.ts';
 import { list, object, type Fields } from '../shape.ts';
-import type { Turns } from '../turns.ts';
+import type { TimeSlicer } from '../time-slicer.ts';
 
 /** Keeps the stream of a request for the next request of the same client. */
-export interface StreamKeeper {
+export interface StreamHolder {
   /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
   admit(): void;
   /**
@@ -21,7 +21,7 @@ export interface StreamKeeper {
    */
   keep(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
-  readonly turns: Turns;
+  readonly turns: TimeSlicer;
   /** Tracks the memory of responses that clients have not read. */
   readonly unread: UnreadResponses;
 }
@@ -31,13 +31,13 @@ const CLOSED_WITHIN =
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
 /** The entries of a cursor are sent in pieces of about this many bytes. */
-const PIECE_SIZE = 16 * 1024;
+const CHUNK_SIZE = 16 * 1024;
 
 export async function pipeline(
   exchange: Exchange,
   stream: HranaStream,
   fields: Fields,
-  keeper: StreamKeeper,
+  keeper: StreamHolder,
 ): Promise<void> {
   const requests = list(fields, 'requests');
   const closes = requests.some(isClose);
@@ -84,7 +84,7 @@ const isClose = (request: unknown): boolean =>
 /** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
 export const single =
   (type: 'execute' | 'batch') =>
-  async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamKeeper): Promise<void> => {
+  async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamHolder): Promise<void> => {
     const output = Buffered.for(exchange, unread);
     await stream.serve({ ...fields, type }, output);
     sendJson(exchange, output.writer);
@@ -94,7 +94,7 @@ export async function cursor(
   { response, seen }: Exchange,
   stream: HranaStream,
   fields: Fields,
-  keeper: StreamKeeper,
+  keeper: StreamHolder,
 ): Promise<void> {
   const batch = object(fields['batch'], 'batch');
   keeper.admit();
@@ -112,7 +112,7 @@ export async function cursor(
     const baton = stream.isOver ? null : keeper.keep(state, () => response.destroy());
     response.once('close', gone);
     // Statements that still have to run may write.
-    if (isComplete) response.setHeader(SEEN_HEADER, seen());
+    if (isComplete) response.setHeader(READ_TOKEN_HEADER, seen());
     response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     response.write(`${JSON.stringify({ baton, base_url: keeper.baseUrl ?? null })}\n`);
   };
@@ -120,7 +120,7 @@ export async function cursor(
     response.cork();
     if (!hasBegun) begin();
     try {
-      const sent = sendPiece(response, writer, unread);
+      const sent = sendChunk(response, writer, unread);
       response.uncork();
       await sent;
     } catch (error) {
@@ -131,7 +131,7 @@ export async function cursor(
   };
   const flush = async (): Promise<void> => {
     if (hasBegun && response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
-    if (writer.offset >= PIECE_SIZE) await send();
+    if (writer.offset >= CHUNK_SIZE) await send();
   };
   try {
     await stream.writeEntries(batch, { writer, flush });

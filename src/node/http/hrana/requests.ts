@@ -16,16 +16,16 @@ import {
 } from '../../../core/engine/index.ts';
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
-import { Failure, failureOf, Misdirected, needsLeader, type Report } from '../failure.ts';
-import { StreamLost, verdict, type Loss, type StreamState } from './loss.ts';
+import { Failure, failureOf, Misdirected, needsLeader, type ErrorBody } from '../failure.ts';
+import { StreamLost, lostStreamAction, type Loss, type StreamState } from './loss.ts';
 import { entriesOf, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultOf } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
-import { integer, isWanted, list, object, text, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, run, type Effect, type Output, type StatementRequest } from '../statement.ts';
+import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
+import { NO_PARAMETERS, run, type WriteResult, type JsonOutput, type StatementRequest } from '../statement.ts';
 import type { HttpMemory } from '../memory.ts';
 import { StoredTexts } from './stored-texts.ts';
-import { Turns } from '../turns.ts';
+import { TimeSlicer } from '../time-slicer.ts';
 
 /** Created once, because creating an error costs more than a short request. */
 const CLOSED = noDatabase();
@@ -34,7 +34,7 @@ export const WRITER_IDLE_MS = 4000;
 /** The maximum nesting depth of conditions in a batch. */
 const MAX_DEPTH = 100;
 
-export interface StreamOptions {
+export interface HranaStreamOptions {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly memory: HttpMemory;
@@ -52,7 +52,7 @@ export interface StreamOptions {
 
 export class HranaStream {
   readonly user: string;
-  readonly #options: StreamOptions;
+  readonly #options: HranaStreamOptions;
   readonly #style: RowStyle;
   readonly #texts: StoredTexts;
   readonly #ownsTexts: boolean;
@@ -60,14 +60,14 @@ export class HranaStream {
   #hasRun = false;
   #isLocal: boolean;
   /** The client has disconnected. */
-  #isGone = false;
+  #isDisconnected = false;
   /** Set if this stream replaces a lost one that the client thinks it still has. */
   #loss: Loss | undefined = undefined;
   /** Whether this request has reported the loss to the client. */
-  #isOver = false;
+  #isClosed = false;
 
   /** `texts`: stored SQL that is shared with other streams. By default, stored SQL is private to the stream. */
-  constructor(options: StreamOptions, texts?: StoredTexts) {
+  constructor(options: HranaStreamOptions, texts?: StoredTexts) {
     const { memory, user, version, isLocal = false } = options;
     this.#options = options;
     this.#isLocal = isLocal;
@@ -114,7 +114,7 @@ export class HranaStream {
 
   /** Whether the client must open a new stream. */
   get isOver(): boolean {
-    return this.#isOver;
+    return this.#isClosed;
   }
 
   get state(): StreamState {
@@ -135,7 +135,7 @@ export class HranaStream {
 
   /** Must be called when the client disconnects. Cancels its reads and any write that is waiting for the lock. */
   disconnected(): void {
-    this.#isGone = true;
+    this.#isDisconnected = true;
     this.#session?.disconnected();
   }
 
@@ -145,7 +145,7 @@ export class HranaStream {
   }
 
   /** Runs a request and writes its response. Rejects with Misdirected if it must be retried on the leader. */
-  async serve(request: Fields, output: Output): Promise<void> {
+  async serve(request: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const { type } = request;
     switch (type) {
@@ -177,8 +177,8 @@ export class HranaStream {
   }
 
   /** Runs a batch and writes its results as entries of a cursor, one per line. */
-  async writeEntries(batch: Fields, { writer, flush }: Output): Promise<void> {
-    const output: Output = { writer, flush: () => this.#whileRead(flush()) };
+  async writeEntries(batch: Fields, { writer, flush }: JsonOutput): Promise<void> {
+    const output: JsonOutput = { writer, flush: () => this.#awaitReader(flush()) };
     await this.#steps(batch, async (step, statement) => {
       const style = wantsRows(statement) ? entriesOf(step) : { ...entriesOf(step), isWithoutRows: true };
       let hasFailed = false;
@@ -198,7 +198,7 @@ export class HranaStream {
   }
 
   /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
-  async #whileRead(taken: Promise<void> | void): Promise<void> {
+  async #awaitReader(taken: Promise<void> | void): Promise<void> {
     if (!this.ownsWriteLock) return taken;
     const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
     const error = new SqlError(SQLITE_ABORT_ROLLBACK, cause);
@@ -211,12 +211,12 @@ export class HranaStream {
   }
 
   get #isAutocommit(): boolean {
-    if (this.#loss?.state === 'transaction') return this.#isOver;
+    if (this.#loss?.state === 'transaction') return this.#isClosed;
     return this.#session?.isAutocommit !== false;
   }
 
   /** Runs a statement and writes a StmtResult. */
-  async #execute(statement: Fields, output: Output): Promise<void> {
+  async #execute(statement: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     ascii(writer, '{');
     const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
@@ -226,7 +226,7 @@ export class HranaStream {
   }
 
   /** Runs a batch and writes a BatchResult. */
-  async #batch(batch: Fields, output: Output): Promise<void> {
+  async #batch(batch: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const errors: unknown[] = [];
     ascii(writer, '{"step_results":[');
@@ -263,12 +263,12 @@ export class HranaStream {
     skipped: (step: number) => void = () => {},
   ): Promise<void> {
     const succeeded: (boolean | undefined)[] = [];
-    const turns = new Turns(this.#options.clock);
+    const turns = new TimeSlicer(this.#options.clock);
     for (const [position, value] of list(batch, 'steps').entries()) {
       await turns.next();
       const step = object(value, 'steps');
       const condition = step['condition'] ?? undefined;
-      if (condition === undefined || this.#holds(object(condition, 'condition'), succeeded, 0)) {
+      if (condition === undefined || this.#evaluateCondition(object(condition, 'condition'), succeeded, 0)) {
         succeeded.push(await runStep(position, object(step['stmt'], 'stmt')));
       } else {
         skipped(position);
@@ -277,9 +277,10 @@ export class HranaStream {
     }
   }
 
-  #holds(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
+  #evaluateCondition(condition: Fields, succeeded: readonly (boolean | undefined)[], depth: number): boolean {
     if (depth > MAX_DEPTH) throw new Failure('LIMIT', `conditions are nested more than ${MAX_DEPTH} levels deep`);
-    const holds = (inner: unknown): boolean => this.#holds(object(inner, 'condition'), succeeded, depth + 1);
+    const holds = (inner: unknown): boolean =>
+      this.#evaluateCondition(object(inner, 'condition'), succeeded, depth + 1);
     switch (condition['type']) {
       case 'ok':
       case 'error': {
@@ -302,7 +303,7 @@ export class HranaStream {
     }
   }
 
-  async #describe(sql: string, output: Output): Promise<void> {
+  async #describe(sql: string, output: JsonOutput): Promise<void> {
     let result: object | undefined;
     const compiled: StatementRequest['compiled'] = ({ parameterNames, columns, isExplain, isReadOnly }) => {
       const params = parameterNames.map(name => ({ name: name ?? null }));
@@ -312,15 +313,15 @@ export class HranaStream {
     json(output.writer, { type: 'describe', result });
   }
 
-  #statement(statement: Fields, style: RowStyle, output: Output): Promise<Effect> {
+  #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<WriteResult> {
     const parameters = parametersOf(statement);
     return this.#run({ mode: 'query', sql: this.#textOf(statement), parameters, style }, output);
   }
 
   async #run(
     request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
-    output: Output,
-  ): Promise<Effect> {
+    output: JsonOutput,
+  ): Promise<WriteResult> {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
       return NOTHING;
     try {
@@ -345,17 +346,17 @@ export class HranaStream {
 
   /** Returns false if a statement on a lost stream has nothing to do. Throws Failure if it must not run. */
   #mayRun(loss: Loss, sql: string): boolean {
-    if (this.#isOver) throw loss.failure;
-    switch (verdict(loss, scanSql(sql).statements)) {
+    if (this.#isClosed) throw loss.failure;
+    switch (lostStreamAction(loss, scanSql(sql).statements)) {
       case 'acknowledge':
         // Keep reporting lost settings: they can be essential, like `PRAGMA foreign_keys = OFF` for a table rebuild.
-        this.#isOver = loss.state !== 'settings';
+        this.#isClosed = loss.state !== 'settings';
         return false;
       case 'run':
         this.#loss = undefined;
         return true;
       case 'refuse':
-        this.#isOver = true;
+        this.#isClosed = true;
         throw loss.failure;
       case 'fail':
         throw lost(loss);
@@ -373,7 +374,7 @@ export class HranaStream {
     const refusal = isLocal ? undefined : engine.refusal();
     if (refusal !== undefined) throw refusal;
     this.#session = engine.open(database, { storedValues: true, strictNames: true, isLocal }, user, peer);
-    if (this.#isGone) this.#session.disconnected();
+    if (this.#isDisconnected) this.#session.disconnected();
     return this.#session;
   }
 }
@@ -388,12 +389,12 @@ function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
   return new StreamLost(code, state === 'settings' ? message + settings : message, status);
 }
 
-const NOTHING: Effect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+const NOTHING: WriteResult = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
-const wantsRows = (statement: Fields): boolean => isWanted(statement, 'want_rows');
+const wantsRows = (statement: Fields): boolean => flagOrTrue(statement, 'want_rows');
 
 /** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
-export function reported(error: unknown): Report {
+export function reported(error: unknown): ErrorBody {
   if (error instanceof Misdirected || error instanceof StreamLost) throw error;
   return failureOf(error).report;
 }

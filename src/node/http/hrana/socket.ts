@@ -9,15 +9,15 @@ import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
 import { Buffered } from '../buffered.ts';
 import { Entries } from './entries.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
-import { HranaStream, type StreamOptions } from './requests.ts';
+import { HranaStream, type HranaStreamOptions } from './requests.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import { integer, object, type Fields } from '../shape.ts';
-import type { Output } from '../statement.ts';
+import type { JsonOutput } from '../statement.ts';
 import { StoredTexts } from './stored-texts.ts';
 import type { WebSocket } from 'ws';
 
 /** What a WebSocket needs from the node. */
-export interface SocketHost extends StreamOptions {
+export interface SocketHost extends HranaStreamOptions {
   /** Logs an error that should be impossible. */
   defect(error: unknown): void;
 }
@@ -62,7 +62,7 @@ export class HranaSocket {
   /** Keyed by stream id. */
   readonly #streams = new Map<number, Stream>();
   /** Open streams, and those that will close when their last request ends. */
-  readonly #living = new Set<Stream>();
+  readonly #liveStreams = new Set<Stream>();
   readonly #cursors = new Map<number, OpenCursor>();
   /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
   readonly #batches = new WeakMap<Fields, Promise<void>>();
@@ -74,7 +74,7 @@ export class HranaSocket {
   #received = 0;
   /** `#received` at the last ping, if no request was running then. */
   #idleSince: number | undefined = undefined;
-  #answersWhenIdle = false;
+  #respondsWhenIdle = false;
 
   constructor(socket: WebSocket, host: SocketHost) {
     this.#socket = socket;
@@ -82,7 +82,7 @@ export class HranaSocket {
     this.#texts = new StoredTexts(host.memory);
     socket.on('pong', () => {
       this.#isAlive = true;
-      if (this.#idleSince === this.#received) this.#answersWhenIdle = true;
+      if (this.#idleSince === this.#received) this.#respondsWhenIdle = true;
     });
     socket.on('close', () => this.#closed());
     this.#timer = host.clock.setTimer(PING_MS, () => this.#ping());
@@ -169,7 +169,7 @@ export class HranaSocket {
     );
   }
 
-  async #serve(request: Fields, output: Output): Promise<void> {
+  async #serve(request: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const { type } = request;
     switch (type) {
@@ -224,14 +224,14 @@ export class HranaSocket {
     const hrana = new HranaStream(this.#host, this.#texts);
     const stream = { hrana, last: Promise.resolve() };
     this.#streams.set(id, stream);
-    this.#living.add(stream);
+    this.#liveStreams.add(stream);
   }
 
   /** Closes a stream when its last request has ended. */
   async #close(stream: Stream): Promise<void> {
     await stream.last;
     stream.hrana.close();
-    this.#living.delete(stream);
+    this.#liveStreams.delete(stream);
   }
 
   #openCursor(request: Fields): void {
@@ -278,8 +278,8 @@ export class HranaSocket {
 
   /** Detects clients that vanish while holding the write lock, so that others can write again. */
   #ping(): void {
-    if (!this.#isAlive && this.#answersWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
-    if ([...this.#living].some(({ hrana }) => hrana.ownsWriteLock)) {
+    if (!this.#isAlive && this.#respondsWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
+    if ([...this.#liveStreams].some(({ hrana }) => hrana.ownsWriteLock)) {
       this.#isAlive = false;
       this.#idleSince = this.#running === 0 ? this.#received : undefined;
       this.#socket.ping();
@@ -291,7 +291,7 @@ export class HranaSocket {
     this.#timer.cancel();
     this.#texts.clear();
     for (const { entries } of this.#cursors.values()) entries.close();
-    for (const stream of this.#living) {
+    for (const stream of this.#liveStreams) {
       stream.hrana.disconnected();
       void this.#close(stream);
     }

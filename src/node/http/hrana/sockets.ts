@@ -9,7 +9,7 @@ import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '
 import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
 import { Failure, failureOf, NoHttp } from '../failure.ts';
 import { HranaSocket, PROTOCOL_ERROR, RESTART, TRY_AGAIN, type SocketHost } from './socket.ts';
-import type { Peer } from '../forwarding/leadership.ts';
+import type { LeaderInfo } from '../forwarding/leadership.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
 import type { HttpMemory } from '../memory.ts';
 import { object, type Fields } from '../shape.ts';
@@ -72,7 +72,7 @@ export class Sockets {
       database,
       access,
       target,
-    }: { database: string; access: Access | undefined; target: () => Promise<'here' | Peer> },
+    }: { database: string; access: Access | undefined; target: () => Promise<'here' | LeaderInfo> },
   ): void {
     this.#server.handleUpgrade(request, socket, head, client => {
       countUnfinished(client, socket, this.#node.memory);

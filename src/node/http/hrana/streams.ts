@@ -17,12 +17,12 @@ const MAX_STREAMS = 10_000;
 const MAX_EXPIRED = 10_000;
 
 /** A stream that is kept for the next request. The current request must call `release` when it finishes. */
-export interface Lease {
+export interface StreamLease {
   readonly baton: string;
   release(): void;
 }
 
-interface Kept {
+interface IdleStream {
   readonly stream: HranaStream;
   readonly database: string;
   /** Ends the request that still uses the stream. */
@@ -36,7 +36,7 @@ export class Streams {
   readonly #node: string;
   readonly #clock: Clock;
   readonly #key = randomBytes(32);
-  readonly #kept = new Map<string, Kept>();
+  readonly #idle = new Map<string, IdleStream>();
   readonly #expired = new Map<string, StreamState>();
   #last = 0;
 
@@ -47,7 +47,7 @@ export class Streams {
 
   /** Throws Failure if a new stream would exceed the limit. */
   admit({ hasRun }: HranaStream): void {
-    if (!hasRun && this.#kept.size >= MAX_STREAMS) {
+    if (!hasRun && this.#idle.size >= MAX_STREAMS) {
       throw new Failure('LIMIT', `too many open streams on this node: the limit is ${MAX_STREAMS}`, 503);
     }
   }
@@ -56,14 +56,14 @@ export class Streams {
    * Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt`
    * is called.
    */
-  keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): Lease {
+  keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): StreamLease {
     const name = `${this.#node}.${(++this.#last).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
-    const kept: Kept = { stream, database, interrupt, timer: undefined, released: undefined };
-    this.#kept.set(baton, kept);
+    const kept: IdleStream = { stream, database, interrupt, timer: undefined, released: undefined };
+    this.#idle.set(baton, kept);
     const release = (): void => {
       // The next request has taken the stream already, or the node is being stopped.
-      if (!this.#kept.has(baton)) return kept.released?.();
+      if (!this.#idle.has(baton)) return kept.released?.();
       const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_MS;
       kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
     };
@@ -71,7 +71,7 @@ export class Streams {
   }
 
   #expire(baton: string, stream: HranaStream): void {
-    this.#kept.delete(baton);
+    this.#idle.delete(baton);
     this.#expired.set(baton, stream.state);
     for (const oldest of this.#expired.keys()) {
       if (this.#expired.size <= MAX_EXPIRED) break;
@@ -85,14 +85,14 @@ export class Streams {
    * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
    */
   async take(baton: string, database: string, user?: string): Promise<HranaStream | Loss> {
-    const kept = this.#kept.get(baton);
+    const kept = this.#idle.get(baton);
     if (kept === undefined) return this.#lossOf(baton);
     const { stream, timer } = kept;
     if (kept.database !== database) throw new Failure('BATON_INVALID', 'the baton belongs to another database');
     if (user !== undefined && user !== stream.user) {
       throw new Failure('BATON_INVALID', 'the baton belongs to another client', 403);
     }
-    this.#kept.delete(baton);
+    this.#idle.delete(baton);
     if (timer !== undefined) timer.cancel();
     else {
       // The client has read only a part of a cursor.
@@ -110,7 +110,7 @@ export class Streams {
     const expected = Buffer.from(this.#sign(`${node}.${number}`));
     const given = Buffer.from(signature);
     // After a restart the node has a new key.
-    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return lossElsewhere(baton, GONE);
+    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return remoteLoss(baton, GONE);
     const state = this.#expired.get(baton);
     if (state === undefined) return { failure: reused(), state: stateIn(baton), wasUsed: true };
     this.#expired.delete(baton);
@@ -118,11 +118,11 @@ export class Streams {
   }
 
   close(): void {
-    for (const { stream, timer } of this.#kept.values()) {
+    for (const { stream, timer } of this.#idle.values()) {
       timer?.cancel();
       stream.close();
     }
-    this.#kept.clear();
+    this.#idle.clear();
   }
 
   #sign(name: string): string {
@@ -148,7 +148,7 @@ const reused = (): Failure =>
   );
 
 /** Describes the loss of a stream whose node is unreachable or does not have the stream. */
-export const lossElsewhere = (baton: string, message: string, status?: number): Loss => ({
+export const remoteLoss = (baton: string, message: string, status?: number): Loss => ({
   failure: new Failure('STREAM_EXPIRED', message, status),
   state: stateIn(baton),
   wasUsed: false,

@@ -31,7 +31,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   let rest: Iterator<Uint8Array> | undefined;
   let restBytes = 0;
   const pump = (): void => {
-    if (rest !== undefined && !writePieces(response, rest)) return unread.set(restBytes + response.writableLength);
+    if (rest !== undefined && !writeChunks(response, rest)) return unread.set(restBytes + response.writableLength);
     rest = undefined;
   };
   const sink: FeedSink = {
@@ -75,7 +75,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
 }
 
 /** Writes pieces until the response is full. Returns whether that was all of them. */
-function writePieces(response: Exchange['response'], pieces: Iterator<Uint8Array>): boolean {
+function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array>): boolean {
   try {
     for (let piece = pieces.next(); piece.done !== true; piece = pieces.next()) {
       if (!response.write(piece.value)) return false;

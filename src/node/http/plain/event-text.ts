@@ -16,15 +16,15 @@ import { ascii, json, real } from '../../../base/lib/json-text.ts';
 const SLICE_BYTES = 3 * 64 * 1024;
 
 /** Finished text, or the content of a JSON string that is not encoded yet. */
-type Piece = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
+type TextChunk = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
 
 class EventText {
-  readonly pieces: Piece[] = [];
+  readonly pieces: TextChunk[] = [];
   writer: Writer = new Writer(1024);
   /** The size of the values that are not encoded yet. */
   largeBytes = 0;
 
-  add(piece: Piece): void {
+  add(piece: TextChunk): void {
     if (piece instanceof Uint8Array) return this.writer.raw(piece);
     this.finish().pieces.push(piece);
     this.writer = new Writer(1024);
@@ -46,14 +46,14 @@ export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeByt
     ascii(text.writer, ',"changes":[');
     for (const [i, table] of tables.entries()) {
       if (i > 0) ascii(text.writer, ',');
-      for (const piece of tablePieces(table)) text.add(piece);
+      for (const piece of tableChunks(table)) text.add(piece);
     }
     ascii(text.writer, ']}\n\n');
     return text.finish();
   },
 );
 
-export function* expanded(pieces: readonly Piece[]): Generator<Uint8Array, void> {
+export function* expanded(pieces: readonly TextChunk[]): Generator<Uint8Array, void> {
   for (const piece of pieces) {
     if (piece instanceof Uint8Array) yield piece;
     else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield textOf(slice);
@@ -66,7 +66,7 @@ const textOf = (slice: string | Uint8Array): Uint8Array =>
 const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
   Buffer.from(buffer, byteOffset, length).toString('base64');
 
-const tablePieces = memoize(({ before, after, changes }: TableChanges) => {
+const tableChunks = memoize(({ before, after, changes }: TableChanges) => {
   const text = new EventText();
   for (const [i, change] of changes.entries()) {
     ascii(text.writer, i === 0 ? '{"table":' : ',{"table":');

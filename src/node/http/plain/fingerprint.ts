@@ -7,12 +7,17 @@ import { createHash } from 'node:crypto';
 import type { BoundValue } from '../../../core/engine/index.ts';
 import { parametersOf, statementOf } from './requests.ts';
 import { list, text, type Fields } from '../shape.ts';
-import type { Turns } from '../turns.ts';
+import type { TimeSlicer } from '../time-slicer.ts';
 
-export type Endpoint = 'query' | 'execute' | 'batch';
+export type SqlRoute = 'query' | 'execute' | 'batch';
 
 /** `json`: the raw request body. Rejects with Failure if it is malformed. */
-export async function fingerprintOf(endpoint: Endpoint, fields: Fields, json: string, turns: Turns): Promise<string> {
+export async function fingerprintOf(
+  endpoint: SqlRoute,
+  fields: Fields,
+  json: string,
+  turns: TimeSlicer,
+): Promise<string> {
   const hash = createHash('sha256').update(endpoint);
   const add = (value: BoundValue): void => {
     const bytes = value instanceof Uint8Array ? value : Buffer.from(String(value));

@@ -12,7 +12,7 @@ import { Failure, failureOf, Misdirected } from '../failure.ts';
 import type { PlainSql } from './requests.ts';
 import { endsTransaction, onlyReads } from '../forwarding/repeatable.ts';
 import type { Fields } from '../shape.ts';
-import type { Output } from '../statement.ts';
+import type { JsonOutput } from '../statement.ts';
 
 /** Returns the key of a request; undefined if it has none, or only reads. Throws Failure. */
 export function keyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
@@ -39,7 +39,7 @@ export interface KeyedRequest {
  * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
  * this node lost leadership and the request definitely had no effect.
  */
-export async function once(sql: PlainSql, request: KeyedRequest, output: Output): Promise<void> {
+export async function once(sql: PlainSql, request: KeyedRequest, output: JsonOutput): Promise<void> {
   let isCommitting = false;
   try {
     await rowsOf(sql, 'BEGIN IMMEDIATE');
@@ -52,7 +52,7 @@ export async function once(sql: PlainSql, request: KeyedRequest, output: Output)
   }
 }
 
-async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: Output): Promise<void> {
+async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: JsonOutput): Promise<void> {
   const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
   if (taken === undefined) {
     const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;

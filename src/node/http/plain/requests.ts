@@ -14,8 +14,8 @@ import {
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { ascii } from '../../../base/lib/json-text.ts';
 import { list, object, text, wellFormed, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, run, type Output } from '../statement.ts';
-import { Turns } from '../turns.ts';
+import { NO_PARAMETERS, run, type JsonOutput } from '../statement.ts';
+import { TimeSlicer } from '../time-slicer.ts';
 
 export const VALUES: RowStyle['values'] = {
   integer: frame('', ''),
@@ -49,28 +49,28 @@ export class PlainSql {
   }
 
   /** Runs one statement and writes its rows and effects. */
-  query(statement: unknown, output: Output): Promise<void> {
-    return this.#whole(() => this.step(statement, output));
+  query(statement: unknown, output: JsonOutput): Promise<void> {
+    return this.#requireCommitted(() => this.step(statement, output));
   }
 
   /** Runs one statement of a transaction that the caller ends. */
-  step(statement: unknown, output: Output): Promise<void> {
+  step(statement: unknown, output: JsonOutput): Promise<void> {
     const fields = statementOf(statement);
     return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
   }
 
   /** Runs all statements in an SQL string. Rejects arguments, because they would be ignored and bound as NULL. */
-  async execute(fields: Fields, output: Output): Promise<void> {
+  async execute(fields: Fields, output: JsonOutput): Promise<void> {
     const other = Object.keys(fields).find(name => name !== 'sql' && !(name === 'args' && isEmpty(fields[name])));
     if (other !== undefined) {
       const message = `"execute" accepts only "sql", not ${JSON.stringify(other)}: use "query" or "batch" to pass "args"`;
       throw new Failure('REQUEST_INVALID', message);
     }
-    await this.#whole(() => this.#run(text(fields, 'sql'), 'script', NO_PARAMETERS, output));
+    await this.#requireCommitted(() => this.#run(text(fields, 'sql'), 'script', NO_PARAMETERS, output));
   }
 
   /** Runs statements in one transaction and writes the results of all. */
-  async batch(fields: Fields, output: Output): Promise<void> {
+  async batch(fields: Fields, output: JsonOutput): Promise<void> {
     // `list` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
     if (this.#session.inTransaction) return this.#statements(fields, output);
@@ -84,10 +84,10 @@ export class PlainSql {
     writer.offset = end;
   }
 
-  async #statements(fields: Fields, output: Output): Promise<void> {
+  async #statements(fields: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     ascii(writer, '{"results":[');
-    const turns = new Turns(this.#clock);
+    const turns = new TimeSlicer(this.#clock);
     for (const [position, statement] of list(fields, 'statements').entries()) {
       await turns.next();
       if (position > 0) ascii(writer, ',');
@@ -106,7 +106,7 @@ export class PlainSql {
   }
 
   /** Fails if `work` leaves a transaction open: it will be rolled back, so the response must not report success. */
-  async #whole(work: () => Promise<void>): Promise<void> {
+  async #requireCommitted(work: () => Promise<void>): Promise<void> {
     const { inTransaction } = this.#session;
     await work();
     if (inTransaction || !this.#session.inTransaction) return;
@@ -115,7 +115,7 @@ export class PlainSql {
     throw new Failure('REQUEST_INVALID', message);
   }
 
-  async #run(sql: string, mode: ExecutionMode, parameters: Parameters, output: Output): Promise<void> {
+  async #run(sql: string, mode: ExecutionMode, parameters: Parameters, output: JsonOutput): Promise<void> {
     const { writer } = output;
     ascii(writer, '{');
     try {

@@ -4,7 +4,7 @@ import type { Clock } from '../../../base/host/types.ts';
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { noDatabase, UnreadResponse, type Engine, type RowStyle } from '../../../core/engine/index.ts';
 import { peerOf } from '../access.ts';
-import { sendPiece, type Exchange } from '../exchange.ts';
+import { sendChunk, type Exchange } from '../exchange.ts';
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { keyOf } from './once.ts';
@@ -53,7 +53,7 @@ export async function streamRows(
   const flush = async (): Promise<void> => {
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
-    if (writer.offset > 0) await sendPiece(response, writer, unread);
+    if (writer.offset > 0) await sendChunk(response, writer, unread);
   };
   const last = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
   try {

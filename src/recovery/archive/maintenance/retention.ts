@@ -149,8 +149,8 @@ export class ArchiveRetention {
     for (const { path, index: taken } of await snapshots.from(0, name => name.index < index)) {
       if (taken < index) await remove((await objects.list(path)).map(({ name }) => path + name));
     }
-    for (const folder of [merged, chunkIndexes, chunks]) {
-      for await (const page of folder.pages()) {
+    for (const directory of [merged, chunkIndexes, chunks]) {
+      for await (const page of directory.pages()) {
         await remove(page.filter(({ last }) => last <= index).map(({ path }) => path));
         if ((page.at(-1)?.first ?? 0) > index) break;
       }

@@ -141,7 +141,7 @@ export class SnapshotWriter {
   async #send(progress: Progress, upload: SnapshotUpload): Promise<number | undefined> {
     const { run, key } = upload;
     const { objects, clock } = this.#options;
-    const folder = progress.timeline.snapshots.path + formatSnapshot(progress.name);
+    const directory = progress.timeline.snapshots.path + formatSnapshot(progress.name);
     for (;;) {
       const part = progress.unsent ?? (await progress.parts.next()).value!;
       const { number, kind, content } = part;
@@ -152,11 +152,11 @@ export class SnapshotWriter {
             ? run('packPart', number, content, QUALITY, key)
             : run('pack', content, QUALITY, key)),
         };
-        await objects.write(folder + formatPart(number, kind), progress.unsent.content);
+        await objects.write(directory + formatPart(number, kind), progress.unsent.content);
         freeBuffers(largeBuffers(progress.unsent.content));
         progress.unsent = undefined;
-      } else if (!(await this.#isStored(progress, folder, part, upload))) {
-        this.#unusable = folder;
+      } else if (!(await this.#isStored(progress, directory, part, upload))) {
+        this.#unusable = directory;
         return undefined;
       }
       progress.writtenMs = clock.monotonicMs();
@@ -168,10 +168,10 @@ export class SnapshotWriter {
    * Returns whether the archive has exactly this part. Two snapshots of the same entry can list their databases in
    * different orders, and the key of an earlier upload may be lost.
    */
-  async #isStored(progress: Progress, folder: string, part: Part, { run, key }: SnapshotUpload): Promise<boolean> {
+  async #isStored(progress: Progress, directory: string, part: Part, { run, key }: SnapshotUpload): Promise<boolean> {
     const { number, kind, content } = part;
     const { objects } = this.#options;
-    const path = folder + formatPart(number, kind);
+    const path = directory + formatPart(number, kind);
     progress.unsent = part;
     const bytes = await objects.read(path);
     progress.unsent = undefined;
@@ -199,10 +199,10 @@ export class SnapshotWriter {
 }
 
 /** Returns whether nothing follows a part. A listing can lag, so this reads the possible successors by name. */
-async function endsAt({ objects }: Timeline, folder: string, number: number): Promise<boolean> {
+async function endsAt({ objects }: Timeline, directory: string, number: number): Promise<boolean> {
   const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
   for (const name of [formatPart(number, 'index'), ...next]) {
-    if ((await objects.read(folder + name, { offset: 0, size: 1 })) !== undefined) return false;
+    if ((await objects.read(directory + name, { offset: 0, size: 1 })) !== undefined) return false;
   }
   return true;
 }

@@ -74,8 +74,8 @@ async function describe(objects: Objects, cluster: string): Promise<ArchivedClus
   };
 }
 
-async function logBytes(folder: SortedListing<LogRange>, last: Index): Promise<number> {
-  const { items, next } = await folder.page();
+async function logBytes(directory: SortedListing<LogRange>, last: Index): Promise<number> {
+  const { items, next } = await directory.page();
   const bytes = items.reduce((sum, { size }) => sum + size, 0);
   if (next === undefined || items.length === 0) return bytes;
   const first = items[0]!.first;

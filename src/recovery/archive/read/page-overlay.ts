@@ -16,7 +16,7 @@ export interface ArchivedVersionPages {
   fetch(page: number, minPages?: number): Promise<void>;
 }
 
-export interface ChangedPageSet extends Iterable<number> {
+export interface OverlayPages extends Iterable<number> {
   readonly size: number;
   has(page: number): boolean;
 }
@@ -25,7 +25,7 @@ export interface ChangedPageSet extends Iterable<number> {
 export interface VersionPair {
   readonly before: ArchivedVersionPages;
   readonly after: ArchivedVersionPages;
-  readonly changed: ChangedPageSet;
+  readonly changed: OverlayPages;
   /** Fetches the page that `before` or `after` could not return. Rejects with DqliteError. */
   fetch(): Promise<void>;
 }
@@ -53,7 +53,7 @@ export function wholePair(before: ArchivedVersionPages, after: ArchivedVersionPa
 }
 
 /** Maps page numbers to slots of the spool, in 8 bytes per page. */
-class PageSlots implements ChangedPageSet {
+class PageSlots implements OverlayPages {
   size = 0;
   readonly #slots = new IntTable();
   readonly #pages = new IntTable();
@@ -168,7 +168,7 @@ export class PageOverlay {
     this.#spool.close();
   }
 
-  #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: ChangedPageSet): VersionPair {
+  #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: OverlayPages): VersionPair {
     return { before, after, changed, fetch: () => this.#base.fetch(this.#missed) };
   }
 

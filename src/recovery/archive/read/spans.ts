@@ -61,8 +61,8 @@ function extentOfSnapshot({ index, timeMs }: BaseSnapshotName): Extent {
 /** Lists the whole timeline to find every gap, but keeps only one page of names in memory at a time. */
 export async function spansOf(timeline: Timeline): Promise<Span[]> {
   let runs: Run[] = [];
-  for (const folder of [timeline.chunks, timeline.merged]) {
-    for await (const objects of folder.pages()) {
+  for (const directory of [timeline.chunks, timeline.merged]) {
+    for await (const objects of directory.pages()) {
       const slices = chainOf(objects).map(({ object: { fromMs, toMs, isLate }, first, last }) => ({
         first,
         last,

@@ -61,11 +61,11 @@ export class Timeline {
     this.cluster = cluster;
     this.number = number;
     this.start = start;
-    const folder = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
-    this.chunks = new SortedListing(objects, `${folder}log/`, parseChunk);
-    this.chunkIndexes = new SortedListing(objects, `${folder}log-index/`, parseChunk);
-    this.merged = new SortedListing(objects, `${folder}merged/`, parseMerged);
-    this.snapshots = new SortedListing(objects, `${folder}state/`, parseSnapshot);
+    const directory = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
+    this.chunks = new SortedListing(objects, `${directory}log/`, parseChunk);
+    this.chunkIndexes = new SortedListing(objects, `${directory}log-index/`, parseChunk);
+    this.merged = new SortedListing(objects, `${directory}merged/`, parseMerged);
+    this.snapshots = new SortedListing(objects, `${directory}state/`, parseSnapshot);
   }
 
   get recordPath(): string {

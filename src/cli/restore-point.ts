@@ -8,12 +8,12 @@ import { asUsage } from './usage.ts';
 const LIKE_UNIX_TIME = 1e9;
 
 /** Throws UsageError. */
-export function momentOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
+export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
   return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs));
 }
 
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */
-export function understoodText(moment: Moment): string | undefined {
+export function interpretationText(moment: Moment): string | undefined {
   if (moment instanceof Date) return `restore point: ${timeText(moment)} (${moment.toISOString()})`;
   if (moment === undefined || moment < LIKE_UNIX_TIME) return undefined;
   return `restore point: log entry ${moment} (for a Unix time, write @${moment})`;
@@ -21,8 +21,8 @@ export function understoodText(moment: Moment): string | undefined {
 
 /** Parses `--at` and prints its interpretation to stderr, because stdout may carry data. Throws UsageError. */
 export function atOption(text: string | undefined): Moment {
-  const moment = momentOption(text, Date.now());
-  const line = understoodText(moment);
+  const moment = restorePointOption(text, Date.now());
+  const line = interpretationText(moment);
   if (line !== undefined) console.error(line);
   return moment;
 }

@@ -1,4 +1,4 @@
-/** The helper process that accesses an archive directory for `isolated-folder.ts`. It uses stdin and stdout. */
+/** The helper process that accesses an archive directory for `isolated-directory.ts`. It uses stdin and stdout. */
 
 import { randomInt } from 'node:crypto';
 import { space } from './disk-space.ts';
@@ -25,11 +25,11 @@ export interface HelperResponse {
   readonly failure?: ObjectFailure;
 }
 
-export function openFolder(folder: string, progressed: () => void): DirectoryObjects {
-  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, folder, progressed);
+export function openDirectory(directory: string, progressed: () => void): DirectoryObjects {
+  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, directory, progressed);
 }
 
-export function serveDirectory(folder: string): void {
+export function serveDirectory(directory: string): void {
   const { stdin, stdout } = process;
   // A normal exit would wait for hung calls.
   const die = (): void => void process.kill(process.pid, 'SIGKILL');
@@ -43,7 +43,7 @@ export function serveDirectory(folder: string): void {
     heartbeatMs = realClock.monotonicMs();
     writeFrame(stdout, {});
   };
-  const objects = openFolder(folder, heartbeat);
+  const objects = openDirectory(directory, heartbeat);
   let garbageBytes = 0;
   const discard = (bytes: number): void => {
     garbageBytes += bytes;

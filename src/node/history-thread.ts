@@ -23,14 +23,14 @@ import type {
   PastCallbacks,
   PastMethods,
 } from '../recovery/point-in-time/past-question.ts';
-import type { Parts } from './directory/open-directory.ts';
-import type { PastReader } from './http/index.ts';
+import type { NodeParts } from './directory/open-directory.ts';
+import type { HistoryReader } from './http/index.ts';
 
 /** Referenced by URL instead of imported, because that module imports the node's code. */
 const PROGRAM = {
   module: new URL('../recovery/point-in-time/past-program.js', import.meta.url).href,
   isBackground: true,
-  borrowsFolders: true,
+  borrowsDirectories: true,
 };
 
 const IDLE_MS = 60_000;
@@ -42,29 +42,29 @@ const MEMORY_FACTOR = 2.5;
 const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
 
 /** The options for `openPast`. */
-interface PastSource extends Protection {
+interface HistorySource extends Protection {
   readonly servers: readonly string[];
   readonly archive: PlaceOptions;
   readonly cluster: string | undefined;
   readonly scratch: { readonly directory: string; readonly maxSpoolBytes: number };
 }
 
-type Remote = Rpc<PastMethods<PastSource>>;
+type Remote = Rpc<PastMethods<HistorySource>>;
 type OnProgress = (progress: PastProgress) => void;
 
-export class PastThread implements PastReader {
-  readonly #parts: Parts;
+export class HistoryThread implements HistoryReader {
+  readonly #parts: NodeParts;
   readonly #identity: ClusterIdentity;
   readonly #archive: PlaceOptions;
   #worker: { readonly thread: Thread; readonly rpc: Remote } | undefined = undefined;
   /** The restore point that the thread has loaded. */
-  #moment: RestorePointText | undefined = undefined;
+  #restorePoint: RestorePointText | undefined = undefined;
   /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
   #alias: RestorePointText | undefined = undefined;
   readonly #listeners = new Set<OnProgress>();
   #idle: Timer | undefined = undefined;
 
-  constructor(parts: Parts, identity: ClusterIdentity, archive: PlaceOptions) {
+  constructor(parts: NodeParts, identity: ClusterIdentity, archive: PlaceOptions) {
     this.#parts = parts;
     this.#identity = identity;
     this.#archive = archive;
@@ -75,10 +75,11 @@ export class PastThread implements PastReader {
    * aborts running queries. Rejects with DqliteError.
    */
   async ask(at: RestorePointText | undefined, task: PastTask, onProgress: OnProgress): Promise<string> {
-    if (at !== undefined && at !== this.#moment && at !== this.#alias) {
-      if (this.#moment !== undefined) this.#stop('another request is reading a different restore point: try again');
+    if (at !== undefined && at !== this.#restorePoint && at !== this.#alias) {
+      if (this.#restorePoint !== undefined)
+        this.#stop('another request is reading a different restore point: try again');
       this.#checkMemory();
-      this.#moment = at;
+      this.#restorePoint = at;
     }
     return this.#run(at === undefined && task.kind !== 'changes', async (rpc, ...source) => {
       this.#listeners.add(onProgress);
@@ -105,7 +106,7 @@ export class PastThread implements PastReader {
   /** `checksMemory`: whether starting the thread for this call requires free memory. */
   #run<T>(
     checksMemory: boolean,
-    call: (rpc: Remote, source: PastSource, hasKeyCallback: boolean) => Promise<T>,
+    call: (rpc: Remote, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
   ): Promise<T> {
     if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_JOBS) {
       throw new DqliteError('CONFIGURATION', `${MAX_JOBS} historical queries are running or waiting: try again later`);
@@ -163,6 +164,6 @@ export class PastThread implements PastReader {
     this.#idle?.cancel();
     this.#worker?.rpc.rejectAll(new DqliteError('CLOSED', reason));
     this.#worker?.thread.stop();
-    this.#worker = this.#moment = this.#alias = undefined;
+    this.#worker = this.#restorePoint = this.#alias = undefined;
   }
 }

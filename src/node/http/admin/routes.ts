@@ -2,19 +2,19 @@
 
 import { Activities } from '../../../core/engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
-import { answerApplications, moveApplication } from './applications.ts';
-import { answerDatabases } from './databases.ts';
+import { handleApplications, moveApplication } from './applications.ts';
+import { handleDatabases } from './databases.ts';
 import { withJson } from '../body.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { NO_BODY, type Leadership, type LeadershipNode } from '../forwarding/leadership.ts';
 import type { HttpMemory } from '../memory.ts';
-import { answerRunning, endRunning } from './running.ts';
-import { answerStatements, resetStatements } from './statements.ts';
+import { handleRunning, cancelRunning } from './running.ts';
+import { handleStatements, resetStatements } from './statements.ts';
 import type { Fields } from '../shape.ts';
 
 /** What the administrative routes need from the node. */
-export interface OperatedNode extends LeadershipNode {
+export interface AdminNode extends LeadershipNode {
   addressOf(id: bigint): string | undefined;
   /** Returns this node's metrics since a given time, as JSON. */
   history(afterMs: number): string;
@@ -23,13 +23,13 @@ export interface OperatedNode extends LeadershipNode {
   administration(): AdministeredNode;
 }
 
-export class Operators {
-  readonly #node: OperatedNode;
+export class AdminRoutes {
+  readonly #node: AdminNode;
   readonly #leadership: Leadership;
   readonly #memory: HttpMemory;
   readonly #activities: Activities;
 
-  constructor(node: OperatedNode, leadership: Leadership, memory: HttpMemory) {
+  constructor(node: AdminNode, leadership: Leadership, memory: HttpMemory) {
     this.#node = node;
     this.#leadership = leadership;
     this.#memory = memory;
@@ -42,23 +42,23 @@ export class Operators {
     const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
     switch (`${method} ${name}`) {
       case 'GET databases':
-        return atLeader(() => answerDatabases(exchange, engine));
+        return atLeader(() => handleDatabases(exchange, engine));
       case 'GET running':
-        return atLeader(async () => answerRunning(exchange, engine, this.#activities));
+        return atLeader(async () => handleRunning(exchange, engine, this.#activities));
       case 'GET statements':
       case 'DELETE statements': {
         const here = (): Promise<void> =>
           method === 'GET'
-            ? answerStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
+            ? handleStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
             : resetStatements(exchange, engine);
         return memberOf(exchange) === '' ? atLeader(here) : this.#atMember(exchange, here);
       }
       case 'POST running':
-        return this.#change(exchange, true, async fields => endRunning(exchange, engine, this.#activities, fields));
+        return this.#change(exchange, true, async fields => cancelRunning(exchange, engine, this.#activities, fields));
       case 'POST cluster':
         return this.#change(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
       case 'GET applications':
-        return atLeader(async () => answerApplications(exchange, this.#node.administration()));
+        return atLeader(async () => handleApplications(exchange, this.#node.administration()));
       case 'POST applications':
         return this.#change(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
       case 'GET history':

@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 
 /** These only affect sqlite3's timeouts and diagnostic output. */
-const WITHOUT_EFFECT: ReadonlySet<string> = new Set(
+const IGNORED: ReadonlySet<string> = new Set(
   'auth binary changes crlf dbconfig echo eqp explain limit log progress prompt scanstats stats timeout trace width'.split(
     ' ',
   ),
@@ -11,17 +11,17 @@ const WITHOUT_EFFECT: ReadonlySet<string> = new Set(
 
 const EXPORT = 'use "dqlite-node export -s SERVER DATABASE FILE" to save a database to a file';
 const IMPORT = 'use "dqlite-node import -s SERVER DATABASE FILE" to load a database file';
-const OWN_SHELL = 'use your system shell instead';
+const USE_SYSTEM_SHELL = 'use your system shell instead';
 
-const OTHER_WAYS: Readonly<Record<string, string>> = {
+const ALTERNATIVES: Readonly<Record<string, string>> = {
   backup: EXPORT,
   clone: EXPORT,
   save: EXPORT,
   restore: IMPORT,
   connection: 'use .open to switch to another database',
-  cd: OWN_SHELL,
-  shell: OWN_SHELL,
-  system: OWN_SHELL,
+  cd: USE_SYSTEM_SHELL,
+  shell: USE_SYSTEM_SHELL,
+  system: USE_SYSTEM_SHELL,
   fullschema: 'use .schema for the schema, and .dump for the ANALYZE statistics',
   show: 'use PRAGMA statements to show the database settings',
   load: 'loadable extensions are not supported',
@@ -29,9 +29,9 @@ const OTHER_WAYS: Readonly<Record<string, string>> = {
 };
 
 /** Returns whether an sqlite3 command is ignored here. Throws DqliteError if it is unsupported. */
-export function isWithoutEffect(command: string): boolean {
-  if (Object.hasOwn(OTHER_WAYS, command)) {
-    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: OTHER_WAYS[command] });
+export function isIgnoredCommand(command: string): boolean {
+  if (Object.hasOwn(ALTERNATIVES, command)) {
+    throw new DqliteError('USAGE', `.${command} is not supported`, { hint: ALTERNATIVES[command] });
   }
-  return WITHOUT_EFFECT.has(command);
+  return IGNORED.has(command);
 }

@@ -9,7 +9,7 @@ import { pipeline } from './hrana/pipeline.ts';
 import { HranaStream } from './hrana/requests.ts';
 import { HttpMemory } from './memory.ts';
 import { PlainSql } from './plain/requests.ts';
-import { Turns } from './turns.ts';
+import { TimeSlicer } from './time-slicer.ts';
 
 const COUNT = 100;
 
@@ -36,7 +36,7 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
 
   const response = { once: () => {}, writeHead: () => response, end: () => {} };
   const exchange = { response, seen: () => undefined } as unknown as Exchange;
-  const keeper = { turns: new Turns(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
+  const keeper = { turns: new TimeSlicer(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
   await pipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
   assert.equal(turns, 2 * COUNT);
 

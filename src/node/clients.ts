@@ -38,25 +38,29 @@ export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'data
 /** The options of `node.connectMany`: the `connectMany` options that the node does not set itself. */
 export type OwnDatabasesOptions = Omit<ConnectManyOptions, 'servers' | 'dial' | keyof Protection>;
 
-const KNOWN: readonly string[] = ['servers', 'database', 'dial', 'secret', 'secretFile', 'tls'] satisfies Exclude<
-  keyof ConnectOptions,
-  keyof OwnClientOptions
->[];
+const FIXED_OPTIONS: readonly string[] = [
+  'servers',
+  'database',
+  'dial',
+  'secret',
+  'secretFile',
+  'tls',
+] satisfies Exclude<keyof ConnectOptions, keyof OwnClientOptions>[];
 
-const refuse = (message: string): never => {
+const invalid = (message: string): never => {
   throw new DqliteError('USAGE', message);
 };
 
-function checkOwn(method: string, options: object): void {
-  const known = KNOWN.find(name => name in options);
+function checkOptions(method: string, options: object): void {
+  const known = FIXED_OPTIONS.find(name => name in options);
   if (known !== undefined)
-    refuse(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
+    invalid(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
 }
 
 /** When the node stops, running calls get this long to finish. */
 const CLOSE_MS = 5000;
 
-export class OwnClients {
+export class NodeClients {
   readonly #node: RunningNode;
   readonly #options: NodeOptions;
   readonly #host: Host;
@@ -87,13 +91,13 @@ export class OwnClients {
 
   /** Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
-    checkOwn('connect', options);
+    checkOptions('connect', options);
     if (reads !== 'leader' && reads !== 'local')
-      refuse(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
+      invalid(`the "reads" option must be "leader" or "local", not ${String(reads)}`);
     if (maxStalenessMs !== undefined) {
-      if (reads !== 'local') refuse("maxStalenessMs requires reads: 'local'");
+      if (reads !== 'local') invalid("maxStalenessMs requires reads: 'local'");
       if (!(maxStalenessMs > 0))
-        refuse(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
+        invalid(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
     const { Client } = await import('../client/index.ts');
     const { servers, host } = this.#access();
@@ -119,7 +123,7 @@ export class OwnClients {
 
   /** Rejects with DqliteError USAGE or CLOSED. */
   async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
-    checkOwn('connectMany', options);
+    checkOptions('connectMany', options);
     const { Databases } = await import('../client/index.ts');
     const { servers, host } = this.#access();
     const databases: Databases = new Databases({ ...options, servers }, host, false, () =>
@@ -143,7 +147,7 @@ export class OwnClients {
   /** Lets this thread read a database directly. The simulator has one thread and no shared memory. */
   async #localReader(database: string): Promise<InProcessReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
-    const [{ LocalSqlite }, { InProcessReader: InProcessReader }] = await Promise.all([
+    const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([
       import('../core/in-process/index.ts'),
       import('../core/engine/local.ts'),
     ]);

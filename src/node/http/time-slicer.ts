@@ -4,7 +4,7 @@ import type { Clock } from '../../base/host/types.ts';
 
 const TURN_MS = 10;
 
-export class Turns {
+export class TimeSlicer {
   readonly #clock: Clock;
   #endMs: number;
 

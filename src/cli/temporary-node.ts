@@ -14,7 +14,7 @@ const WAIT_MS = 60_000;
 const PROGRAM_MS = 5000;
 const PAUSE_MS = 100;
 
-export interface OwnNodeOptions extends Protection {
+export interface TemporaryNodeOptions extends Protection {
   readonly address: string;
   readonly directory: string;
   /** The cluster's servers, in the same order as on the other nodes. */
@@ -22,11 +22,11 @@ export interface OwnNodeOptions extends Protection {
 }
 
 /** Waits for a leader, and returns a function that stops the node. Does nothing if the node is already running. */
-export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Promise<() => Promise<void>> {
+export async function startTemporaryNode({ servers, ...options }: TemporaryNodeOptions): Promise<() => Promise<void>> {
   const isAlone = servers.every(server => isSameAddress(server, options.address));
   const start = async (): Promise<Node> =>
     Node.start({ ...options, ...(isAlone ? {} : { join: servers }), thread: false, stderrLevel: 'error' });
-  const node = await whenFree(options.directory, start);
+  const node = await startWhenUnlocked(options.directory, start);
   if (node === undefined) return async () => {};
   try {
     const client = await node.connect('dqlite-node-sync', { acquireTimeoutMs: WAIT_MS });
@@ -40,7 +40,7 @@ export async function startOwnNode({ servers, ...options }: OwnNodeOptions): Pro
 }
 
 /** Returns undefined if another process keeps the directory locked. */
-async function whenFree(directory: string, start: () => Promise<Node>): Promise<Node | undefined> {
+async function startWhenUnlocked(directory: string, start: () => Promise<Node>): Promise<Node | undefined> {
   const { clock } = nodeHost();
   const startMs = clock.monotonicMs();
   for (let attempt = 1; ; attempt++) {

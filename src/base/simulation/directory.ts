@@ -1,5 +1,5 @@
 /**
- * The file names in one simulated folder.
+ * The file names in one simulated directory.
  *
  * | change since the last `syncDirectory` | what a power failure can leave                                       |
  * | ------------------------------------- | -------------------------------------------------------------------- |
@@ -17,7 +17,7 @@ type Change = readonly (readonly [name: string, content: FileContent | undefined
 
 export type ContentMap = (content: FileContent) => FileContent;
 
-export class Folder {
+export class Directory {
   readonly #visible = new Map<string, FileContent>();
   readonly #durable = new Map<string, FileContent>();
   /** The changes that are not durable yet. */
@@ -53,8 +53,8 @@ export class Folder {
     yield* this.#visible.values();
   }
 
-  clone(map: ContentMap): Folder {
-    const copy = new Folder();
+  clone(map: ContentMap): Directory {
+    const copy = new Directory();
     for (const [name, content] of this.#visible) copy.#visible.set(name, map(content));
     for (const [name, content] of this.#durable) copy.#durable.set(name, map(content));
     copy.#changes = this.#changes.map(change => change.map(([name, content]) => [name, content && map(content)]));
@@ -63,7 +63,7 @@ export class Folder {
   }
 
   /** Returns a directory as a power failure could leave it. `map` returns what is left of a file's content. */
-  afterPowerFailure(random: SeededRandom, map: ContentMap): Folder {
+  afterPowerFailure(random: SeededRandom, map: ContentMap): Directory {
     const survivors = new Map(this.#durable);
     const lostNames = new Set<string>();
     const chance = random.pick([0, 1, 0.5, 0.5]);
@@ -71,7 +71,7 @@ export class Folder {
       if (random.float() < chance && !change.some(([name]) => lostNames.has(name))) set(survivors, change);
       else for (const [name] of change) lostNames.add(name);
     }
-    const after = new Folder();
+    const after = new Directory();
     for (const [name, content] of survivors) {
       const left = map(content);
       after.#visible.set(name, left);
