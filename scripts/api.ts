@@ -61,7 +61,7 @@ const MODULES: readonly Module[] = [
       'drivers/sync/node-sqlite/database-sync.d.ts': ['backup', 'DatabaseSync', 'DatabaseSyncOptions'],
       'drivers/sync/node-sqlite/statement-sync.d.ts': ['StatementSync', 'StatementOptions', 'StatementResult'],
       'drivers/sync/node-sqlite/tag-store.d.ts': ['TagStore'],
-      'drivers/sync/cluster/options.d.ts': ['ClusterOptions'],
+      'drivers/sync/replicated/options.d.ts': ['ClusterOptions'],
       'drivers/sync/lock-signal.d.ts': ['LockSignal'],
     },
   },

@@ -3,7 +3,7 @@
 import { sleep } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { readReport } from '../client/cluster/index.ts';
-import { askReport, LeaderAccess, requireFencing, type ServerConnection } from '../client/internal.ts';
+import { requestReport, LeaderAccess, requireFencing, type WireConnection } from '../client/internal.ts';
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { duration, text, optionsHelp, parseArguments } from './options.ts';
@@ -34,7 +34,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values);
   const { clock } = host;
   const access = new LeaderAccess(host, servers);
-  const atLeader = async <T>(work: (connection: ServerConnection) => Promise<T>): Promise<T> => {
+  const atLeader = async <T>(work: (connection: WireConnection) => Promise<T>): Promise<T> => {
     const connection = await access.connect();
     const timer = connection.closeAfter(clock, ANSWER_MS);
     return work(connection).finally(() => {
@@ -53,7 +53,7 @@ export async function run(args: string[]): Promise<number> {
     await sleep(clock, POLL_MS, true)
   ) {
     // Leadership follows the application, so a request can fail meanwhile.
-    const json = await atLeader(askReport).catch(() => undefined);
+    const json = await atLeader(requestReport).catch(() => undefined);
     const status = json === undefined ? undefined : readReport(json).applications?.find(one => one.name === name);
     if (status === undefined || !hasArrived(status, address, epoch)) continue;
     console.log(`${name} is running on ${address}`);

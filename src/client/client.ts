@@ -33,15 +33,15 @@ import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
 import { Retries } from './pool/retries.ts';
-import { SoleCaller } from './pool/sole-caller.ts';
+import { SingleCaller } from './pool/single-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
-import { leftOpen, rejection } from './query/connection-state.ts';
+import { leftOpen, poolHazardError } from './query/connection-state.ts';
 import { Executor } from './query/executor.ts';
 import { Plan, Plans, impliedStatus, type Bound } from './query/plan.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
-import { askToken, StatementRunner } from './query/statement-runner.ts';
+import { requestToken, StatementRunner } from './query/statement-runner.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
-import { runTransaction, type TransactionOwner } from './transactions/transaction-runner.ts';
+import { runTransaction, type TransactionContext } from './transactions/transaction-runner.ts';
 import { Reserved, type Transaction } from './transactions/transaction.ts';
 import type { Collected } from './transport/call.ts';
 import { Cancellation } from './transport/cancellation.ts';
@@ -59,14 +59,14 @@ import type {
   TransactionOptions,
 } from './types.ts';
 import type { Fragment } from './values/fragment.ts';
-import { resultOf, withJson } from './values/result.ts';
+import { combineResults, withJson } from './values/result.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
 /**
  * Pool settings for distributed locks. `lockTimeoutMs` is unset, so that a lease renewal keeps its place in the write
  * queue.
  */
-const KEEPER = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
+const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
 /** What the clients of many databases share. @internal */
 export interface SharedParts {
@@ -79,7 +79,7 @@ export interface SharedParts {
   readonly lockLimit: ConnectionLimit;
 }
 
-interface Surroundings {
+interface ClientContext {
   readonly closed?: (() => void) | undefined;
   readonly embedded?: EmbeddedNode | undefined;
   readonly shared?: SharedParts | undefined;
@@ -95,16 +95,16 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #channels: Channels;
   readonly #pool: Pool;
   /** Guards connection state on pooled connections. Undefined if `maxConnections` is 1. */
-  readonly #soleCaller: SoleCaller | undefined;
+  readonly #singleCaller: SingleCaller | undefined;
   /** The local replica, if reads may use it. */
   readonly #replica: LocalReplica | undefined;
   readonly #statements: StatementRunner;
-  readonly #owner: TransactionOwner;
+  readonly #context: TransactionContext;
   readonly #streams: StreamContext;
-  readonly #closed: (() => void) | undefined;
+  readonly #onClosed: (() => void) | undefined;
   readonly #shared: SharedParts | undefined;
   /** Whether `Databases.get` has returned this client, so that other callers may be using it. */
-  #isBorrowed = false;
+  #isShared = false;
   #live: ClientLiveQueries | undefined = undefined;
   #messages: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
@@ -112,7 +112,7 @@ export class Client extends Executor implements AsyncDisposable {
    * Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease
    * renewal.
    */
-  readonly #keepers: Client[] = [];
+  readonly #lockClients: Client[] = [];
   #isClosing = false;
 
   /**
@@ -128,11 +128,11 @@ export class Client extends Executor implements AsyncDisposable {
   /** Returns a client that only `end` closes. @internal */
   static sharing(settings: Settings, host: ClientHost, shared: SharedParts): Client {
     const client = new Client(settings, host, { shared });
-    client.#isBorrowed = true;
+    client.#isShared = true;
     return client;
   }
 
-  private constructor(settings: Settings, host: ClientHost, { closed, embedded, shared, owner }: Surroundings = {}) {
+  private constructor(settings: Settings, host: ClientHost, { closed, embedded, shared, owner }: ClientContext = {}) {
     const plans = shared?.plans ?? new Plans();
     super(plans, settings);
     const channels = clientChannels();
@@ -141,14 +141,14 @@ export class Client extends Executor implements AsyncDisposable {
     this.#settings = settings;
     this.#host = host;
     this.#channels = channels;
-    this.#closed = closed;
+    this.#onClosed = closed;
     this.#shared = shared;
     const temporaryObjects = new TemporaryObjects(settings.maxConnections);
-    this.#soleCaller = settings.maxConnections > 1 ? new SoleCaller(temporaryObjects) : undefined;
+    this.#singleCaller = settings.maxConnections > 1 ? new SingleCaller(temporaryObjects) : undefined;
     const { sockets, limit } = shared ?? {};
     const parts = {
       host,
-      soleCaller: this.#soleCaller,
+      singleCaller: this.#singleCaller,
       temporaryObjects,
       connector: sockets,
       limit,
@@ -163,11 +163,11 @@ export class Client extends Executor implements AsyncDisposable {
       channels,
       retries,
       pool: this.#pool,
-      soleCaller: this.#soleCaller,
+      singleCaller: this.#singleCaller,
       replica: this.#replica,
       format: options => this.format(options),
     });
-    this.#owner = {
+    this.#context = {
       host,
       retries,
       plans,
@@ -236,7 +236,7 @@ export class Client extends Executor implements AsyncDisposable {
    *     const notes = await replica.sql`SELECT * FROM note`.with({ after: token });
    */
   token(options: CallOptions = {}): Promise<string> {
-    return this.#pool.run(() => this.#statements.askLeader(askToken, options));
+    return this.#pool.run(() => this.#statements.askLeader(requestToken, options));
   }
 
   /**
@@ -250,7 +250,7 @@ export class Client extends Executor implements AsyncDisposable {
     const source = {
       context: this.#streams,
       database: this.#settings.database,
-      format: (given: ChangesOptions) => this.format(given),
+      format: (overrides: ChangesOptions) => this.format(overrides),
       token: (signal: AbortSignal) => this.token({ signal }),
       isClosed: () => this.#isClosing,
     };
@@ -269,12 +269,12 @@ export class Client extends Executor implements AsyncDisposable {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
     checkCallOptions(options);
     return new Subscription<T>(channel, options, () => {
-      if (this.#messages === undefined || this.#messages.end !== undefined) this.#messages = this.#followMessages();
+      if (this.#messages === undefined || this.#messages.end !== undefined) this.#messages = this.#openMessageFeed();
       return this.#messages;
     });
   }
 
-  #followMessages(): MessageFeed {
+  #openMessageFeed(): MessageFeed {
     const replica = this.#replica;
     return new MessageFeed({
       changes: (table, signal) => this.changes({ tables: [table], integers: 'number', signal }),
@@ -324,14 +324,14 @@ export class Client extends Executor implements AsyncDisposable {
   async #batch(statements: readonly (string | BatchStatement | Fragment)[], options: CallOptions): Promise<ExecResult> {
     const all = this.bindAll(statements);
     const { integers } = this.defaults;
-    if (all.length === 0) return resultOf([], integers);
+    if (all.length === 0) return combineResults([], integers);
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
     const bound: Bound = { plan: new Plan(sql, { isAtomic: true }), parameters };
     if (bound.plan.statements.length !== all.reduce((sum, { plan }) => sum + plan.statements.length, 2)) {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
-    this.#checkSharing(bound.plan);
+    this.#checkPoolSafety(bound.plan);
     if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
       const run = (traced: Bound): Promise<Collected> => this.#statements.collect(traced, options);
       const { rowsAffected, lastInsertId } = (await this.#pool.traces.query(bound, run)).result;
@@ -339,8 +339,8 @@ export class Client extends Executor implements AsyncDisposable {
       return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
-    const inTurn = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
-    return this.#pool.traces.transaction(trace => runTransaction(this.#owner, inTurn, options, trace));
+    const runEach = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
+    return this.#pool.traces.transaction(trace => runTransaction(this.#context, runEach, options, trace));
   }
 
   /**
@@ -350,7 +350,7 @@ export class Client extends Executor implements AsyncDisposable {
    */
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options: TransactionOptions = {}): Promise<T> {
     return this.#pool.traces.transaction(trace =>
-      this.#pool.run(() => runTransaction(this.#owner, work, options, trace)),
+      this.#pool.run(() => runTransaction(this.#context, work, options, trace)),
     );
   }
 
@@ -382,13 +382,13 @@ export class Client extends Executor implements AsyncDisposable {
       const session = this.#pool.takeIdle() ?? (await this.#pool.acquire(cancellation));
       session.isAltered = false;
       session.isReserved = true;
-      return new Reserved(this.#owner, session, () => this.#takeBack(session));
+      return new Reserved(this.#context, session, () => this.#releaseReserved(session));
     } finally {
       cancellation?.end();
     }
   }
 
-  async #takeBack(session: PooledSession): Promise<void> {
+  async #releaseReserved(session: PooledSession): Promise<void> {
     this.#replica?.written(session, false);
     if (session.isAltered) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.
@@ -427,15 +427,15 @@ export class Client extends Executor implements AsyncDisposable {
    */
   async lock<T>(name: string, work: (signal: AbortSignal) => Promise<T>, options?: LockOptions): Promise<T> {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
-    this.#locks ??= new Locks(this.#host, { reads: this.#addKeeper(), writes: this.#addKeeper() });
+    this.#locks ??= new Locks(this.#host, { reads: this.#addLockClient(), writes: this.#addLockClient() });
     return this.#locks.run(name, work, options);
   }
 
-  #addKeeper(): Client {
+  #addLockClient(): Client {
     const shared = this.#shared && { ...this.#shared, limit: this.#shared.lockLimit };
-    const keeper = new Client({ ...this.#settings, ...KEEPER }, this.#host, { shared, owner: this });
-    this.#keepers.push(keeper);
-    return keeper;
+    const lockClient = new Client({ ...this.#settings, ...LOCK_POOL_SETTINGS }, this.#host, { shared, owner: this });
+    this.#lockClients.push(lockClient);
+    return lockClient;
   }
 
   /**
@@ -471,20 +471,20 @@ export class Client extends Executor implements AsyncDisposable {
    * Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if the application makes only
    * one call at a time.
    */
-  #checkSharing(plan: Plan): void {
-    const { defect } = plan.connectionUse;
+  #checkPoolSafety(plan: Plan): void {
+    const { hazard } = plan.connectionUse;
     // Another database can take over even the only connection.
-    if (defect?.state === 'setting' && this.#shared !== undefined) throw rejection(defect, plan.sql);
-    if (defect === undefined || this.#soleCaller === undefined) return;
+    if (hazard?.state === 'setting' && this.#shared !== undefined) throw poolHazardError(hazard, plan.sql);
+    if (hazard === undefined || this.#singleCaller === undefined) return;
     // Reads on the local replica would not see a temporary table.
-    const isInvisible = defect.state === 'temporary' && this.#replica !== undefined;
-    if (defect.state === 'setting' || isInvisible) throw rejection(defect, plan.sql);
+    const isInvisible = hazard.state === 'temporary' && this.#replica !== undefined;
+    if (hazard.state === 'setting' || isInvisible) throw poolHazardError(hazard, plan.sql);
     plan.needsLeader = true;
   }
 
   /** @internal */
-  protected override checkPlan(plan: Plan, isPart = false): void {
-    if (!isPart) this.#checkSharing(plan);
+  protected override checkPlan(plan: Plan, isInBatch = false): void {
+    if (!isInBatch) this.#checkPoolSafety(plan);
     if (plan.lastControl === undefined) return;
     // Reject what cannot end outside a transaction before any of it runs. For other scripts, the server decides.
     if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open') throw leftOpen(plan, false);
@@ -496,7 +496,7 @@ export class Client extends Executor implements AsyncDisposable {
    * usable.
    */
   async close({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number } = {}): Promise<void> {
-    if (!this.#isBorrowed) return this.end({ timeoutMs });
+    if (!this.#isShared) return this.end({ timeoutMs });
     this.releaseIdle();
   }
 
@@ -507,10 +507,10 @@ export class Client extends Executor implements AsyncDisposable {
     for (const stream of this.#streams.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);
-    await Promise.all(this.#keepers.map(keeper => keeper.close({ timeoutMs })));
+    await Promise.all(this.#lockClients.map(lockClient => lockClient.close({ timeoutMs })));
     await this.#pool.close(timeoutMs);
     this.#replica?.close();
-    this.#closed?.();
+    this.#onClosed?.();
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -2,7 +2,7 @@
 
 import type { ArchiveVerification } from '../protocol/report.ts';
 import type { BootstrapOptions } from './admin/cluster.ts';
-import type { ClusterPermissions, Permission } from './admin/rights.ts';
+import type { ClusterPermissions, Permission } from './admin/permissions.ts';
 
 /** @deprecated Use `ArchiveVerification`. */
 export type ArchiveProof = ArchiveVerification;

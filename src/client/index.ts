@@ -10,7 +10,7 @@ import { hostOfClient, nodeHost, type Dial, type Protection } from '../base/host
 import { Cluster } from './admin/cluster.ts';
 import { Client } from './client.ts';
 import { Databases, type ConnectManyOptions } from './databases/databases.ts';
-import { checkServers, refuse } from './options.ts';
+import { checkServers, throwUsage } from './options.ts';
 import { clientChannels } from './tracing/events.ts';
 import { LeaderFinder } from './transport/leader.ts';
 import type { ConnectOptions } from './types.ts';
@@ -63,7 +63,7 @@ export { Subscription, type ListenOptions, type Notification } from './live/subs
 export type { PoolState } from './pool/pool.ts';
 export { Query } from './query/query.ts';
 export { real, type Real } from './values/real.ts';
-export type { ClusterPermissions, Grant, Permission } from './admin/rights.ts';
+export type { ClusterPermissions, Grant, Permission } from './admin/permissions.ts';
 export { Statement } from './query/statement.ts';
 export type { Trace } from './tracing/trace.ts';
 export { Reserved, Transaction } from './transactions/transaction.ts';
@@ -112,7 +112,7 @@ export async function connect(options: ConnectOptions): Promise<Client> {
  */
 export async function connectMany(options: ConnectManyOptions): Promise<Databases> {
   if (typeof options !== 'object' || options === null)
-    refuse('connectMany() requires an options object', 'pass { servers }');
+    throwUsage('connectMany() requires an options object', 'pass { servers }');
   const databases = new Databases(options, hostOfClient(nodeHost(), options), true);
   await databases.cluster.leader();
   replacePrevious({ ...options, database: '' }, databases);

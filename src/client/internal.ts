@@ -1,9 +1,9 @@
 /** Internal exports for the layers above the client. Users import `index.ts`. */
 
 export { Dump } from './admin/dump.ts';
-export { acceptsFiles, askReport, requestFork, sendPiece } from './admin/requests.ts';
+export { acceptsFiles, requestReport, requestFork, uploadChunk } from './admin/requests.ts';
 export { absentDatabase } from './admin/cluster.ts';
-export { endable } from './changes/feed.ts';
+export { abortable } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
 export { Plan, Plans } from './query/plan.ts';
@@ -12,10 +12,10 @@ export type { RowIterator } from './query/row-iterator.ts';
 export { holdLock, type HeldLock } from './transactions/held-lock.ts';
 export { Collected } from './transport/call.ts';
 export { Cancellation } from './transport/cancellation.ts';
-export { ofKind, ServerConnection } from './transport/connection.ts';
-export { isBusy, withEffect } from './transport/failure.ts';
-export { fencingOptions, requireFencing, stateEpoch } from './transport/fencing.ts';
+export { expectKind, WireConnection } from './transport/connection.ts';
+export { isBusy, withOutcome } from './transport/failure.ts';
+export { fencingOptions, requireFencing, sendEpoch } from './transport/fencing.ts';
 export { LeaderAccess } from './transport/leader-access.ts';
-export { bare, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from './transport/session.ts';
+export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from './transport/session.ts';
 export { isDate } from './values/dates.ts';
 export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';

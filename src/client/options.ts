@@ -60,14 +60,14 @@ export const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unk
   dateParameters: ['sqlite', 'iso'],
 };
 
-export function refuse(message: string, hint?: string): never {
+export function throwUsage(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
-/** See `checkServers` for `areDialled`. Throws DqliteError USAGE. */
-export function settingsOf(options: ConnectOptions, areDialled = false): Settings {
+/** See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
+export function settingsOf(options: ConnectOptions, isDirect = false): Settings {
   if (typeof options !== 'object' || options === null)
-    refuse('connect() requires an options object', 'pass { servers, database }');
+    throwUsage('connect() requires an options object', 'pass { servers, database }');
   const names = [
     'servers',
     'database',
@@ -81,28 +81,28 @@ export function settingsOf(options: ConnectOptions, areDialled = false): Setting
     'onFenced',
   ];
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) refuse(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
+    if (!names.includes(name)) throwUsage(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
     if (value === undefined) continue;
     const range = RANGES[name as keyof ConnectOptions];
     if (range !== undefined) {
-      const isRight = Number.isSafeInteger(value) && value >= range[0] && value <= range[1];
-      if (!isRight) refuse(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
+      const isValid = Number.isSafeInteger(value) && value >= range[0] && value <= range[1];
+      if (!isValid) throwUsage(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
     }
     const choices = CHOICES[name as keyof ConnectOptions];
-    if (choices?.includes(value) === false) refuse(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
+    if (choices?.includes(value) === false) throwUsage(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
   const { servers, database, dial, epoch, onFenced } = options;
   if (epoch !== undefined && (typeof epoch !== 'string' || parseEpoch(epoch) === undefined))
-    refuse(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
-  if (onFenced !== undefined && typeof onFenced !== 'function') refuse('the "onFenced" option must be a function');
+    throwUsage(`invalid epoch "${epoch}"`, 'pass the value of DQLITE_EPOCH, which "dqlite-node run" sets');
+  if (onFenced !== undefined && typeof onFenced !== 'function') throwUsage('the "onFenced" option must be a function');
   if (dial !== undefined && typeof dial !== 'function')
-    refuse('the "dial" option must be a function that connects to an address');
-  const addresses = checkServers(servers, areDialled && dial === undefined);
-  if (!isDatabaseName(database)) refuse('the "database" option must be a database name, such as "app.db"');
-  const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
-  const settings = { ...DEFAULTS, ...given, servers: addresses } as Settings;
+    throwUsage('the "dial" option must be a function that connects to an address');
+  const addresses = checkServers(servers, isDirect && dial === undefined);
+  if (!isDatabaseName(database)) throwUsage('the "database" option must be a database name, such as "app.db"');
+  const explicit = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+  const settings = { ...DEFAULTS, ...explicit, servers: addresses } as Settings;
   if (settings.minConnections > settings.maxConnections)
-    refuse('minConnections must not be greater than maxConnections');
+    throwUsage('minConnections must not be greater than maxConnections');
   return settings;
 }
 
@@ -126,26 +126,26 @@ const OTHER_OPTIONS: readonly string[] = ['mode', 'retries', 'lockTimeoutMs', ..
 export function checkCallOptions(options: QueryOptions): void {
   for (const name in options) {
     const isKnown = CALL_OPTIONS.includes(name) || OTHER_OPTIONS.includes(name);
-    if (!isKnown) refuse(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
+    if (!isKnown) throwUsage(`unknown option "${name}"`, `valid options are ${CALL_OPTIONS.join(', ')}`);
   }
   const { after } = options;
   if (typeof (after ?? '') !== 'string')
-    refuse('the "after" option must be a read token (a string)', 'get a token with await db.token()');
+    throwUsage('the "after" option must be a read token (a string)', 'get a token with await db.token()');
 }
 
 /**
- * Returns the trimmed addresses. If `areDialled`, this machine connects to them directly, so a bare number is invalid.
+ * Returns the trimmed addresses. If `isDirect`, this machine connects to them directly, so a bare number is invalid.
  * Otherwise it is allowed, as a member's address or as input to a custom `dial`. Throws DqliteError USAGE.
  */
-export function checkServers(servers: readonly string[], areDialled = false): readonly string[] {
+export function checkServers(servers: readonly string[], isDirect = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {
-    refuse('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
+    throwUsage('the "servers" option must be a non-empty array of addresses', "pass servers: ['host:port']");
   }
   try {
-    if (areDialled) return serverAddresses(servers);
+    if (isDirect) return serverAddresses(servers);
     for (const server of servers) parseAddress(server);
     return servers;
   } catch (error) {
-    refuse(`servers: ${messageOf(error)}`, 'use host:port, [ipv6]:port or @name');
+    throwUsage(`servers: ${messageOf(error)}`, 'use host:port, [ipv6]:port or @name');
   }
 }

@@ -36,22 +36,22 @@ export class Scopes {
 
   /** `run` calls the client's `transaction` with the desired options. `name` is set for a savepoint. */
   async begin(run: (work: (transaction: Transaction) => Promise<void>) => Promise<void>, name = ''): Promise<void> {
-    const scope = await new Promise<Scope>((begun, refused) => {
-      const over = run(
+    const scope = await new Promise<Scope>((begun, reject) => {
+      const finished = run(
         transaction =>
           new Promise((end, fail) => {
             const commit = (): Promise<void> => {
               end();
-              return over;
+              return finished;
             };
             const rollBack = (): Promise<void> => {
               fail(new Error('rolled back by the application'));
-              return over.catch(() => {});
+              return finished.catch(() => {});
             };
             begun({ name, transaction, commit, rollBack });
           }),
       );
-      over.catch(refused);
+      finished.catch(reject);
     });
     this.#open.push(scope);
   }

@@ -202,8 +202,8 @@ export class Encryption {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
     if (join.length > 0) {
-      const { haveLeader } = await import('../client/cluster/index.ts');
-      if (await haveLeader(this.host, join)) return;
+      const { anyKnowsLeader } = await import('../client/cluster/index.ts');
+      if (await anyKnowsLeader(this.host, join)) return;
     }
     const where = join.length > 0 ? `, and no unencrypted cluster with a leader was found at ${join.join(', ')}` : '';
     throw new DqliteError(

@@ -1,6 +1,6 @@
 /** Connects the management of roles (`client/cluster/role-keeper.ts`) with this node. */
 
-import type { LeadingNode, LedMember, RoleKeeper } from '../client/cluster/index.ts';
+import type { LeaderNode, FollowerState, RoleKeeper } from '../client/cluster/index.ts';
 import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
@@ -18,11 +18,11 @@ export async function makeRoleManager(
   return new cluster.RoleKeeper({ host, logger, node: leadingNode(replica, followers), roles });
 }
 
-function leadingNode(replica: Replica, followers: Followers): LeadingNode {
+function leadingNode(replica: Replica, followers: Followers): LeaderNode {
   const { raft, engine, clock } = replica;
   return {
     id: raft.id,
-    get members(): readonly LedMember[] | undefined {
+    get members(): readonly FollowerState[] | undefined {
       const { progress, configuration } = raft;
       if (progress === undefined || !engine.isLeading) return undefined;
       return configuration.servers.map(server => {

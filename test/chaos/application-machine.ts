@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { closeSync, openSync } from 'node:fs';
 import { createInterface } from 'node:readline';
 import type { Duplex, Readable, Writable } from 'node:stream';
-import type { ClusterOptions } from '../../src/drivers/sync/cluster/options.ts';
+import type { ClusterOptions } from '../../src/drivers/sync/replicated/options.ts';
 import type { SyncApplication } from '../simulation/sync-worker.ts';
 import { ROOT } from '../support/paths.ts';
 import { APPLICATION, type SyncAnswer, type SyncOrder, type SyncSetup } from '../support/sync/client.ts';

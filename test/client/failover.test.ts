@@ -19,7 +19,7 @@ import { freePort } from '../support/ports.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until, within } from '../support/wait.ts';
-import { commitOwn } from '../../src/drivers/sync/thread/shipped-transactions.ts';
+import { commitShipped } from '../../src/drivers/sync/thread/shipped-transactions.ts';
 
 const DEADLINE_MS = 10_000;
 
@@ -509,6 +509,6 @@ for (const kind of LOST_ANSWERS) {
     server.react = ({ kind: asked }, sql) =>
       asked === kind && (sql === '' || sql === 'COMMIT') ? 'hang up' : 'default';
     const brought = { size: 1, pages: new Uint8Array(4104), lastInsertId: 0n, changes: 1, totalChanges: 1 };
-    await assert.rejects(commitOwn(connection.session, brought, 1), { code: 'CONNECTION', committed: 'unknown' });
+    await assert.rejects(commitShipped(connection.session, brought, 1), { code: 'CONNECTION', committed: 'unknown' });
   });
 }

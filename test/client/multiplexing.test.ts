@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import net from 'node:net';
 import { test, type TestContext } from 'node:test';
 import { Client, connect, type ConnectOptions } from '../../src/client/index.ts';
-import { ServerConnection } from '../../src/client/transport/connection.ts';
+import { WireConnection } from '../../src/client/transport/connection.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { SQLITE_BUSY, SQLITE_MISUSE } from '../../src/base/lib/sqlite-codes.ts';
 import type { WireRequest } from '../../src/protocol/wire/index.ts';
@@ -37,9 +37,9 @@ async function start(t: TestContext, options?: StartOptions) {
       return db;
     },
     /** Returns the first channel of a new socket. */
-    channel: async (): Promise<ServerConnection> => {
+    channel: async (): Promise<WireConnection> => {
       const { net: hostNet, clock } = nodeHost();
-      const socket = await ServerConnection.open(hostNet, node.address, 60_000);
+      const socket = await WireConnection.open(hostNet, node.address, 60_000);
       clients.push(socket);
       return socket.multiplex(clock);
     },
@@ -103,7 +103,7 @@ test('closing a channel releases its lock, its lock queue position and its strea
   await node.queued('app.db', 0);
 
   reader!.pause();
-  reader!.divert(requests.querySql(ENDLESS), { received() {}, broken() {} });
+  reader!.streamResponse(requests.querySql(ENDLESS), { received() {}, broken() {} });
   await until(() => node.engine.unread.bytes > 0, 'the node waits for the reader');
   reader!.close();
   await until(() => node.engine.unread.bytes === 0, 'the stream has ended');

@@ -7,7 +7,7 @@ import { uint32At } from '../../src/base/lib/bytes.ts';
 import type { Connection } from '../support/client/connection.ts';
 import { TestNode } from '../support/cluster/node.ts';
 import { until } from '../support/wait.ts';
-import { CopyStream, type CopiedPages } from '../../src/drivers/sync/thread/mirror-stream.ts';
+import { MirrorStream, type MirrorUpdate } from '../../src/drivers/sync/thread/mirror-stream.ts';
 
 let node: TestNode;
 let client: Connection;
@@ -34,7 +34,7 @@ class Copy {
     this.isRefused = true;
   };
 
-  readonly copied = ({ index, size, isLast, pages }: CopiedPages): void => {
+  readonly received = ({ index, size, isLast, pages }: MirrorUpdate): void => {
     for (let start = 0; start < pages.length; start += 4104) {
       this.pages.set(uint32At(pages, start), Buffer.from(pages.subarray(start + 8, start + 4104)).toString('latin1'));
     }
@@ -57,8 +57,8 @@ class Copy {
   }
 }
 
-const follow = (copy: Copy, maxBytes = 2 ** 30, database = 'app'): Promise<CopyStream> =>
-  CopyStream.open(nodeHost().net, node.address, { database, maxBytes }, copy);
+const follow = (copy: Copy, maxBytes = 2 ** 30, database = 'app'): Promise<MirrorStream> =>
+  MirrorStream.open(nodeHost().net, node.address, { database, maxBytes }, copy);
 
 test('a mirror tracks every kind of change to its database and reports its position', async () => {
   const copy = new Copy();
@@ -93,19 +93,19 @@ test('a mirror is rejected if the database is too large or its name is invalid',
 test('a partial mirror gets the numbers of changed pages, and only the pages that it requests', async () => {
   const big = await node.connect('big');
   await big.exec('CREATE TABLE t (a); INSERT INTO t SELECT randomblob(5e6)');
-  const updates: CopiedPages[] = [];
+  const updates: MirrorUpdate[] = [];
   const copy = new Copy();
-  const copied = (update: CopiedPages): void => {
+  const copied = (update: MirrorUpdate): void => {
     updates.push(update);
-    copy.copied(update);
+    copy.received(update);
   };
   const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
-  const stream = await CopyStream.open(nodeHost().net, node.address, wanted, {
-    copied,
+  const stream = await MirrorStream.open(nodeHost().net, node.address, wanted, {
+    received: copied,
     refused: copy.refused,
     ended: copy.ended,
   });
-  const next = async (cause: () => unknown): Promise<[CopiedPages['changed'], number[]]> => {
+  const next = async (cause: () => unknown): Promise<[MirrorUpdate['changed'], number[]]> => {
     copy.pages.clear();
     await cause();
     await until(() => updates.length > 0, 'an update arrives');

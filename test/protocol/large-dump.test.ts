@@ -15,7 +15,7 @@ test('a client accepts the size of a dump below, at and above 32 GiB', async () 
       {
         address: 'test',
         call: () => Promise.resolve({ kind: 'empty' }),
-        divert: (_request, receiver) => receiver.received(writer.copy()),
+        streamResponse: (_request, receiver) => receiver.received(writer.copy()),
         pause() {},
         resume() {},
       },

@@ -1,6 +1,6 @@
 /** Sequences of faults around a change of the leader, which independent random faults would rarely produce. */
 
-import { ServerConnection } from '../../src/client/transport/connection.ts';
+import { WireConnection } from '../../src/client/transport/connection.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
@@ -152,7 +152,7 @@ export class LeaderFaults {
   async #transfer(leader: Member, successor: Member): Promise<boolean> {
     this.#world.trace(`${successor.machine} is to lead after ${leader.machine}`);
     const ask = async (): Promise<void> => {
-      const connection = await ServerConnection.open(leader.host.net, leader.address, TRANSFER_MS);
+      const connection = await WireConnection.open(leader.host.net, leader.address, TRANSFER_MS);
       await connection.call({ kind: 'transfer', id: successor.id }).finally(() => connection.close());
     };
     ask().catch((error: unknown) => {

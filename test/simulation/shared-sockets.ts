@@ -1,6 +1,6 @@
 /** One multiplexed socket per node, shared by simulated clients. */
 
-import { ServerConnection } from '../../src/client/transport/connection.ts';
+import { WireConnection } from '../../src/client/transport/connection.ts';
 import type { Clock, Net } from '../../src/base/host/types.ts';
 
 const ANSWER_MS = 5000;
@@ -9,7 +9,7 @@ export class SharedSockets {
   readonly #net: Net;
   readonly #clock: Clock;
   readonly #opened: () => void;
-  readonly #sockets = new Map<string, ServerConnection>();
+  readonly #sockets = new Map<string, WireConnection>();
 
   /** `opened` is called for each channel that the node has responded on. */
   constructor(net: Net, clock: Clock, opened: () => void) {
@@ -19,7 +19,7 @@ export class SharedSockets {
   }
 
   /** Returns a channel. Rejects with DqliteError. */
-  async connect(address: string): Promise<ServerConnection> {
+  async connect(address: string): Promise<WireConnection> {
     const channel = this.#sockets.get(address)?.openChannel() ?? (await this.#dial(address));
     try {
       await channel.callWithin(this.#clock, ANSWER_MS, { kind: 'leader' });
@@ -32,8 +32,8 @@ export class SharedSockets {
     return channel;
   }
 
-  async #dial(address: string): Promise<ServerConnection> {
-    const socket = await ServerConnection.open(this.#net, address, ANSWER_MS);
+  async #dial(address: string): Promise<WireConnection> {
+    const socket = await WireConnection.open(this.#net, address, ANSWER_MS);
     this.#sockets.set(address, socket);
     return socket.multiplex(this.#clock);
   }

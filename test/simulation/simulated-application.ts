@@ -1,7 +1,7 @@
 /**
  * A process with the synchronous driver in the simulator. Everything in the driver's node thread is the real code
- * (`Databases`), and so is SQLite on the shared pages (`LocalConnection`). The application's thread cannot block here, so this
- * file makes the calls that `ClusterConnection` and `LocalTransaction` make, with `await`.
+ * (`OpenDatabases`), and so is SQLite on the shared pages (`LocalConnection`). The application's thread cannot block here, so this
+ * file makes the calls that `ReplicatedConnection` and `LocalTransaction` make, with `await`.
  */
 
 import { Client } from '../../src/client/client.ts';
@@ -9,15 +9,15 @@ import type { MessagePort } from '../../src/base/host/mailbox.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
-import type { Answer, Calls } from '../../src/drivers/sync/cluster/messages.ts';
-import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/cluster/local-connection.ts';
-import type { NodeThread } from '../../src/drivers/sync/cluster/node-thread.ts';
+import type { CallReply, Calls } from '../../src/drivers/sync/replicated/messages.ts';
+import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
+import type { NodeThread } from '../../src/drivers/sync/replicated/node-thread.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
-import { Databases } from '../../src/drivers/sync/thread/databases.ts';
+import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import type { SyncAnswer, SyncOrder, SyncStatement } from '../support/sync/client.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 import type { SyncApplication } from './sync-worker.ts';
-import { CopyStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
+import { MirrorStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
 import { sleep } from '../../src/base/host/index.ts';
 
 const TIMEOUT_MS = 1000;
@@ -31,12 +31,12 @@ const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefin
 
 class Process {
   readonly #host: SimulatedHost;
-  readonly #databases: Databases;
+  readonly #databases: OpenDatabases;
   readonly #database: string;
   readonly #near: LocalConnection;
   readonly #count: (what: string) => void;
-  #id: Promise<Answer> | undefined = undefined;
-  #state: Pick<Answer, 'isBehind' | 'inTransaction'> = { isBehind: true, inTransaction: false };
+  #id: Promise<CallReply> | undefined = undefined;
+  #state: Pick<CallReply, 'isBehind' | 'inTransaction'> = { isBehind: true, inTransaction: false };
   #isKilled = false;
 
   /** A primary process has `node`. A secondary one mirrors the member. */
@@ -52,7 +52,7 @@ class Process {
     this.#count = count;
     // A replaced machine repeats its random numbers, but two connections must never have the same tag.
     const salt = Math.floor(world.scheduler.nowMs);
-    this.#databases = new Databases({
+    this.#databases = new OpenDatabases({
       clock: host.clock,
       random: { uint32: () => (host.random.uint32() ^ salt) >>> 0, fill: bytes => host.random.fill(bytes) },
       node: () => node,
@@ -60,7 +60,7 @@ class Process {
       takeOverIfLost: () => () => {},
       connect: async (name, options) =>
         node?.connect(name, options) ?? Client.create({ ...options, servers: world.servers, database: name }, host),
-      follow: (wanted, receiver) => CopyStream.open(host.net, member.address, wanted, receiver),
+      follow: (wanted, receiver) => MirrorStream.open(host.net, member.address, wanted, receiver),
       report: () => {},
     });
     this.#databases.started();
@@ -138,14 +138,14 @@ class Process {
       return results;
     }
     try {
-      near.runEnd('BEGIN');
+      near.runControl('BEGIN');
       for (const [i, [sql, ...values]] of statements.entries()) {
         if (i === 1) await pause();
         const isRead = scanSql(sql).statements[0]!.isRead;
-        results.push(isRead ? near.rowsWithin(sql, values, true, Infinity).rows : near.run(sql, values));
+        results.push(isRead ? near.rowsInTransaction(sql, values, true, Infinity).rows : near.run(sql, values));
       }
       if (near.hasLostLock) throw failure('SQLITE_ABORT_ROLLBACK');
-      near.runEnd('COMMIT');
+      near.runControl('COMMIT');
     } catch (error) {
       const isLost = near.hasLostLock;
       await this.#call('rollBack', near.end().counters);

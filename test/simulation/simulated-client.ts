@@ -1,6 +1,6 @@
 /** A client in a simulation: one connection to one node, with a database open. It repairs nothing. */
 
-import { ServerConnection } from '../../src/client/transport/connection.ts';
+import { WireConnection } from '../../src/client/transport/connection.ts';
 import { failureError } from '../../src/client/transport/failure.ts';
 import type { Net } from '../../src/base/host/types.ts';
 import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
@@ -18,19 +18,19 @@ const CONNECT_MS = 5000;
 export type Value = WireValue['value'];
 
 export class SimulatedClient {
-  readonly #connection: ServerConnection;
+  readonly #connection: WireConnection;
   readonly #prepared = new Map<string, number>();
 
-  private constructor(connection: ServerConnection) {
+  private constructor(connection: WireConnection) {
     this.#connection = connection;
   }
 
   /** Rejects with DqliteError, as all calls do. */
   static async open(net: Net, address: string, database: string, features?: number): Promise<SimulatedClient> {
-    return SimulatedClient.over(await ServerConnection.open(net, address, CONNECT_MS), database, features);
+    return SimulatedClient.over(await WireConnection.open(net, address, CONNECT_MS), database, features);
   }
 
-  static async over(connection: ServerConnection, database: string, features?: number): Promise<SimulatedClient> {
+  static async over(connection: WireConnection, database: string, features?: number): Promise<SimulatedClient> {
     try {
       if (features !== undefined) await connection.call({ kind: 'client', id: EXTENSION_ID, features });
       await connection.call({ kind: 'open', name: encodeUtf8(database), flags: 0n, vfs: encodeUtf8('volatile') });

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import type { Answer, Calls } from '../../src/drivers/sync/cluster/messages.ts';
-import { Databases } from '../../src/drivers/sync/thread/databases.ts';
+import type { CallReply, Calls } from '../../src/drivers/sync/replicated/messages.ts';
+import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
-import { CopyStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
+import { MirrorStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
 
 const TIMEOUT_MS = 5000;
 
@@ -16,19 +16,19 @@ async function play(isPrimary: boolean): Promise<void> {
   const live = async (): Promise<void> => {
     await world.found();
     const member = world.members.find(one => one !== world.leader())!;
-    const databases = new Databases({
+    const databases = new OpenDatabases({
       clock: member.host.clock,
       random: member.host.random,
       node: () => (isPrimary ? member.node : undefined),
       takeOver: async () => isPrimary,
       takeOverIfLost: () => () => {},
       connect: async (database, more) => Client.create({ ...more, servers: world.servers, database }, world.clientHost),
-      follow: (wanted, receiver) => CopyStream.open(member.host.net, member.address, wanted, receiver),
+      follow: (wanted, receiver) => MirrorStream.open(member.host.net, member.address, wanted, receiver),
       report: () => {},
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const { value: id } = await databases.call('open', [opening]);
-    const call = async (method: keyof Calls, ...values: unknown[]): Promise<Answer & { waits: number }> => {
+    const call = async (method: keyof Calls, ...values: unknown[]): Promise<CallReply & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
       const answer = await databases.call(method, [id, ...values]);
       assert.equal(answer.failed, undefined);

@@ -16,8 +16,8 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'once forgets an unknown outcome when a stale snapshot lacks the key',
     file: 'client/coordination/once',
-    find: 'let answer;',
-    replace: 'let answer; this.#doubt = undefined;',
+    find: 'let stored;',
+    replace: 'let stored; this.#uncertainCommit = undefined;',
     violation: TOOK_EFFECT,
   },
   {
@@ -30,7 +30,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'once does not store its result',
     file: 'client/coordination/once',
-    find: 'await transaction.exec(ONCE.keep, [this.#key, answer]);',
+    find: 'await transaction.exec(ONCE.keep, [this.#key, stored]);',
     replace: '',
     violation: /got undefined/,
   },
@@ -58,8 +58,8 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'the signal of a lock is aborted only after a renewal has failed',
     file: 'client/coordination/lock-lease',
-    find: "this.#at('expiry', untilMs,",
-    replace: "this.#at('expiry', untilMs + this.#leaseMs / 3,",
+    find: "this.#schedule('expiry', untilMs,",
+    replace: "this.#schedule('expiry', untilMs + this.#leaseMs / 3,",
     violation: OVERLAP,
   },
   {

@@ -96,10 +96,10 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   },
   'a failed synchronous statement leaves its transaction open': {
     route: 'sync',
-    file: 'drivers/sync/cluster/local-transaction',
+    file: 'drivers/sync/replicated/local-transaction',
     find: 'return work();\n        }\n        finally {\n            this.#isAutocommit = false;',
     replace:
-      "this.#local.runEnd('BEGIN'); const result = work(); this.#local.runEnd('COMMIT'); return result; } finally { this.#isAutocommit = false;",
+      "this.#local.runControl('BEGIN'); const result = work(); this.#local.runControl('COMMIT'); return result; } finally { this.#isAutocommit = false;",
   },
 };
 

@@ -19,7 +19,7 @@ export interface SimulatedMutant {
 }
 
 const TRUSTS_OWN_NODE = {
-  file: 'drivers/sync/thread/node-copy',
+  file: 'drivers/sync/thread/node-replica',
   find: 'const needed = index ??',
   replace: 'const needed = this.#node.isLeader ? 0 : index ??',
 };

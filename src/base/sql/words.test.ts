@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
 import fc from 'fast-check';
 import { statementKind } from '../../core/engine/text/sql-text.ts';
-import { PlainConnection } from '../../drivers/sync/plain/connection.ts';
+import { MemoryConnection } from '../../drivers/sync/memory/connection.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';
 import { foreignKeysSetting, pragmaOf } from './pragma.ts';
 import { fold, quoteName, quoteText } from './quote.ts';
@@ -14,8 +14,8 @@ import { beginMode, calledCounter, splitStatements, statementWords } from './wor
 
 type Part = string | fc.Arbitrary<string>;
 
-function open(t: TestContext): { db: PlainConnection; runs(sql: string): boolean; value(sql: string): unknown } {
-  const db = new PlainConnection({});
+function open(t: TestContext): { db: MemoryConnection; runs(sql: string): boolean; value(sql: string): unknown } {
+  const db = new MemoryConnection({});
   t.after(() => db.close());
   const runs = (sql: string): boolean => {
     try {

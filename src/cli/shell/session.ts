@@ -217,7 +217,7 @@ export class SqlSession {
 
   /** Compiles SQL without running it, and returns the server's error, if any. */
   complaintAbout(sql: string): Promise<string | undefined> {
-    return this.#session.complaintAbout(sql);
+    return this.#session.compileError(sql);
   }
 
   close(): void {

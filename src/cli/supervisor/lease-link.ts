@@ -1,6 +1,6 @@
 /** A supervisor's connection to the leader. */
 
-import { requireFencing, ServerConnection, type ClientHost } from '../../client/internal.ts';
+import { requireFencing, WireConnection, type ClientHost } from '../../client/internal.ts';
 import type { LeaseAnswer, LeaseRequest } from '../../protocol/lease/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { within } from '../../base/host/index.ts';
@@ -9,7 +9,7 @@ import { within } from '../../base/host/index.ts';
 const CHECK_MS = 25;
 
 /** Sends LEASE on a connection that has passed `requireFencing`. Rejects with DqliteError. */
-export async function askLease(connection: ServerConnection, request: LeaseRequest): Promise<LeaseAnswer> {
+export async function askLease(connection: WireConnection, request: LeaseRequest): Promise<LeaseAnswer> {
   const answer = await connection.call({ kind: 'lease', json: JSON.stringify(request) });
   if (answer.kind !== 'report') throw new DqliteError('PROTOCOL', `${connection.address} sent an invalid lease`);
   return JSON.parse(answer.json) as LeaseAnswer;
@@ -19,7 +19,7 @@ export class LeaseLink {
   readonly #host: ClientHost;
   readonly #leader: () => string | undefined;
   readonly #timeoutMs: number;
-  #connection: Promise<ServerConnection> | undefined = undefined;
+  #connection: Promise<WireConnection> | undefined = undefined;
   #address: string | undefined = undefined;
 
   /** `leader` returns the address of the leader that this machine's node follows. */
@@ -53,7 +53,7 @@ export class LeaseLink {
 
   async #send(address: string, request: LeaseRequest): Promise<LeaseAnswer> {
     const isNew = this.#connection === undefined;
-    this.#connection ??= ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+    this.#connection ??= WireConnection.open(this.#host.net, address, this.#timeoutMs);
     const connection = await this.#connection;
     if (isNew) await requireFencing(connection);
     return askLease(connection, request);

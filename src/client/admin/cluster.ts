@@ -9,13 +9,13 @@ import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
-import { Cancellation, orCancelled } from '../transport/cancellation.ts';
-import { ofKind, ServerConnection, type Answer, type AnswerOf } from '../transport/connection.ts';
+import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
+import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import type { CallOptions } from '../types.ts';
 import { Dump } from './dump.ts';
-import { answersReport, askReport } from './requests.ts';
-import { readFrozen, readRights, parseList, type ClusterPermissions, type Grant } from './rights.ts';
+import { hasReports, requestReport } from './requests.ts';
+import { readFrozen, readRights, parseList, type ClusterPermissions, type Grant } from './permissions.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
@@ -102,7 +102,7 @@ export class Cluster {
           },
         );
       try {
-        await this.#at(servers[0], connection => connection.call({ kind: 'found', isQuestion: 0 }), options);
+        await this.#using(servers[0], connection => connection.call({ kind: 'found', isQuestion: 0 }), options);
         return true;
       } catch (error) {
         if (!(error instanceof DqliteError) || !['SQLITE', 'CONNECTION'].includes(error.code)) throw error;
@@ -122,10 +122,10 @@ export class Cluster {
   /** Whether a server belongs to a cluster. False if it does not respond. */
   async #hasMembers(server: string, options: CallOptions | undefined): Promise<boolean> {
     try {
-      const ask = (connection: ServerConnection): Promise<Answer> =>
+      const send = (connection: WireConnection): Promise<WireReply> =>
         connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
-      const answer = await this.#at(server, ask, options);
-      return answer.kind === 'servers' && answer.servers.length > 0;
+      const reply = await this.#using(server, send, options);
+      return reply.kind === 'servers' && reply.servers.length > 0;
     } catch (error) {
       if (error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code)) return false;
       throw error;
@@ -134,8 +134,8 @@ export class Cluster {
 
   /** Returns all members and their roles, as reported by the leader. `JSON.stringify` writes the ids as strings. */
   async servers(options?: CallOptions): Promise<Server[]> {
-    const answer = await this.#ask(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
-    return answer.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
+    const reply = await this.#ask(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
+    return reply.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
   }
 
   /** Adds a member, as a spare by default. If the requested role cannot be assigned, it remains a spare. */
@@ -143,7 +143,7 @@ export class Cluster {
     { id, address, role = 'spare' }: { readonly id: bigint; readonly address: string; readonly role?: ServerRole },
     options?: CallOptions,
   ): Promise<void> {
-    await this.#change({ kind: 'add', id, address }, options);
+    await this.#changeMembership({ kind: 'add', id, address }, options);
     if (role === 'spare') return;
     try {
       await this.assign(id, role, options);
@@ -162,16 +162,16 @@ export class Cluster {
   async assign(id: bigint, role: ServerRole, options?: CallOptions): Promise<void> {
     if (!ROLES.includes(role))
       throw new DqliteError('USAGE', `role must be one of ${ROLES.join(', ')}, not ${role as string}`);
-    await this.#change({ kind: 'assign', id, role: clientRole[role] }, options);
+    await this.#changeMembership({ kind: 'assign', id, role: clientRole[role] }, options);
   }
 
   async remove(id: bigint, options?: CallOptions): Promise<void> {
-    await this.#change({ kind: 'remove', id }, options);
+    await this.#changeMembership({ kind: 'remove', id }, options);
   }
 
   /** Transfers leadership to a voter. Without `id` the leader chooses one. */
   async transfer(id: bigint = 0n, options?: CallOptions): Promise<void> {
-    await this.#change({ kind: 'transfer', id }, options);
+    await this.#changeMembership({ kind: 'transfer', id }, options);
     this.#finder.forgetLeader();
   }
 
@@ -183,7 +183,7 @@ export class Cluster {
   async setWitness(location: string | undefined, options?: CallOptions): Promise<void> {
     const invalid = location === undefined ? undefined : witnessLocationError(location);
     if (invalid !== undefined) throw new DqliteError('USAGE', invalid);
-    await this.#askForJson({ kind: 'witness', location: location ?? '' }, 'does not support a witness', options);
+    await this.#requestJson({ kind: 'witness', location: location ?? '' }, 'does not support a witness', options);
   }
 
   /** Returns a server's failure domain and weight. Defaults to the leader. */
@@ -194,12 +194,12 @@ export class Cluster {
 
   /** Sets a server's weight until its next restart. */
   async weight(weight: bigint, address?: string, options?: CallOptions): Promise<void> {
-    await this.#at(address, connection => connection.call({ kind: 'weight', weight }), options);
+    await this.#using(address, connection => connection.call({ kind: 'weight', weight }), options);
   }
 
   /** Lists the databases that this client may read, sorted by name. */
   async databases(options?: CallOptions): Promise<DatabaseSummary[]> {
-    const json = await this.#askForJson({ kind: 'databases' }, 'cannot list its databases', options);
+    const json = await this.#requestJson({ kind: 'databases' }, 'cannot list its databases', options);
     return parseList(json, 'databases', (all: DatabaseSummary[]) => all.toSorted((a, b) => (a.name < b.name ? -1 : 1)));
   }
 
@@ -222,12 +222,12 @@ export class Cluster {
 
   #statistics(body: object, options: MemberOptions): Promise<string> {
     const request = { kind: 'statistics', json: JSON.stringify(body) } as const;
-    return this.#askForJson(request, 'has no statement statistics', options, options.address);
+    return this.#requestJson(request, 'has no statement statistics', options, options.address);
   }
 
   /** Returns the SQLite files of a database. They come from the leader unless `address` is given. */
   async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
-    return this.#at(address, connection => dumpedFiles(connection, database), options);
+    return this.#using(address, connection => readDumpFiles(connection, database), options);
   }
 
   /**
@@ -235,26 +235,26 @@ export class Cluster {
    * the load off the leader. The follower first catches up with the latest commit.
    */
   async verifyArchive(address?: string, options?: CallOptions): Promise<ArchiveVerification> {
-    const proving = address ?? (await this.#followerOrLeader(options));
+    const verifier = address ?? (await this.#followerOrLeader(options));
     // A follower learns of the latest commit only with the leader's next message.
     const latest = address === undefined ? await this.#appliedIndex(undefined, options) : 0;
     for (let polls = 0; polls < MAX_POLLS && latest > 0; polls++) {
-      if ((await this.#appliedIndex(proving, options)) >= latest) break;
+      if ((await this.#appliedIndex(verifier, options)) >= latest) break;
       await sleep(this.#host.clock, POLL_MS, true);
     }
-    const proof = await this.#prove(proving, options);
+    const result = await this.#verify(verifier, options);
     // The request may have joined a verification that was already running.
-    return proof.entry < latest && proof.defect === undefined ? this.#prove(proving, options) : proof;
+    return result.entry < latest && result.defect === undefined ? this.#verify(verifier, options) : result;
   }
 
-  async #prove(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
+  async #verify(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
     const { json } = await this.#ask(address, { kind: 'prove' }, 'report', options);
     return JSON.parse(json) as ArchiveVerification;
   }
 
   /** Returns a server's last applied log index, or 0 for C dqlite. */
   async #appliedIndex(address: string | undefined, options: CallOptions | undefined): Promise<number> {
-    const json = await this.#at(address, askReport, options);
+    const json = await this.#using(address, requestReport, options);
     return json === undefined ? 0 : (JSON.parse(json) as { metrics: { appliedIndex: number } }).metrics.appliedIndex;
   }
 
@@ -296,22 +296,22 @@ export class Cluster {
    * method, `unfreeze`, `deleteFrozen` and `frozen` require `admin`.
    */
   async freeze(database: string, options?: CallOptions): Promise<void> {
-    await this.#freezing({ kind: 'freeze', frozen: database }, options);
+    await this.#changeFrozen({ kind: 'freeze', frozen: database }, options);
   }
 
   /** Makes a database accept writes again. Does nothing if it is not frozen. */
   async unfreeze(database: string, options?: CallOptions): Promise<void> {
-    await this.#freezing({ kind: 'unfreeze', frozen: database }, options);
+    await this.#changeFrozen({ kind: 'unfreeze', frozen: database }, options);
   }
 
   /** Deletes a frozen database. Its name stays frozen, so no client can create it again. */
   async deleteFrozen(database: string, options?: CallOptions): Promise<void> {
-    await this.#freezing({ kind: 'deleteFrozen', frozen: database }, options);
+    await this.#changeFrozen({ kind: 'deleteFrozen', frozen: database }, options);
   }
 
   /** Returns the names of the frozen databases, including deleted ones, sorted. */
   frozen(options?: CallOptions): Promise<string[]> {
-    return this.#freezing(undefined, options);
+    return this.#changeFrozen(undefined, options);
   }
 
   /** @deprecated Use `bootstrap`. */
@@ -334,15 +334,15 @@ export class Cluster {
     return this.enforcePermissions(isOn, options);
   }
 
-  async #freezing(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
-    const defect = 'cannot freeze databases';
-    const ask = async (text: string): Promise<string[] | undefined> =>
-      readFrozen(await this.#askForJson({ kind: 'rights', change: text }, defect, options));
+  async #changeFrozen(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
+    const unsupportedText = 'cannot freeze databases';
+    const send = async (text: string): Promise<string[] | undefined> =>
+      readFrozen(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
     // An older leader would reject the change with a message about permissions.
-    const known = await ask('');
-    const frozen = known === undefined || change === undefined ? known : await ask(JSON.stringify(change));
+    const current = await send('');
+    const frozen = current === undefined || change === undefined ? current : await send(JSON.stringify(change));
     if (frozen !== undefined) return frozen;
-    throw new DqliteError('UNSUPPORTED', `the leader ${defect}: it runs an older version`, {
+    throw new DqliteError('UNSUPPORTED', `the leader ${unsupportedText}: it runs an older version`, {
       hint: 'upgrade all members',
     });
   }
@@ -350,55 +350,59 @@ export class Cluster {
   async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {
     const text = change === undefined ? '' : JSON.stringify(change);
     return readRights(
-      await this.#askForJson({ kind: 'rights', change: text }, 'does not support permissions', options),
+      await this.#requestJson({ kind: 'rights', change: text }, 'does not support permissions', options),
     );
   }
 
-  /** Sends a request that only dqlite-node supports. `defect` is the error text if the leader does not. */
-  async #askForJson(
+  /** Sends a request that only dqlite-node supports. `unsupportedText` is the error text if the leader does not. */
+  async #requestJson(
     request: WireRequest,
-    defect: string,
+    unsupportedText: string,
     options: CallOptions | undefined,
     address?: string,
   ): Promise<string> {
     const unsupported = (cause?: DqliteError): DqliteError =>
-      new DqliteError('UNSUPPORTED', `${address ?? 'the leader'} ${defect}: it runs C dqlite or an older version`, {
-        hint: 'upgrade all members',
-        cause,
-      });
-    const ask = async (connection: ServerConnection): Promise<string> => {
-      if (!(await answersReport(connection))) throw unsupported();
-      return ofKind('report', await connection.call(request)).json;
+      new DqliteError(
+        'UNSUPPORTED',
+        `${address ?? 'the leader'} ${unsupportedText}: it runs C dqlite or an older version`,
+        {
+          hint: 'upgrade all members',
+          cause,
+        },
+      );
+    const send = async (connection: WireConnection): Promise<string> => {
+      if (!(await hasReports(connection))) throw unsupported();
+      return expectKind('report', await connection.call(request)).json;
     };
     try {
-      return await this.#at(address, ask, options);
+      return await this.#using(address, send, options);
     } catch (error) {
       if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
       throw unsupported(error);
     }
   }
 
-  async #change(request: WireRequest, options: CallOptions | undefined): Promise<void> {
+  async #changeMembership(request: WireRequest, options: CallOptions | undefined): Promise<void> {
     await this.#ask(undefined, request, 'empty', options);
   }
 
   /** Sends one request and checks the kind of its response. */
-  async #ask<Kind extends Answer['kind']>(
+  async #ask<Kind extends WireReply['kind']>(
     address: string | undefined,
     request: WireRequest,
     kind: Kind,
     options: CallOptions | undefined,
-  ): Promise<AnswerOf<Kind>> {
-    return ofKind(kind, await this.#at(address, connection => connection.call(request), options));
+  ): Promise<ReplyOf<Kind>> {
+    return expectKind(kind, await this.#using(address, connection => connection.call(request), options));
   }
 
   /**
    * Runs `work` on a new connection to `address` (default: the leader). Waits up to `acquireTimeoutMs` for a leader.
    * Rejects as soon as the call is canceled or times out, even during the search for a leader.
    */
-  async #at<T>(
+  async #using<T>(
     address: string | undefined,
-    work: (connection: ServerConnection) => Promise<T>,
+    work: (connection: WireConnection) => Promise<T>,
     { signal, timeoutMs = 0 }: CallOptions = {},
   ): Promise<T> {
     const { clock, net } = this.#host;
@@ -408,7 +412,7 @@ export class Cluster {
       const connection =
         address === undefined
           ? await this.#finder.connect()
-          : await ServerConnection.open(net, address, this.#settings.connectTimeoutMs);
+          : await WireConnection.open(net, address, this.#settings.connectTimeoutMs);
       // Canceling the call closes the connection, immediately if the call is already canceled.
       if (cancellation !== undefined) cancellation.handler = error => connection.close(error);
       try {
@@ -419,7 +423,7 @@ export class Cluster {
     };
     try {
       const running = address === undefined ? this.#finder.retry(this.#settings, attempt, isCancelled) : attempt();
-      return await orCancelled(running, cancellation);
+      return await raceCancellation(running, cancellation);
     } finally {
       cancellation?.end();
     }
@@ -427,15 +431,15 @@ export class Cluster {
 }
 
 /** Resolves as soon as one answer is true, without waiting for the others. */
-function isAnyTrue(answers: readonly Promise<boolean>[]): Promise<boolean> {
+function isAnyTrue(results: readonly Promise<boolean>[]): Promise<boolean> {
   return new Promise((resolve, reject) => {
-    const each = answers.map(answer => answer.then(isTrue => isTrue && resolve(true)));
+    const each = results.map(reply => reply.then(isTrue => isTrue && resolve(true)));
     Promise.all(each).then(() => resolve(false), reject);
   });
 }
 
 /** Reads the files into memory without extra copies. */
-async function dumpedFiles(connection: ServerConnection, database: string): Promise<DatabaseFile[]> {
+async function readDumpFiles(connection: WireConnection, database: string): Promise<DatabaseFile[]> {
   const dump = await Dump.begin(connection, database);
   const files: DatabaseFile[] = [];
   for (let file = await dump.nextFile(); file !== undefined; file = await dump.nextFile()) {

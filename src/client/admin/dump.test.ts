@@ -3,16 +3,16 @@ import { test } from 'node:test';
 import { Writer } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { encodeResponse, writeFailure, type DumpedFile } from '../../protocol/wire/index.ts';
-import { Dump, type DumpingServer } from './dump.ts';
+import { Dump, type DumpConnection } from './dump.ts';
 
 /** A server that answers DUMP with some bytes, `step` at a time, and then closes the connection. */
-function server(answer: Uint8Array, step: number): DumpingServer {
+function server(reply: Uint8Array, step: number): DumpConnection {
   return {
     address: 'test',
     call: () => Promise.resolve({ kind: 'empty' }),
-    divert(_request, receiver) {
-      for (let offset = 0; offset < answer.length; offset += step) {
-        setImmediate(() => receiver.received(answer.slice(offset, offset + step)));
+    streamResponse(_request, receiver) {
+      for (let offset = 0; offset < reply.length; offset += step) {
+        setImmediate(() => receiver.received(reply.slice(offset, offset + step)));
       }
       setImmediate(() => receiver.broken(new DqliteError('CONNECTION', 'lost')));
     },
@@ -21,8 +21,8 @@ function server(answer: Uint8Array, step: number): DumpingServer {
   };
 }
 
-async function filesOf(answer: Uint8Array, step: number): Promise<[name: string, content: string][]> {
-  const dump = await Dump.begin(server(answer, step), 'x');
+async function filesOf(reply: Uint8Array, step: number): Promise<[name: string, content: string][]> {
+  const dump = await Dump.begin(server(reply, step), 'x');
   const files: [string, string][] = [];
   for (let file = await dump.nextFile(); file !== undefined; file = await dump.nextFile()) {
     const pieces: Uint8Array[] = [];
@@ -58,7 +58,7 @@ test('rejects a truncated dump, a dump with wrong sizes, and an error response',
     wrong.fill(0xee, position, position + 8);
     await assert.rejects(filesOf(wrong, 8), (error: DqliteError) => ['PROTOCOL', 'CONNECTION'].includes(error.code));
   }
-  const refusal = new Writer();
-  writeFailure(refusal, 1002, 'database does not exists');
-  await assert.rejects(filesOf(refusal.copy(), 3), { sqliteCode: 1002 });
+  const rejection = new Writer();
+  writeFailure(rejection, 1002, 'database does not exists');
+  await assert.rejects(filesOf(rejection.copy(), 3), { sqliteCode: 1002 });
 });

@@ -7,17 +7,17 @@ import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../
 import { ByteQueue } from '../../base/lib/byte-queue.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, MAX_BODY_WORDS, responseType } from '../../protocol/wire/index.ts';
-import type { RawReceiver, ServerConnection } from '../transport/connection.ts';
+import type { RawReceiver, WireConnection } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 
 /** The connection is paused while this many bytes are buffered. */
 const READ_AHEAD_BYTES = 4 * 1024 * 1024;
 const MAX_FAILURE_BYTES = 1024 * 1024;
 
-export type DumpingServer = Pick<ServerConnection, 'address' | 'call' | 'divert' | 'pause' | 'resume'>;
+export type DumpConnection = Pick<WireConnection, 'address' | 'call' | 'streamResponse' | 'pause' | 'resume'>;
 
 export class Dump implements RawReceiver {
-  readonly #connection: DumpingServer;
+  readonly #connection: DumpConnection;
   readonly #bytes = new ByteQueue();
   #error: DqliteError | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
@@ -25,22 +25,22 @@ export class Dump implements RawReceiver {
   /** The number of unread bytes in the message. */
   #size = 2 * WORD_SIZE;
 
-  private constructor(connection: DumpingServer) {
+  private constructor(connection: DumpConnection) {
     this.#connection = connection;
   }
 
   /** Requests a dump. The connection cannot be reused afterwards. Rejects with DqliteError. */
-  static async begin(connection: DumpingServer, database: string): Promise<Dump> {
+  static async begin(connection: DumpConnection, database: string): Promise<Dump> {
     // Wait for the responses to all earlier requests.
     await connection.call({ kind: 'leader' });
     const dump = new Dump(connection);
-    connection.divert({ kind: 'dump', name: encodeUtf8(database) }, dump);
+    connection.streamResponse({ kind: 'dump', name: encodeUtf8(database) }, dump);
     const header = await dump.#take(WORD_SIZE);
     const type = header[4]!;
     const words = uint32At(header, 0);
     dump.#size = words === MAX_BODY_WORDS ? Number.MAX_SAFE_INTEGER : words * WORD_SIZE;
     if (type === responseType.files) {
-      dump.#filesLeft = await dump.#number();
+      dump.#filesLeft = await dump.#readUint64();
       return dump;
     }
     if (type !== responseType.failure || dump.#size > MAX_FAILURE_BYTES) throw dump.#invalid();
@@ -53,14 +53,14 @@ export class Dump implements RawReceiver {
     this.#filesLeft--;
     const name: number[] = [];
     while (!name.includes(0)) name.push(...(await this.#take(WORD_SIZE)));
-    const size = await this.#number();
+    const size = await this.#readUint64();
     if (size > this.#size) throw this.#invalid();
     return { name: decodeUtf8(Uint8Array.from(name.slice(0, name.indexOf(0)))), size };
   }
 
   /** Returns the next bytes of a file: at least one, and at most `size`. */
   async read(size: number): Promise<Uint8Array> {
-    while (this.#bytes.size === 0) await this.#arrival();
+    while (this.#bytes.size === 0) await this.#waitForBytes();
     const bytes = this.#bytes.takeSome(size)!;
     this.#size -= bytes.length;
     if (this.#bytes.size < READ_AHEAD_BYTES) this.#connection.resume();
@@ -78,7 +78,7 @@ export class Dump implements RawReceiver {
     this.#wake?.();
   }
 
-  async #number(): Promise<number> {
+  async #readUint64(): Promise<number> {
     const word = await this.#take(WORD_SIZE);
     return uint32At(word, 0) + uint32At(word, 4) * 2 ** 32;
   }
@@ -86,7 +86,7 @@ export class Dump implements RawReceiver {
   async #take(size: number): Promise<Uint8Array> {
     if (size > this.#size) throw this.#invalid();
     this.#size -= size;
-    while (this.#bytes.size < size) await this.#arrival();
+    while (this.#bytes.size < size) await this.#waitForBytes();
     return this.#bytes.take(size);
   }
 
@@ -104,7 +104,7 @@ export class Dump implements RawReceiver {
   }
 
   /** Resolves when more bytes arrive. */
-  async #arrival(): Promise<void> {
+  async #waitForBytes(): Promise<void> {
     if (this.#error !== undefined) throw this.#error;
     await new Promise<void>(resolve => (this.#wake = resolve));
   }

@@ -2,16 +2,16 @@
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { feature, uploadOption } from '../../protocol/wire/index.ts';
-import { hasFeature, type ServerConnection } from '../transport/connection.ts';
+import { hasFeature, type WireConnection } from '../transport/connection.ts';
 
 /** Returns whether the server is dqlite-node. Version 0.1.0 is treated as C dqlite (docs/reference/compatibility.md). */
-export const answersReport = (connection: ServerConnection): Promise<boolean> => hasFeature(connection, feature.report);
+export const hasReports = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.report);
 
 /** Returns the status report as JSON (wire spec section 3.18), or undefined if the server has none. */
-export async function askReport(connection: ServerConnection): Promise<string | undefined> {
-  if (!(await answersReport(connection))) return undefined;
-  const answer = await connection.call({ kind: 'report' });
-  return answer.kind === 'report' ? answer.json : undefined;
+export async function requestReport(connection: WireConnection): Promise<string | undefined> {
+  if (!(await hasReports(connection))) return undefined;
+  const reply = await connection.call({ kind: 'report' });
+  return reply.kind === 'report' ? reply.json : undefined;
 }
 
 /**
@@ -19,19 +19,19 @@ export async function askReport(connection: ServerConnection): Promise<string | 
  * or with undefined if nothing was changed and the pages must be copied.
  */
 export async function requestFork(
-  connection: ServerConnection,
+  connection: WireConnection,
   source: string,
   target: string,
 ): Promise<number | undefined> {
   if (!(await hasFeature(connection, feature.forks))) return undefined;
-  const answer = await connection.call({ kind: 'fork', name: encodeUtf8(target), source: encodeUtf8(source) });
-  return answer.kind === 'readIndex' && answer.index > 0 ? answer.index : undefined;
+  const reply = await connection.call({ kind: 'fork', name: encodeUtf8(target), source: encodeUtf8(source) });
+  return reply.kind === 'readIndex' && reply.index > 0 ? reply.index : undefined;
 }
 
 /** Returns whether the server accepts files. C dqlite and versions up to 0.2.0 do not. */
-export const acceptsFiles = (connection: ServerConnection): Promise<boolean> => hasFeature(connection, feature.uploads);
+export const acceptsFiles = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.uploads);
 
-export interface FilePiece {
+export interface UploadChunk {
   readonly database: string;
   /** Whole pages. */
   readonly content: Uint8Array;
@@ -41,9 +41,9 @@ export interface FilePiece {
 }
 
 /** Resolves when the server has accepted the chunk or, for the last chunk, installed the file (wire spec section 3.23). */
-export async function sendPiece(
-  connection: ServerConnection,
-  { database, content, isLast, replaces }: FilePiece,
+export async function uploadChunk(
+  connection: WireConnection,
+  { database, content, isLast, replaces }: UploadChunk,
 ): Promise<void> {
   const options = (isLast ? uploadOption.last : 0) | (replaces ? uploadOption.replace : 0);
   await connection.call({ kind: 'upload', name: encodeUtf8(database), options, content });

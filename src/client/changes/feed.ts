@@ -12,13 +12,13 @@ import {
   type EventHeader,
 } from '../../protocol/wire/index.ts';
 import { CHOICES } from '../options.ts';
-import { ofKind, type AnswerOf } from '../transport/connection.ts';
+import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { NodeStream, type StreamContext } from './node-stream.ts';
 
 /** An event without changes is delivered at most this often, so that a saved position does not become too old. */
-const QUIET_MS = 10_000;
+const IDLE_MS = 10_000;
 
 const OPTIONS = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
 
@@ -33,25 +33,25 @@ export interface FeedSource {
 
 /** Throws DqliteError USAGE. */
 export function changeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
-  const defect = optionsDefect(options);
-  if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
-  return endable(left => eventsOf(source, options, left));
+  const problem = optionsError(options);
+  if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
+  return abortable(ending => eventsOf(source, options, ending));
 }
 
 /** Returns a generator whose `return` aborts the controller that it was created with. */
-export function endable<T>(create: (left: AbortController) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
-  const left = new AbortController();
-  const events = create(left);
+export function abortable<T>(create: (ending: AbortController) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
+  const ending = new AbortController();
+  const events = create(ending);
   // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
   const finish = events.return.bind(events);
   events.return = value => {
-    left.abort(null);
+    ending.abort(null);
     return finish(value);
   };
   return events;
 }
 
-function optionsDefect(options: ChangesOptions): string | undefined {
+function optionsError(options: ChangesOptions): string | undefined {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     return "the argument must be an options object, such as { tables: ['item'] }";
   for (const [name, value] of Object.entries(options)) {
@@ -65,7 +65,7 @@ function optionsDefect(options: ChangesOptions): string | undefined {
 async function* eventsOf(
   source: FeedSource,
   options: ChangesOptions,
-  left: AbortController,
+  ending: AbortController,
 ): AsyncGenerator<ChangeEvent, void> {
   if (source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
   const { tables, initial, signal } = options;
@@ -81,21 +81,21 @@ async function* eventsOf(
     json: JSON.stringify({ tables, after, initial }),
   });
   const stream = new NodeStream(source.context, { feature: feature.watch, what: 'change feeds', request, signal });
-  left.signal.addEventListener('abort', stream.close);
+  ending.signal.addEventListener('abort', stream.close);
   let delivered = { position: '', atMs: -Infinity };
   try {
     if (after === undefined) notBefore = await commitIndex(source, stream.closed);
-    for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
-      const event = decodeEvent(ofKind('event', answer), format);
+    for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
+      const event = decodeEvent(expectKind('event', reply), format);
       // A node that has restarted retains fewer versions than the others.
       if (event.reset && after !== undefined && stream.tryAnother()) continue;
       stream.accept();
       // A damaged node can also confirm the position, and send the first parts of a step.
       if (!event.partial && event.position !== after) stream.advanced();
       // A position with a dot is inside a step, whose last event may be empty.
-      const isNews = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
+      const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;
-      if (!isNews && (after === delivered.position || clock.monotonicMs() - delivered.atMs < QUIET_MS)) continue;
+      if (!hasData && (after === delivered.position || clock.monotonicMs() - delivered.atMs < IDLE_MS)) continue;
       delivered = { position: after, atMs: clock.monotonicMs() };
       yield event;
     }
@@ -118,7 +118,7 @@ async function commitIndex({ token }: FeedSource, closed: AbortSignal): Promise<
 const KINDS: Readonly<Record<string, RowChange['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
 
 /** Decodes an EVENT (wire spec section 3.30). Throws DqliteError PROTOCOL, or RangeError for an unrepresentable value. */
-function decodeEvent({ json, rows }: AnswerOf<'event'>, format: RowFormat): ChangeEvent {
+function decodeEvent({ json, rows }: ReplyOf<'event'>, format: RowFormat): ChangeEvent {
   try {
     const header = JSON.parse(json) as EventHeader;
     const { position, reset = false, partial = false, merged = false, schema = [], tables = [] } = header;

@@ -10,7 +10,7 @@ import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
-import { grants, ServerConnection, type Answer } from '../transport/connection.ts';
+import { grants, WireConnection, type WireReply } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
 
@@ -26,16 +26,16 @@ export interface StreamContext {
   readonly finder: LeaderFinder;
   readonly settings: { readonly connectTimeoutMs: number; readonly acquireTimeoutMs: number };
   /** Set if streams share sockets. */
-  readonly sockets?: { openStream(address: string): Promise<ServerConnection> } | undefined;
+  readonly sockets?: { openStream(address: string): Promise<WireConnection> } | undefined;
   /** The open streams, which the client closes with itself. */
   readonly streams: Set<{ close(): void }>;
 }
 
-export interface StreamOptions {
+export interface NodeStreamOptions {
   /** The feature bit that a server must grant. */
   readonly feature: number;
   /** Further feature bits to ask for. */
-  readonly wishes?: number;
+  readonly extras?: number;
   /** The name of the feature in error messages, such as "change feeds". */
   readonly what: string;
   /** The first version that has the feature. Default 0.5.0. */
@@ -47,11 +47,11 @@ export interface StreamOptions {
 
 export class NodeStream {
   readonly #context: StreamContext;
-  readonly #options: StreamOptions;
-  #connection: ServerConnection | undefined = undefined;
+  readonly #options: NodeStreamOptions;
+  #connection: WireConnection | undefined = undefined;
   /** The last connection that has carried the request. */
-  #streaming: ServerConnection | undefined = undefined;
-  #queue = new Queue<{ readonly answer: Answer; readonly bytes: number }>();
+  #streaming: WireConnection | undefined = undefined;
+  #queue = new Queue<{ readonly reply: WireReply; readonly bytes: number }>();
   #queuedBytes = 0;
   /** The addresses that remain to be tried in this round, and the errors of the others. */
   #untried: string[] = [];
@@ -60,14 +60,14 @@ export class NodeStream {
   readonly #damaged = new Map<string, DqliteError>();
   #rounds = 0;
   /** Since when no node has responded. */
-  #searchMs: number | undefined = undefined;
+  #searchStartMs: number | undefined = undefined;
   /** Whether `tryAnother` is in effect: `looking` until every other node has been tried, then `exhausted`. */
   #alternatives: 'unused' | 'looking' | 'exhausted' = 'unused';
-  #silence: Timer | undefined = undefined;
+  #silenceTimer: Timer | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
   readonly #closing = new AbortController();
 
-  constructor(context: StreamContext, options: StreamOptions) {
+  constructor(context: StreamContext, options: NodeStreamOptions) {
     this.#context = context;
     this.#options = options;
     context.streams.add(this);
@@ -83,7 +83,7 @@ export class NodeStream {
    * Resolves with the next response, or with undefined once the stream is closed. EMPTY responses are heartbeats, and
    * are skipped. Rejects with DqliteError. Only one call may be pending.
    */
-  async next(): Promise<Answer | undefined> {
+  async next(): Promise<WireReply | undefined> {
     const { signal } = this.#options;
     for (;;) {
       if (signal?.aborted === true) throw abortError(signal);
@@ -93,14 +93,14 @@ export class NodeStream {
         this.#queuedBytes -= queued.bytes;
         if (this.#queuedBytes <= MAX_QUEUED_BYTES / 2 && this.#connection?.error === undefined)
           this.#connection?.resume();
-        this.#searchMs = undefined;
-        return queued.answer;
+        this.#searchStartMs = undefined;
+        return queued.reply;
       }
       const connection = this.#connection;
       if (connection === undefined) await this.#connect();
       else if (connection.error !== undefined) this.#failed(connection.address, connection.error);
       else {
-        if (this.#silence === undefined) this.#watchSilence(connection);
+        if (this.#silenceTimer === undefined) this.#watchSilence(connection);
         await this.#interruptible();
       }
     }
@@ -152,11 +152,11 @@ export class NodeStream {
   }
 
   /** Closes the connection if it stays silent while the application is waiting. */
-  #watchSilence(connection: ServerConnection, wasSilent = false): void {
+  #watchSilence(connection: WireConnection, wasSilent = false): void {
     const { receivedBytes } = connection;
     // Two checks in a row, because a timer that fires after a blocked event loop has not seen the waiting bytes yet.
-    this.#silence = this.#context.host.clock.setTimer(SILENCE_MS / 2, () => {
-      this.#silence = undefined;
+    this.#silenceTimer = this.#context.host.clock.setTimer(SILENCE_MS / 2, () => {
+      this.#silenceTimer = undefined;
       if (this.#queue.length > 0) return;
       const isSilent = connection.receivedBytes === receivedBytes;
       if (isSilent && wasSilent) connection.close(new DqliteError('CONNECTION', `no message for ${SILENCE_MS} ms`));
@@ -165,8 +165,8 @@ export class NodeStream {
   }
 
   #disconnect(): void {
-    this.#silence?.cancel();
-    this.#silence = undefined;
+    this.#silenceTimer?.cancel();
+    this.#silenceTimer = undefined;
     const connection = this.#connection;
     this.#connection = undefined;
     this.#queue = new Queue();
@@ -189,13 +189,13 @@ export class NodeStream {
     const { servers, members } = finder;
     // Spread the listeners over the configured servers.
     const first = host.random.uint32() % servers.length;
-    const near = nearest === undefined ? [] : [nearest];
-    return [...new Set([...near, ...servers.slice(first), ...servers.slice(0, first), ...members])];
+    const nearestFirst = nearest === undefined ? [] : [nearest];
+    return [...new Set([...nearestFirst, ...servers.slice(first), ...servers.slice(0, first), ...members])];
   }
 
   async #connect(): Promise<void> {
-    if (this.#searchMs === undefined) {
-      this.#searchMs = this.#context.host.clock.monotonicMs();
+    if (this.#searchStartMs === undefined) {
+      this.#searchStartMs = this.#context.host.clock.monotonicMs();
       this.#rounds = 0;
       this.#errors.clear();
       if (this.#alternatives !== 'looking') this.#untried = [];
@@ -209,8 +209,8 @@ export class NodeStream {
     if (this.#alternatives === 'looking') this.#alternatives = 'exhausted';
     if (this.#rounds++ > 0) {
       const errors = [...this.#errors.values()];
-      const isLate = host.clock.monotonicMs() - this.#searchMs! >= settings.acquireTimeoutMs;
-      const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(mayPass);
+      const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
+      const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
       if (isLate || isUnsupported) throw this.#error(isUnsupported);
       await new Promise<void>(resolve => host.clock.setTimer(delayOf(BACKOFF, this.#rounds - 2), resolve, true));
     }
@@ -232,14 +232,14 @@ export class NodeStream {
   async #open(address: string): Promise<void> {
     const { host, settings, finder, sockets } = this.#context;
     const { since = '0.5.0' } = this.#options;
-    let connection: ServerConnection | undefined;
+    let connection: WireConnection | undefined;
     try {
       connection = await (sockets?.openStream(address) ??
-        ServerConnection.open(host.net, address, settings.connectTimeoutMs));
+        WireConnection.open(host.net, address, settings.connectTimeoutMs));
       if (this.closed.aborted) return connection.close();
       this.#connection = connection;
       const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
-      const isSupported = await grants(connection, this.#options.feature, this.#options.wishes).finally(() =>
+      const isSupported = await grants(connection, this.#options.feature, this.#options.extras).finally(() =>
         timer.cancel(),
       );
       finder.checkCluster(connection);
@@ -252,14 +252,14 @@ export class NodeStream {
     }
   }
 
-  #listen(connection: ServerConnection): void {
+  #listen(connection: WireConnection): void {
     const message = ({ type, schema, body }: Frame): boolean => {
       if (connection !== this.#connection) return false;
-      const answer = decodeResponse(type, schema, body);
-      if (answer.kind === 'failure') connection.close(failureError(answer, undefined));
-      else if (answer.kind === 'empty') this.#searchMs = undefined;
+      const reply = decodeResponse(type, schema, body);
+      if (reply.kind === 'failure') connection.close(failureError(reply, undefined));
+      else if (reply.kind === 'empty') this.#searchStartMs = undefined;
       else {
-        this.#queue.push({ answer, bytes: body.length });
+        this.#queue.push({ reply, bytes: body.length });
         this.#queuedBytes += body.length;
         if (this.#queuedBytes > MAX_QUEUED_BYTES) connection.pause();
         this.#wake?.();
@@ -273,4 +273,4 @@ export class NodeStream {
 }
 
 /** Whether a later attempt on the same node may succeed. */
-const mayPass = ({ code }: DqliteError): boolean => code !== 'UNSUPPORTED' && code !== 'CONFIGURATION';
+const isTransient = ({ code }: DqliteError): boolean => code !== 'UNSUPPORTED' && code !== 'CONFIGURATION';

@@ -11,7 +11,7 @@ import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { allServersAt, type ClientHost } from '../host.ts';
-import type { ServerConnection } from '../transport/connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import { dial } from './dial.ts';
 
 /** The parts of the node's archive that a bootstrap needs. */
@@ -21,17 +21,17 @@ export interface BootstrapArchive {
    * Resolves with what must be restored, or with undefined if an empty cluster may be bootstrapped. Otherwise rejects with
    * DqliteError. `reachMs` shortens the wait for an unreachable location.
    */
-  check(servers: readonly string[], reachMs?: number): Promise<Backup | undefined>;
+  check(servers: readonly string[], reachMs?: number): Promise<RestorePlan | undefined>;
 }
 
-export interface Backup {
+export interface RestorePlan {
   /** The addresses of the archived cluster; empty if they are unknown. */
   readonly members: readonly string[];
   /** If this rejects, the node is still empty. Otherwise the node becomes the leader of a new cluster, or stops. */
   restore(signal: AbortSignal): Promise<void>;
 }
 
-export interface BootstrapOptions {
+export interface BootstrapConfig {
   readonly host: ClientHost;
   readonly logger: Logger;
   readonly address: string;
@@ -39,7 +39,7 @@ export interface BootstrapOptions {
   readonly archive: BootstrapArchive | undefined;
   /** Returns why the node cannot be bootstrapped, or undefined if it can. */
   membership(): string | undefined;
-  isSelf(connection: ServerConnection): Promise<boolean>;
+  isSelf(connection: WireConnection): Promise<boolean>;
   found(): Promise<void>;
 }
 
@@ -47,27 +47,27 @@ export interface BootstrapOptions {
 const QUESTION = 1;
 const QUESTION_WITH_ARCHIVE = 2;
 /** The timeout for reaching the archive. It is shorter than the requesting node's timeout. */
-const QUESTION_REACH_MS = 3000;
+const QUESTION_ARCHIVE_TIMEOUT_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
-const notNow = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
+const rejected = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
 /** Whether the archive has data that forbids a bootstrap. */
 const isForbidden = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
-const restoring = (): DqliteError => notNow('it is restoring the cluster from the archive', SQLITE_BUSY);
+const restoringError = (): DqliteError => rejected('it is restoring the cluster from the archive', SQLITE_BUSY);
 
 export class Bootstrap {
   /** Why the last attempt failed, or an error saying that a restore is in progress. */
   obstacle: DqliteError | undefined = undefined;
-  readonly #options: BootstrapOptions;
+  readonly #options: BootstrapConfig;
   readonly #stopping = new AbortController();
   #state: 'idle' | 'asking' | 'restoring' = 'idle';
   #restored: Promise<void> = Promise.resolve();
   #archiveReads = 0;
   #nextMs = 0;
 
-  constructor(options: BootstrapOptions) {
+  constructor(options: BootstrapConfig) {
     this.#options = options;
   }
 
@@ -84,13 +84,13 @@ export class Bootstrap {
       if (question === 0) return await this.#attempt(true);
       if (question !== QUESTION || archive === undefined) return;
       // The requesting node has no archive or runs version 0.3.0, or it wants this node to report the obstacle too.
-      if ((await this.#checkForOther(archive, await allServersAt(host, servers))) === undefined) return;
-      throw notNow('it will restore the cluster from the archive');
+      if ((await this.#checkArchiveForPeer(archive, await allServersAt(host, servers))) === undefined) return;
+      throw rejected('it will restore the cluster from the archive');
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
       const { code, hint } = error instanceof DqliteError ? error : { code: undefined, hint: undefined };
       const text = hint === undefined ? messageOf(error) : `${messageOf(error)}\n${hint}`;
-      throw notNow(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
+      throw rejected(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
     }
   }
 
@@ -107,30 +107,30 @@ export class Bootstrap {
     return this.#restored;
   }
 
-  async #checkForOther(archive: BootstrapArchive, servers: readonly string[]): Promise<Backup | undefined> {
+  async #checkArchiveForPeer(archive: BootstrapArchive, servers: readonly string[]): Promise<RestorePlan | undefined> {
     try {
-      return await archive.check(servers, QUESTION_REACH_MS);
+      return await archive.check(servers, QUESTION_ARCHIVE_TIMEOUT_MS);
     } catch (error) {
-      if (isForbidden(error) && !this.isActive) this.#ended(error);
+      if (isForbidden(error) && !this.isActive) this.#endAttempt(error);
       throw error;
     }
   }
 
   #checkIdle(): void {
     const reason = this.#options.membership();
-    if (reason !== undefined) throw notNow(reason);
-    if (this.#state === 'restoring') throw restoring();
-    if (this.#state === 'asking') throw notNow('it is already bootstrapping a cluster');
+    if (reason !== undefined) throw rejected(reason);
+    if (this.#state === 'restoring') throw restoringError();
+    if (this.#state === 'asking') throw rejected('it is already bootstrapping a cluster');
   }
 
   async #attempt(mayBeEmpty: boolean): Promise<void> {
     const { host, address, archive } = this.#options;
     const { signal } = this.#stopping;
     this.#state = 'asking';
-    let backup: Backup | undefined;
+    let backup: RestorePlan | undefined;
     try {
       const servers = await allServersAt(host, this.#options.servers);
-      const isListed = await this.#askAll(servers);
+      const isListed = await this.#askAllConsent(servers);
       this.#archiveReads++;
       backup = await archive?.check(servers).catch(async (error: unknown) => {
         // Otherwise the other nodes would keep advising a bootstrap. With `autoRestore`, each one checks by itself.
@@ -142,22 +142,22 @@ export class Bootstrap {
         const isAsked = [...this.#options.servers, ...backup.members].includes(address);
         // They also look for the new cluster only at the servers in their list.
         if (!isListed || (!isAsked && !mayBeEmpty))
-          throw notNow('another node will restore the cluster from the archive');
-        await this.#askAll(backup.members.filter(member => !servers.includes(member)));
+          throw rejected('another node will restore the cluster from the archive');
+        await this.#askAllConsent(backup.members.filter(member => !servers.includes(member)));
       }
       signal.throwIfAborted();
       if (backup === undefined && mayBeEmpty) await this.#options.found();
     } catch (error) {
-      this.#ended(error);
+      this.#endAttempt(error);
       throw error;
     }
-    if (backup === undefined) return this.#ended(undefined);
-    [this.#state, this.obstacle] = ['restoring', restoring()];
-    this.#restored = backup.restore(signal).catch((error: unknown) => this.#ended(error));
+    if (backup === undefined) return this.#endAttempt(undefined);
+    [this.#state, this.obstacle] = ['restoring', restoringError()];
+    this.#restored = backup.restore(signal).catch((error: unknown) => this.#endAttempt(error));
     throw this.obstacle;
   }
 
-  #ended(error: unknown): void {
+  #endAttempt(error: unknown): void {
     const { host, logger, archive } = this.#options;
     const isWait = error instanceof DqliteError && error.code === 'SQLITE';
     const previous = this.obstacle;
@@ -174,13 +174,13 @@ export class Bootstrap {
   }
 
   /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
-  async #askAll(servers: readonly string[]): Promise<boolean> {
+  async #askAllConsent(servers: readonly string[]): Promise<boolean> {
     const question = this.#options.archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE;
-    const answers = await Promise.all(servers.map(server => this.#ask(server, question)));
-    const refusals = answers.filter(answer => answer instanceof DqliteError);
-    const refusal = refusals.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? refusals[0];
-    if (refusal !== undefined) throw refusal;
-    return answers.includes('self');
+    const replies = await Promise.all(servers.map(server => this.#ask(server, question)));
+    const rejections = replies.filter(reply => reply instanceof DqliteError);
+    const rejection = rejections.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? rejections[0];
+    if (rejection !== undefined) throw rejection;
+    return replies.includes('self');
   }
 
   async #ask(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
@@ -193,7 +193,7 @@ export class Bootstrap {
       });
     } catch (error) {
       const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
-      return notNow(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
+      return rejected(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
     }
   }
 }

@@ -5,46 +5,46 @@ import type { ApplicationStatus } from '../../protocol/lease/index.ts';
 import type { ArchiveReport } from '../../protocol/report.ts';
 import { nextRoleChange } from './roles.ts';
 import type { ClusterStatus, MemberStatus } from './status-report.ts';
-import { reportOf, type Answer } from './survey.ts';
+import { reportOf, type SurveyReply } from './survey.ts';
 
 interface Evidence extends Pick<
   ClusterStatus,
   'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
-  readonly answers: readonly Answer[];
+  readonly replies: readonly SurveyReply[];
   /** The leader's answer. */
-  readonly leading: Answer | undefined;
+  readonly leading: SurveyReply | undefined;
   /** Whether any responding server belongs to a cluster. */
   readonly isAnyMember: boolean;
 }
 
 type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
-type Verdict = Omit<Finding, 'kind'>;
+type Issue = Omit<Finding, 'kind'>;
 
-const rated = (severity: Finding['severity'], messages: readonly string[]): Verdict[] =>
+const rated = (severity: Finding['severity'], messages: readonly string[]): Issue[] =>
   messages.map(message => ({ severity, message }));
 
 export function healthOf(evidence: Evidence): Health {
-  const { answers, leading, members, others, isAnyMember, writes, rights, archive, applications = [] } = evidence;
+  const { replies, leading, members, others, isAnyMember, writes, rights, archive, applications = [] } = evidence;
   const verdicts = [
     ...rated(
       'unsafe-restart',
       leading === undefined
-        ? withoutLeader(answers, members, writes)
-        : [...members.flatMap(problemOf), ...dueChange(members, leading)],
+        ? noLeaderProblems(replies, members, writes)
+        : [...members.flatMap(problemOf), ...pendingRoleChange(members, leading)],
     ),
-    ...rated('unsafe-restart', unprotected(evidence)),
-    ...members.flatMap(member => selfReported(member, answers)),
+    ...rated('unsafe-restart', witnessProblems(evidence)),
+    ...members.flatMap(member => selfReported(member, replies)),
     ...rated(
       'problem',
       rights.isOn
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
-    ...rated('problem', [...archiveProblems(archive), ...unarchived(evidence)]),
-    ...rated('warning', separateArchives(answers)),
+    ...rated('problem', [...archiveProblems(archive), ...missingArchiver(evidence)]),
+    ...rated('warning', separateArchives(replies)),
     ...rated('problem', unreported(evidence)),
-    ...applications.flatMap(applicationVerdicts),
+    ...applications.flatMap(applicationIssues),
     ...rated('problem', applications.flatMap(mixedFiles)),
     ...rated('problem', applications.flatMap(mixedDatabases)),
     ...rated('problem', applications.flatMap(unverifiedStandbys)),
@@ -66,8 +66,8 @@ export function healthOf(evidence: Evidence): Health {
 }
 
 /** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
-function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers: readonly Answer[]): Verdict[] {
-  const report = reportOf(answers, { id });
+function selfReported({ id, address, state, hasAnswered }: MemberStatus, replies: readonly SurveyReply[]): Issue[] {
+  const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
   // The leader's report may predate a restart in which the member lost its log.
@@ -86,10 +86,10 @@ function selfReported({ id, address, state, hasAnswered }: MemberStatus, answers
 }
 
 /** Returns the problems of a cluster without a leader: each member's response. */
-function withoutLeader(answers: readonly Answer[], members: readonly MemberStatus[], writes: string): string[] {
+function noLeaderProblems(replies: readonly SurveyReply[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
-    const isWaiting = answers.some(({ report }) => report?.waits !== undefined);
-    if (answers.some(({ report }) => report?.supervises !== undefined))
+    const isWaiting = replies.some(({ report }) => report?.waits !== undefined);
+    if (replies.some(({ report }) => report?.supervises !== undefined))
       return ['no responding server belongs to a cluster: start "dqlite-node run" on all machines in --join'];
     const next = isWaiting
       ? ': run "dqlite-node bootstrap" to create one, or "dqlite-node restore" if its disks were lost'
@@ -112,11 +112,11 @@ function problemOf(member: MemberStatus): string[] {
 }
 
 /** Returns the leader's next role change, if it manages roles. */
-function dueChange(members: readonly MemberStatus[], { report, leader }: Answer): string[] {
+function pendingRoleChange(members: readonly MemberStatus[], { report, leader }: SurveyReply): string[] {
   if (report?.roles === undefined) return [];
   const all = members.map(({ id, role, state }, position) => {
     // Reports do not include failure domains. Give each member a distinct one, so that domains trigger no change.
-    return { id, role, isUp: state !== 'gone', isAway: false, failureDomain: BigInt(position), weight: 0n };
+    return { id, role, isUp: state !== 'gone', isOffline: false, failureDomain: BigInt(position), weight: 0n };
   });
   const change = nextRoleChange(all, members.find(({ address }) => address === leader)?.id, report.roles);
   const member = members.find(({ id }) => id === change?.id);
@@ -125,7 +125,7 @@ function dueChange(members: readonly MemberStatus[], { report, leader }: Answer)
 }
 
 /** A witness promises two copies and a failover. Without them, stopping a node can stop the cluster. */
-function unprotected({ witness }: Evidence): string[] {
+function witnessProblems({ witness }: Evidence): string[] {
   if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
   return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
 }
@@ -140,8 +140,8 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
 }
 
 /** Only the node that writes the archive checks it, so without one there is no evidence. */
-function unarchived({ members, answers, leading }: Evidence): string[] {
-  const archiving = members.filter(member => reportOf(answers, member)?.archive !== undefined);
+function missingArchiver({ members, replies, leading }: Evidence): string[] {
+  const archiving = members.filter(member => reportOf(replies, member)?.archive !== undefined);
   const [first] = archiving;
   if (first === undefined || members.some(({ hasAnswered }) => !hasAnswered)) return [];
   // A spare does not receive the log.
@@ -150,7 +150,7 @@ function unarchived({ members, answers, leading }: Evidence): string[] {
       `nothing is being archived, because only spares have an archive configured: make ${first.address} a standby or a voter`,
     ];
   }
-  const reports = archiving.map(member => reportOf(answers, member)!);
+  const reports = archiving.map(member => reportOf(replies, member)!);
   const hasWriter = leading?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
   if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [
@@ -195,8 +195,8 @@ function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
 }
 
 /** A leader knows only the applications whose supervisors have reported to it. */
-function unreported({ members, answers, leading, applications = [] }: Evidence): string[] {
-  const reports = answers.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
+function unreported({ members, replies, leading, applications = [] }: Evidence): string[] {
+  const reports = replies.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
   const expected = new Set(leading === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
   return [...expected]
     .filter(name => !applications.some(application => application.name === name))
@@ -213,14 +213,14 @@ function mixedVersions({ name, machines }: ApplicationStatus): string[] {
 }
 
 /** Two names can still mean one shared directory, so this is only a warning. */
-function separateArchives(answers: readonly Answer[]): string[] {
-  const archiving = answers.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
+function separateArchives(replies: readonly SurveyReply[]): string[] {
+  const archiving = replies.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
   if (new Set(archiving.map(({ place }) => place)).size < 2) return [];
   const list = archiving.map(({ address, place }) => `${place} on ${address}`).join(', ');
   return [`only the leader's archive location is up to date, so give all members the same --archive: ${list}`];
 }
 
-function applicationVerdicts({ name, obstacle, machines }: ApplicationStatus): Verdict[] {
+function applicationIssues({ name, obstacle, machines }: ApplicationStatus): Issue[] {
   if (obstacle !== undefined) return rated('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
   const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
     all.flatMap(({ severity, message }) =>

@@ -12,14 +12,14 @@ import type { Logger } from '../../base/host/types.ts';
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { readReport } from '../../protocol/report.ts';
-import { askReport } from '../admin/requests.ts';
+import { requestReport } from '../admin/requests.ts';
 import { allServersAt, sleep, type ClientHost } from '../host.ts';
 import type { Cluster, Server } from '../index.ts';
-import type { ServerConnection } from '../transport/connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import { LeaderAccess } from '../transport/leader-access.ts';
 import { clusterOf } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
-import { describe, dial } from './dial.ts';
+import { describeMember, dial } from './dial.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
 
 /** The parts of the node that the joiner needs. */
@@ -53,19 +53,19 @@ export interface JoinerOptions {
 }
 
 /**
- * The delay between attempts is random, from `PAUSE_MS` to `MAX_PAUSE_MS`, so that nodes that start together do not
+ * The delay between attempts is random, from `PAUSE_MS` to `MAX_RETRY_DELAY_MS`, so that nodes that start together do not
  * keep colliding.
  */
 const PAUSE_MS = 100;
-const MAX_PAUSE_MS = 500;
+const MAX_RETRY_DELAY_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
-const CHANGE_MS = 10_000;
+const CHANGE_TIMEOUT_MS = 10_000;
 /** The timeout for fetching the members. It exceeds the leader search's, so the error lists each response. */
-const MEMBERS_MS = 20_000;
+const MEMBERS_TIMEOUT_MS = 20_000;
 /** How often a member without a leader checks whether it was removed. */
-const WATCH_MS = 10_000;
+const REMOVAL_CHECK_MS = 10_000;
 /** The interval between log messages that explain why the node is still waiting. */
-const REPORT_MS = 10_000;
+const REPORT_INTERVAL_MS = 10_000;
 
 export class Joiner {
   readonly #options: JoinerOptions;
@@ -73,7 +73,7 @@ export class Joiner {
   readonly #cluster: Cluster;
   readonly #bootstrap: Bootstrap;
   /** Maps each random number sent by `#isSelf` to whether this node has received it. */
-  readonly #sent = new Map<bigint, boolean>();
+  readonly #nonces = new Map<bigint, boolean>();
   /** Whether an ADD may have been committed. */
   #isAdding = false;
   /** The member whose removal was logged last. */
@@ -86,7 +86,7 @@ export class Joiner {
   #isLeaderless = true;
   #reportMs = -Infinity;
   /** A fatal error, which ends the retries. */
-  #refusal: DqliteError | undefined = undefined;
+  #fatalError: DqliteError | undefined = undefined;
 
   /** Throws DqliteError USAGE if `servers` is not a list of addresses. */
   constructor(options: JoinerOptions) {
@@ -121,19 +121,19 @@ export class Joiner {
         [this.#obstacle, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
-          void this.#findStrangers(signal);
-          this.#watch(signal);
+          void this.#reportForeignServers(signal);
+          this.#watchForRemoval(signal);
           return;
         }
       } catch (error) {
-        if (!(error instanceof DqliteError) || error === this.#refusal || signal.aborted) {
+        if (!(error instanceof DqliteError) || error === this.#fatalError || signal.aborted) {
           await this.#bootstrap.stop();
           throw error;
         }
         this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
         if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
         this.#report(this.#bootstrapObstacle ?? error);
-        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_PAUSE_MS - PAUSE_MS)), true);
+        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_RETRY_DELAY_MS - PAUSE_MS)), true);
       }
     }
   }
@@ -149,8 +149,8 @@ export class Joiner {
   }
 
   /** Must be called when a client has sent CLIENT with this number. */
-  greeted(number: bigint): void {
-    if (this.#sent.has(number)) this.#sent.set(number, true);
+  greeted(nonce: bigint): void {
+    if (this.#nonces.has(nonce)) this.#nonces.set(nonce, true);
   }
 
   /** See `Bootstrap.requested`. */
@@ -161,17 +161,17 @@ export class Joiner {
   /** Makes the next membership change. Resolves with the node's role when no change is left. */
   async #step(signal: AbortSignal): Promise<string | undefined> {
     const { node } = this.#options;
-    const options = { signal, timeoutMs: CHANGE_MS };
-    const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_MS });
+    const options = { signal, timeoutMs: CHANGE_TIMEOUT_MS };
+    const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const self = members.find(({ id, address }) => id === node.id && address === node.address);
     const former = members.find(({ id, address }) => id === node.former?.id && address === node.former.address);
     if (former !== undefined) {
       await this.#replace(former, signal);
       return undefined;
     }
-    const rival = members.find(({ id, address }) => id === node.id || isSameAddress(address, node.address));
-    if (rival !== undefined && (node.isNew || self === undefined)) {
-      await this.#remove(rival, signal);
+    const conflicting = members.find(({ id, address }) => id === node.id || isSameAddress(address, node.address));
+    if (conflicting !== undefined && (node.isNew || self === undefined)) {
+      await this.#remove(conflicting, signal);
       return undefined;
     }
     if (self === undefined) {
@@ -191,7 +191,7 @@ export class Joiner {
   async #nextChange(members: readonly Server[]): Promise<RoleChange | undefined> {
     const { id: self } = this.#options.node;
     if (members.find(({ id }) => id === self)?.role === 'voter') return undefined;
-    const described = members.map(member => describe(this.#options.host, member));
+    const described = members.map(member => describeMember(this.#options.host, member));
     return roleChangeFor(self, await Promise.all(described));
   }
 
@@ -201,8 +201,8 @@ export class Joiner {
     if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
     }
-    const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_MS });
-    const report = await dial(host, leader.address, askReport);
+    const leader = await this.#cluster.leader({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
+    const report = await dial(host, leader.address, requestReport);
     const members = report === undefined ? [] : readReport(report).members;
     const following = members.find(member => member.id === id)?.following;
     if (following !== undefined && following.state !== 'gone') {
@@ -217,23 +217,23 @@ export class Joiner {
     if (this.#removing !== id)
       logger.info({ id: String(id), address }, 'removing the member that this node was at its former address');
     this.#removing = id;
-    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
+    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
-  async #remove(rival: Server, signal: AbortSignal): Promise<void> {
+  async #remove(conflicting: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
-    const { id, address } = rival;
+    const { id, address } = conflicting;
     const isSelf = await dial(host, address, connection => this.#isSelf(connection));
     if (!isSelf && !isSameAddress(address, node.address)) {
-      this.#refusal = new DqliteError(
+      this.#fatalError = new DqliteError(
         'CONFIGURATION',
         `id ${id} belongs to the member at ${address}, which is another server`,
         {
           hint: 'start this node without an id, or with an id that no member uses',
         },
       );
-      throw this.#refusal;
+      throw this.#fatalError;
     }
     if (!isSelf)
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${address}`);
@@ -241,29 +241,29 @@ export class Joiner {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }
     this.#removing = id;
-    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_MS });
+    await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Whether a connection reaches this process. */
-  async #isSelf(connection: ServerConnection): Promise<boolean> {
+  async #isSelf(connection: WireConnection): Promise<boolean> {
     const { random } = this.#options.host;
-    const number = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32());
-    this.#sent.set(number, false);
+    const nonce = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32());
+    this.#nonces.set(nonce, false);
     try {
-      await connection.call({ kind: 'client', id: number, features: undefined });
-      return this.#sent.get(number) === true;
+      await connection.call({ kind: 'client', id: nonce, features: undefined });
+      return this.#nonces.get(nonce) === true;
     } finally {
-      this.#sent.delete(number);
+      this.#nonces.delete(nonce);
     }
   }
 
   /** Polls for this node's removal and logs it, because the leader does not notify a removed member. */
-  #watch(signal: AbortSignal): void {
-    const timer = this.#options.host.clock.setTimer(WATCH_MS, () => {
+  #watchForRemoval(signal: AbortSignal): void {
+    const timer = this.#options.host.clock.setTimer(REMOVAL_CHECK_MS, () => {
       signal.removeEventListener('abort', cancel);
       void this.#isRemoved(signal).then(isRemoved => {
         if (signal.aborted) return;
-        if (!isRemoved) return this.#watch(signal);
+        if (!isRemoved) return this.#watchForRemoval(signal);
         this.#options.logger.warn(
           { id: String(this.#options.node.id) },
           'this node was removed from its cluster: stop it permanently. If it restarts with --join, it rejoins',
@@ -278,7 +278,7 @@ export class Joiner {
     const { node } = this.#options;
     if (node.isLed) return false;
     try {
-      const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_MS });
+      const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
       return !members.some(({ id, address }) => id === node.id && address === node.address);
     } catch {
       return false; // no server leads
@@ -289,18 +289,18 @@ export class Joiner {
    * Logs an error if listed servers belong to another cluster. In that case one of the two clusters was bootstrapped by
    * mistake, by a node that started on an empty directory without `--join`.
    */
-  async #findStrangers(signal: AbortSignal): Promise<void> {
+  async #reportForeignServers(signal: AbortSignal): Promise<void> {
     const { host, logger, node, servers } = this.#options;
-    const strangers: string[] = [];
+    const foreign: string[] = [];
     const ask = async (server: string): Promise<void> => {
       // A server that is down or rejects this node is logged elsewhere.
       const cluster = await dial(host, server, clusterOf).catch(() => undefined);
-      if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) strangers.push(server);
+      if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) foreign.push(server);
     };
     await Promise.all((await allServersAt(host, servers)).map(ask));
-    if (strangers.length === 0 || signal.aborted) return;
+    if (foreign.length === 0 || signal.aborted) return;
     logger.error(
-      { servers: strangers.join(','), cluster: node.clusterId },
+      { servers: foreign.join(','), cluster: node.clusterId },
       'these servers of --join belong to another cluster: one of the two clusters was bootstrapped by mistake. ' +
         'Stop the nodes of the unwanted cluster, export any data written to it, move their directories aside, and start them with --join',
     );
@@ -310,11 +310,11 @@ export class Joiner {
     const { host, logger, node } = this.#options;
     const nowMs = host.clock.monotonicMs();
     this.#obstacle = error.message;
-    if (nowMs - this.#reportMs < REPORT_MS) return;
+    if (nowMs - this.#reportMs < REPORT_INTERVAL_MS) return;
     // At first the leader may reject a change, because another node is joining or because it has just assigned this
     // node a role. The time that the node has spent waiting for a leader does not count.
-    if (error.code === 'SQLITE' && nowMs - (this.#rejectedMs ??= nowMs) < REPORT_MS) return;
-    const isEarly = nowMs - this.#startMs < REPORT_MS;
+    if (error.code === 'SQLITE' && nowMs - (this.#rejectedMs ??= nowMs) < REPORT_INTERVAL_MS) return;
+    const isEarly = nowMs - this.#startMs < REPORT_INTERVAL_MS;
     this.#reportMs = nowMs;
     const message =
       node.isNew || error.code === 'SQLITE'

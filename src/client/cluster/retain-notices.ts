@@ -2,16 +2,16 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { within, type ClientHost } from '../host.ts';
-import { hasFeeds, ServerConnection } from '../transport/connection.ts';
+import { hasFeeds, WireConnection } from '../transport/connection.ts';
 
-const ANSWER_MS = 3000;
+const RESPONSE_TIMEOUT_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
 const WAIT_MS = 300;
 
 interface Link {
   /** Resolves with undefined for a member without change feeds. The connection stays open, to notice an upgrade. */
-  readonly ready: Promise<ServerConnection | undefined>;
-  readonly opened: Promise<ServerConnection>;
+  readonly ready: Promise<WireConnection | undefined>;
+  readonly opened: Promise<WireConnection>;
 }
 
 export class RetainNotices {
@@ -33,7 +33,7 @@ export class RetainNotices {
     const link = this.#links.get(address) ?? this.#open(address);
     try {
       const connection = await link.ready;
-      await connection?.callWithin(this.#host.clock, ANSWER_MS, { kind: 'retain', json });
+      await connection?.callWithin(this.#host.clock, RESPONSE_TIMEOUT_MS, { kind: 'retain', json });
       if ((await link.opened).error !== undefined) this.#drop(address, link);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
@@ -44,9 +44,9 @@ export class RetainNotices {
 
   #open(address: string): Link {
     const { net, clock } = this.#host;
-    const opened = ServerConnection.open(net, address, ANSWER_MS);
+    const opened = WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
     const ready = opened.then(async connection => {
-      const timer = connection.closeAfter(clock, ANSWER_MS);
+      const timer = connection.closeAfter(clock, RESPONSE_TIMEOUT_MS);
       return (await hasFeeds(connection).finally(() => timer.cancel())) ? connection : undefined;
     });
     const link = { opened, ready };

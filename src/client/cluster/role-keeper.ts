@@ -9,19 +9,19 @@ import type { RoleOptions } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server, ServerRole } from '../index.ts';
 import { LeaderAccess } from '../transport/leader-access.ts';
-import { describe, undescribed } from './dial.ts';
+import { describeMember, unresponsiveMember } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
 /** What the role keeper needs from the node. */
-export interface LeadingNode {
+export interface LeaderNode {
   readonly id: bigint;
   /** The members; undefined unless this node is the leader. */
-  readonly members: readonly LedMember[] | undefined;
+  readonly members: readonly FollowerState[] | undefined;
   /** Makes a membership change. Resolves with undefined, or with the reason if it was rejected. */
   change(id: bigint, role: ServerRole | undefined): Promise<string | undefined>;
 }
 
-export interface LedMember extends Server {
+export interface FollowerState extends Server {
   /**
    * Whether the leader has received nothing from the member for an election timeout, but at least 3 s. Undefined for
    * the leader itself, and for spares, which do not receive the log and so send no responses.
@@ -32,32 +32,32 @@ export interface LedMember extends Server {
 export interface RoleKeeperOptions {
   readonly host: ClientHost;
   readonly logger: Logger;
-  readonly node: LeadingNode;
+  readonly node: LeaderNode;
   readonly roles: RoleOptions;
 }
 
 export const REPLACE_AFTER_MS = 60_000;
 /** The longest interval between checks. */
-const LOOK_MS = 10_000;
+const MAX_CHECK_INTERVAL_MS = 10_000;
 /** The timeout for each request in `handOver`. */
-const HANDOVER_MS = 5000;
+const HANDOVER_TIMEOUT_MS = 5000;
 /** The minimum number of checks within `replaceAfterMs`. */
-const LOOKS = 4;
+const MIN_CHECKS = 4;
 
 export class RoleKeeper {
   readonly #options: RoleKeeperOptions;
-  readonly #lookMs: number;
+  readonly #checkMs: number;
   /** How long each member has been silent, as seen by this leader. */
   readonly #silentMs = new Map<bigint, number>();
-  #lastLookMs: number;
+  #lastCheckMs: number;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
   constructor(options: RoleKeeperOptions) {
     this.#options = options;
     const { replaceAfterMs = REPLACE_AFTER_MS } = options.roles;
-    this.#lookMs = Math.min(LOOK_MS, Math.ceil(replaceAfterMs / LOOKS));
-    this.#lastLookMs = options.host.clock.monotonicMs();
+    this.#checkMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS));
+    this.#lastCheckMs = options.host.clock.monotonicMs();
     this.#wait();
   }
 
@@ -72,12 +72,12 @@ export class RoleKeeper {
    */
   async handOver(members: readonly { readonly address: string }[]): Promise<void> {
     const { host, node, logger } = this.#options;
-    const options = { timeoutMs: HANDOVER_MS };
+    const options = { timeoutMs: HANDOVER_TIMEOUT_MS };
     const addresses = members.map(({ address }) => address);
     try {
       const { cluster } = new LeaderAccess(host, addresses);
       const described = (await cluster.servers(options)).map(async member =>
-        member.id === node.id ? undescribed(member) : describe(host, member),
+        member.id === node.id ? unresponsiveMember(member) : describeMember(host, member),
       );
       const successor = successorOf(node.id, await Promise.all(described));
       if (successor === undefined) return;
@@ -92,11 +92,11 @@ export class RoleKeeper {
 
   #wait(): void {
     if (this.#isClosed) return;
-    this.#timer = this.#options.host.clock.setTimer(this.#lookMs, () => void this.#look().then(() => this.#wait()));
+    this.#timer = this.#options.host.clock.setTimer(this.#checkMs, () => void this.#check().then(() => this.#wait()));
   }
 
   /** Makes changes until none is needed or one is rejected. */
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     const { node, roles, logger } = this.#options;
     for (;;) {
       const members = await this.#members();
@@ -125,18 +125,24 @@ export class RoleKeeper {
     const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs = Infinity } = roles;
     const nowMs = host.clock.monotonicMs();
     // If this process was paused, it cannot tell whether the others were silent during the pause.
-    const elapsedMs = Math.min(nowMs - this.#lastLookMs, 2 * this.#lookMs);
-    this.#lastLookMs = nowMs;
+    const elapsedMs = Math.min(nowMs - this.#lastCheckMs, 2 * this.#checkMs);
+    this.#lastCheckMs = nowMs;
     const members = node.members ?? [];
     for (const id of this.#silentMs.keys()) if (!members.some(member => member.id === id)) this.#silentMs.delete(id);
     return Promise.all(
       members.map(async member => {
         const { id, address, isSilent } = member;
-        const described = await describe(host, member);
+        const described = await describeMember(host, member);
         const isUp = described.isUp && isSilent !== true;
         const silentMs = (isSilent ?? !isUp) ? (this.#silentMs.get(id) ?? 0) + elapsedMs : 0;
         this.#silentMs.set(id, silentMs);
-        return { ...described, address, isUp, isAway: silentMs >= replaceAfterMs, isLost: silentMs >= removeAfterMs };
+        return {
+          ...described,
+          address,
+          isUp,
+          isOffline: silentMs >= replaceAfterMs,
+          isLost: silentMs >= removeAfterMs,
+        };
       }),
     );
   }

@@ -15,7 +15,7 @@ function membersOf(text: string): RoleMember[] {
     id: BigInt(position + 1),
     role: ROLES[word[0]!]!,
     isUp: !/[!?x]/.test(word),
-    isAway: /[!x]/.test(word),
+    isOffline: /[!x]/.test(word),
     isLost: word.includes('x'),
     failureDomain: BigInt('abc'.indexOf(/[a-c]/.exec(word)?.[0] ?? 'a')),
     weight: word.includes('+') ? 1n : 0n,

@@ -27,7 +27,7 @@ export interface RoleMember {
   /** Whether the member is responding, so that it can be given a role. */
   readonly isUp: boolean;
   /** Whether the member has been silent for so long that another one must take over its role. */
-  readonly isAway: boolean;
+  readonly isOffline: boolean;
   /** Whether the member has been silent for so long that it must be removed. */
   readonly isLost?: boolean | undefined;
   /** Voters are spread over as many failure domains as possible. */
@@ -82,22 +82,22 @@ export function successorOf(self: bigint, members: readonly RoleMember[]): bigin
 /** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */
 function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
   const voters = withRole(members, 'voter');
-  const away = voters.find(({ isAway }) => isAway);
-  if (away === undefined || voters.length % 2 === 1) return undefined;
+  const offline = voters.find(({ isOffline }) => isOffline);
+  if (offline === undefined || voters.length % 2 === 1) return undefined;
   // Make it a spare: a silent standby would keep databases from shrinking (design rules, "Shrinking databases").
-  return { id: away.id, role: 'spare', reason: 'it is offline, and there are enough other voters' };
+  return { id: offline.id, role: 'spare', reason: 'it is offline, and there are enough other voters' };
 }
 
 function missingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
   const voters = withRole(members, 'voter');
-  const present = voters.filter(({ isAway }) => !isAway);
+  const present = voters.filter(({ isOffline }) => !isOffline);
   const wanted = targets.voters ?? Math.max(MIN_VOTERS, odd(voters.length));
   if (present.length >= wanted) return undefined;
   const candidates = candidatesFor('voter', members, present);
-  const isAway = present.length < voters.length;
-  const isUseful = isAway || odd(Math.min(wanted, present.length + candidates.length)) > present.length;
+  const isOffline = present.length < voters.length;
+  const isUseful = isOffline || odd(Math.min(wanted, present.length + candidates.length)) > present.length;
   if (candidates[0] === undefined || !isUseful) return undefined;
-  return { id: candidates[0].id, role: 'voter', reason: isAway ? 'a voter is offline' : 'there are too few voters' };
+  return { id: candidates[0].id, role: 'voter', reason: isOffline ? 'a voter is offline' : 'there are too few voters' };
 }
 
 function surplusVoter(
@@ -118,7 +118,7 @@ function surplusVoter(
         Number(b.weight - a.weight),
     );
   if (surplus === undefined) return undefined;
-  const isStandby = !surplus.isAway && withRole(members, 'standby').length < standbys;
+  const isStandby = !surplus.isOffline && withRole(members, 'standby').length < standbys;
   return { id: surplus.id, role: isStandby ? 'standby' : 'spare', reason: 'there are too many voters' };
 }
 
@@ -143,8 +143,8 @@ function missingDomain(members: readonly RoleMember[], leader: bigint | undefine
 
 function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets): RoleChange | undefined {
   const present = withRole(members, 'standby');
-  const away = present.find(({ isAway }) => isAway);
-  if (away !== undefined) return { id: away.id, role: 'spare', reason: 'it is offline' };
+  const offline = present.find(({ isOffline }) => isOffline);
+  if (offline !== undefined) return { id: offline.id, role: 'spare', reason: 'it is offline' };
   if (present.length < (standbys ?? MIN_STANDBYS)) {
     const [candidate] = candidatesFor('standby', members, present);
     if (candidate === undefined) return undefined;

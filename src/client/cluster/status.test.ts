@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberReport, NodeReport } from '../../protocol/report.ts';
 import { statusOf } from './status.ts';
-import type { Answer } from './survey.ts';
+import type { SurveyReply } from './survey.ts';
 
 type State = NonNullable<MemberReport['following']>['state'];
 
@@ -19,7 +19,7 @@ function members(count: number, states: Readonly<Record<number, State>> = {}): M
 }
 
 /** The answer of a node of this version. */
-function ours(id: number, report: Partial<NodeReport>, term = 1): Answer {
+function ours(id: number, report: Partial<NodeReport>, term = 1): SurveyReply {
   const metrics = { term, lastIndex: 5 } as NodeReport['metrics'];
   const self = {
     version: '1',
@@ -36,11 +36,11 @@ function ours(id: number, report: Partial<NodeReport>, term = 1): Answer {
 
 const led = { id: 1n, address: address(1), forMs: 1000 };
 
-function leading(count: number, states: Readonly<Record<number, State>>): Answer {
+function leading(count: number, states: Readonly<Record<number, State>>): SurveyReply {
   return ours(1, { state: 'leader', leader: led, members: members(count, states) });
 }
 
-const down = (id: number): Answer => ({ address: address(id), error: 'refused' });
+const down = (id: number): SurveyReply => ({ address: address(id), error: 'refused' });
 
 test('status reports how many more node failures the cluster tolerates', () => {
   const cases: [voters: number, states: Record<number, State>, words: string][] = [
@@ -75,9 +75,9 @@ test('a cluster is healthy only if every member responds and follows the leader,
 });
 
 test('a C dqlite standby is healthy although it never reports the leader', () => {
-  const problemsOf = (role: MemberReport['role'], state: State, answer: Answer): readonly string[] => {
+  const problemsOf = (role: MemberReport['role'], state: State, reply: SurveyReply): readonly string[] => {
     const known = members(2, { 2: state }).map(member => (member.id === 2n ? { ...member, role } : member));
-    return statusOf([ours(1, { state: 'leader', members: known }), answer]).problems;
+    return statusOf([ours(1, { state: 'leader', members: known }), reply]).problems;
   };
   const c = { address: address(2), isLeader: false };
   assert.deepEqual(problemsOf('standby', 'upToDate', c), []);
@@ -127,7 +127,7 @@ test('without a leader, status reports the response of each member', () => {
 
 test('in a C dqlite cluster, every member that responds counts as up', () => {
   const known = members(3);
-  const follower = (id: number): Answer => ({
+  const follower = (id: number): SurveyReply => ({
     address: address(id),
     leader: address(1),
     isLeader: false,
@@ -158,7 +158,7 @@ test('a stale configuration on a spare or removed node does not make the cluster
   const leader = leading(2, { 2: 'upToDate' });
   const removed = ours(3, { members: members(3) });
   const dead = down(4);
-  const namedOnly = [removed, dead].map(answer => ({ ...answer, isNamed: true }));
+  const namedOnly = [removed, dead].map(reply => ({ ...reply, isNamed: true }));
   assert.deepEqual(statusOf([leader, ours(2, {}), ...namedOnly]).problems, []);
   assert.deepEqual(statusOf([leader, ours(2, {}), removed, dead]).problems, [
     'n3:1 is not a member: it was removed from the cluster',
@@ -214,8 +214,8 @@ test('merging is not reported as paused for a member that responds again', () =>
 });
 
 const upToDate = { 2: 'upToDate', 3: 'upToDate' } as const;
-const checking = (id: number, report: Partial<NodeReport> = {}): Answer => ours(id, { findings: [], ...report });
-const checkingLeader = (report: Partial<NodeReport> = {}): Answer =>
+const checking = (id: number, report: Partial<NodeReport> = {}): SurveyReply => ours(id, { findings: [], ...report });
+const checkingLeader = (report: Partial<NodeReport> = {}): SurveyReply =>
   checking(1, { state: 'leader', members: members(3, upToDate), ...report });
 
 test('the severity of a finding determines health and whether a restart is safe', () => {
@@ -287,7 +287,7 @@ test('a member with an empty log is not up to date, whatever the leader has reco
 test('a two-voter cluster is protected only if both voters report that they could take over', () => {
   const witness = { location: '/w', protection: 'protected', takeovers: 0 } as const;
   const pair = members(2, { 2: 'upToDate' });
-  const summary = (leader: Partial<NodeReport>, other: Answer): unknown[] => {
+  const summary = (leader: Partial<NodeReport>, other: SurveyReply): unknown[] => {
     const status = statusOf([ours(1, { state: 'leader', members: pair, witness, ...leader }), other]);
     return [status.witness?.state, status.mayFail, status.restartBlockers.at(-1)];
   };

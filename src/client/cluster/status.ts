@@ -4,9 +4,9 @@ import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/r
 import type { ClientHost } from '../host.ts';
 import { healthOf } from './health.ts';
 import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
-import { survey, reportOf, type Answer } from './survey.ts';
+import { survey, reportOf, type SurveyReply } from './survey.ts';
 
-const PROTECTED_WRITES = { canWrite: true, mayFail: 1, words: 'one more node may fail' };
+const PROTECTED_WRITES = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
 
 /**
  * Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down.
@@ -20,36 +20,36 @@ export async function clusterStatus(
 }
 
 /** Exported for its tests. */
-export function statusOf(answers: readonly Answer[]): ClusterStatus {
-  const informed = answers.toSorted(byKnowledge);
-  const source = informed.find(({ members = [] }) => members.length > 0);
+export function statusOf(replies: readonly SurveyReply[]): ClusterStatus {
+  const ranked = replies.toSorted(byKnowledge);
+  const source = ranked.find(({ members = [] }) => members.length > 0);
   const leading = source?.isLeader === true ? source : undefined;
-  const members = (source?.members ?? []).map(member => memberStatus(member, answers, leading));
-  const others = answers.flatMap(answer => otherStatus(answer, source));
+  const members = (source?.members ?? []).map(member => memberStatus(member, replies, leading));
+  const others = replies.flatMap(reply => otherStatus(reply, source));
   const voters = members.filter(({ role }) => role === 'voter');
   const up = voters.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
-  const witness = witnessStatusOf(members, answers, leading);
+  const witness = witnessStatusOf(members, replies, leading);
   const writes =
     witness?.state === 'protected' && up === 2
       ? PROTECTED_WRITES
-      : writesOf(
+      : writeAvailability(
           leading !== undefined,
           up,
           voters.length,
           voters.some(({ state }) => state === 'behind'),
         );
-  const rights = rightsOf(members, answers);
-  const archive = archiveOf(answers, leading);
+  const rights = permissionsOf(members, replies);
+  const archive = archiveOf(replies, leading);
   const applications = leading?.report?.applications;
   const isAnyMember = source !== undefined;
   return {
     ...healthOf({
-      answers,
+      replies,
       leading,
       members,
       others,
       isAnyMember,
-      writes: writes.words,
+      writes: writes.summary,
       rights,
       archive,
       witness,
@@ -57,10 +57,10 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
     }),
     canWrite: writes.canWrite,
     mayFail: writes.mayFail,
-    writes: writes.words,
-    cluster: informed.find(({ report }) => report?.cluster !== undefined)?.report?.cluster,
-    term: informed.find(({ report }) => report !== undefined)?.report?.metrics.term,
-    leader: leading && { address: leading.leader!, forMs: ledForMs(leading, answers) },
+    writes: writes.summary,
+    cluster: ranked.find(({ report }) => report?.cluster !== undefined)?.report?.cluster,
+    term: ranked.find(({ report }) => report !== undefined)?.report?.metrics.term,
+    leader: leading && { address: leading.leader!, forMs: leadershipDurationMs(leading, replies) },
     roles: leading?.report?.roles,
     rights,
     archive,
@@ -72,8 +72,8 @@ export function statusOf(answers: readonly Answer[]): ClusterStatus {
 }
 
 /** Followers verify the archive, so the verification result may come from a different member than the other fields. */
-function archiveOf(answers: readonly Answer[], leading: Answer | undefined): ArchiveReport | undefined {
-  const known = answers
+function archiveOf(replies: readonly SurveyReply[], leading: SurveyReply | undefined): ArchiveReport | undefined {
+  const known = replies
     .flatMap(({ report }) => report?.archive ?? [])
     .toSorted((a, b) => (b.entry ?? 0) - (a.entry ?? 0));
   const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
@@ -86,16 +86,21 @@ function archiveOf(answers: readonly Answer[], leading: Answer | undefined): Arc
     );
   const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
   // The archiving node asks the members only once in each maintenance cycle.
-  const isBack = answers.some(
+  const isUpAgain = replies.some(
     ({ report }) => report && writing?.mergeWaitsFor === `${report.address} is not responding`,
   );
   return (
-    writing && { ...writing, proof, ...(isBack && { mergeWaitsFor: undefined }), ...(restoredFrom && { restoredFrom }) }
+    writing && {
+      ...writing,
+      proof,
+      ...(isUpAgain && { mergeWaitsFor: undefined }),
+      ...(restoredFrom && { restoredFrom }),
+    }
   );
 }
 
-function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]): PermissionsStatus {
-  const reports = members.map(member => reportOf(answers, member));
+function permissionsOf(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {
+  const reports = members.map(member => reportOf(replies, member));
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
     if (reports[position]?.rights === undefined) {
@@ -111,8 +116,8 @@ function rightsOf(members: readonly MemberStatus[], answers: readonly Answer[]):
 }
 
 /** Sorts the best-informed servers first: leaders, then other members. Ties are broken by term, then by log length. */
-function byKnowledge(a: Answer, b: Answer): number {
-  const rank = ({ isLeader, report }: Answer): readonly number[] => [
+function byKnowledge(a: SurveyReply, b: SurveyReply): number {
+  const rank = ({ isLeader, report }: SurveyReply): readonly number[] => [
     isLeader === true ? 1 : 0,
     report?.waits === undefined ? 1 : 0,
     report?.metrics.term ?? 0,
@@ -125,19 +130,19 @@ function byKnowledge(a: Answer, b: Answer): number {
 
 function memberStatus(
   { id, address, role }: Pick<MemberStatus, 'id' | 'address' | 'role'>,
-  answers: readonly Answer[],
-  leading: Answer | undefined,
+  replies: readonly SurveyReply[],
+  leading: SurveyReply | undefined,
 ): MemberStatus {
-  const self = answers.find(({ report }) => report?.id === id && report.address === address);
-  const dialled = answers.find(answer => answer.address === address);
+  const self = replies.find(({ report }) => report?.id === id && report.address === address);
+  const dialed = replies.find(reply => reply.address === address);
   const isLeader = leading?.leader === address;
-  const answer = self ?? (isLeader ? leading : dialled);
-  const stranger = answer?.report !== undefined && answer !== self ? answer.report : undefined;
-  const hasAnswered = answer !== undefined && answer.error === undefined && stranger === undefined;
+  const reply = self ?? (isLeader ? leading : dialed);
+  const otherNode = reply?.report !== undefined && reply !== self ? reply.report : undefined;
+  const hasAnswered = reply !== undefined && reply.error === undefined && otherNode === undefined;
   const following = leading?.report?.members.find(member => member.id === id)?.following;
   const reached = hasAnswered ? 'reachable' : 'gone';
   // The leader takes a few seconds to notice that a member has stopped.
-  const seen = answer?.isRefused === true || stranger !== undefined ? 'gone' : following?.state;
+  const seen = reply?.isRefused === true || otherNode !== undefined ? 'gone' : following?.state;
   return {
     id,
     address,
@@ -145,9 +150,9 @@ function memberStatus(
     state: isLeader ? 'leader' : (seen ?? reached),
     lag: following?.lag,
     silentMs: following?.silentMs,
-    answer: stranger === undefined ? answerText(answer) : `node ${stranger.id} responds at this address`,
+    answer: otherNode === undefined ? describeReply(reply) : `node ${otherNode.id} responds at this address`,
     hasAnswered,
-    isFollowing: hasAnswered && leading !== undefined && answer.leader === leading.leader,
+    isFollowing: hasAnswered && leading !== undefined && reply.leader === leading.leader,
     version: self?.report?.version,
     encryption: self?.report?.encryption,
     storage: storageOf(self?.report?.metrics),
@@ -160,27 +165,29 @@ function storageOf(metrics: StorageMetrics | undefined): StorageMetrics | undefi
   return { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes };
 }
 
-function answerText(answer: Answer | undefined): string {
-  if (answer === undefined) return 'it was not queried';
-  if (answer.error !== undefined) return answer.error;
-  const { report, leader, isLeader } = answer;
+function describeReply(reply: SurveyReply | undefined): string {
+  if (reply === undefined) return 'it was not queried';
+  if (reply.error !== undefined) return reply.error;
+  const { report, leader, isLeader } = reply;
   const term = report === undefined ? '' : ` in term ${report.metrics.term}`;
   if (isLeader === true) return `leads${term}`;
   return leader === undefined ? `reports no leader${term}` : `follows ${leader}${term}`;
 }
 
 /** Returns why the server is not a member, or nothing if it is. One server may have responded at two addresses. */
-function otherStatus(answer: Answer, source: Answer | undefined): ServerStatus[] {
-  const { address, isNamed = false, error, report, members = [] } = answer;
+function otherStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
+  const { address, isNamed = false, error, report, members = [] } = reply;
   const known = source?.members ?? [];
   const other = (reason: string): ServerStatus[] => [{ address, reason }];
   if (report !== undefined) {
     if (known.some(({ id, address: own }) => id === report.id && own === report.address)) return [];
     if (report.waits !== undefined) return other(report.waits);
     if (isNamed) return [];
-    const isKin = report.cluster === source?.report?.cluster;
+    const isSameCluster = report.cluster === source?.report?.cluster;
     return other(
-      isKin ? 'it was removed from the cluster' : `it belongs to cluster ${report.cluster ?? 'without identity'}`,
+      isSameCluster
+        ? 'it was removed from the cluster'
+        : `it belongs to cluster ${report.cluster ?? 'without identity'}`,
     );
   }
   if (isNamed || known.some(member => member.address === address)) return [];
@@ -188,38 +195,36 @@ function otherStatus(answer: Answer, source: Answer | undefined): ServerStatus[]
   return members.length > 0 ? [] : other('it does not belong to a cluster');
 }
 
-function writesOf(
-  isLed: boolean,
+function writeAvailability(
+  hasLeader: boolean,
   up: number,
   voters: number,
   isAnyBehind: boolean,
-): { canWrite: boolean; mayFail: number; words: string } {
+): { canWrite: boolean; mayFail: number; summary: string } {
   const needed = Math.floor(voters / 2) + 1;
-  const canWrite = isLed && up >= needed;
+  const canWrite = hasLeader && up >= needed;
   const mayFail = canWrite ? up - needed : 0;
   const count = `${up} of ${voters} voters ${up === 1 ? 'is' : 'are'} ${isAnyBehind ? 'up to date' : 'up'}, and ${needed} ${needed === 1 ? 'is' : 'are'} needed`;
-  if (!canWrite) return { canWrite, mayFail, words: up < needed ? `stopped: ${count}` : 'stopped: no server leads' };
-  if (mayFail > 1) return { canWrite, mayFail, words: `${mayFail} more nodes may fail` };
-  if (mayFail === 1) return { canWrite, mayFail, words: 'one more node may fail' };
-  return { canWrite, mayFail, words: `no further node may fail: ${voters === 1 ? 'there is one voter' : count}` };
+  if (!canWrite) return { canWrite, mayFail, summary: up < needed ? `stopped: ${count}` : 'stopped: no server leads' };
+  if (mayFail > 1) return { canWrite, mayFail, summary: `${mayFail} more nodes may fail` };
+  if (mayFail === 1) return { canWrite, mayFail, summary: 'one more node may fail' };
+  return { canWrite, mayFail, summary: `no further node may fail: ${voters === 1 ? 'there is one voter' : count}` };
 }
 
 /** Returns how long the leader has held leadership, according to its own report or those of its followers. */
-function ledForMs({ report, leader }: Answer, answers: readonly Answer[]): number | undefined {
+function leadershipDurationMs({ report, leader }: SurveyReply, replies: readonly SurveyReply[]): number | undefined {
   if (report !== undefined) return report.leader?.forMs;
-  const known = answers.flatMap(answer =>
-    answer.report?.leader?.address === leader ? answer.report!.leader!.forMs : [],
-  );
+  const known = replies.flatMap(reply => (reply.report?.leader?.address === leader ? reply.report!.leader!.forMs : []));
   return known.length === 0 ? undefined : Math.max(...known);
 }
 
 /** Derives whether the cluster would survive the loss of a machine. Returns undefined if it has no witness. */
 function witnessStatusOf(
   members: readonly MemberStatus[],
-  answers: readonly Answer[],
-  leading: Answer | undefined,
+  replies: readonly SurveyReply[],
+  leading: SurveyReply | undefined,
 ): WitnessStatus | undefined {
-  const known = members.flatMap(member => reportOf(answers, member)?.witness ?? []);
+  const known = members.flatMap(member => reportOf(replies, member)?.witness ?? []);
   // Only a leader changes the setting, so the others can be out of date.
   const witness = leading?.report === undefined ? known[0] : leading.report.witness;
   if (witness === undefined) return undefined;
@@ -233,7 +238,7 @@ function witnessStatusOf(
   // Each voter must be able to take over, and only that voter knows whether it can.
   const reasons = voters.flatMap(voter => {
     const { address, hasAnswered, state } = voter;
-    const own = reportOf(answers, voter)?.witness;
+    const own = reportOf(replies, voter)?.witness;
     if (!hasAnswered || state === 'gone') return `${address} is not responding`;
     if (own?.location !== location) return `${address} does not use this witness`;
     return own.protection === 'protected' ? [] : `${address}: ${own.problem ?? 'it is not ready to take over yet'}`;

@@ -13,7 +13,7 @@ export interface Statements {
   ): PromiseLike<readonly (readonly unknown[])[]>;
 }
 
-export interface Database<Transaction extends Statements> extends Statements {
+export interface OnceDatabase<Transaction extends Statements> extends Statements {
   transaction<T>(
     work: (transaction: Transaction) => Promise<T>,
     options?: CallOptions & { readonly retries?: number | undefined },

@@ -39,18 +39,18 @@ async function create(db: Pick<Statements, 'exec'>, table: string, definition: s
       if (!(error instanceof DqliteError)) throw error;
       const { code, sqliteCode } = error;
       if (attempt < MAX_ATTEMPTS && isTransient(error)) continue;
-      const effect = { committed: false, cause: error } as const;
+      const outcome = { committed: false, cause: error } as const;
       if (sqliteCode !== SQLITE_PERM) {
-        throw new DqliteError(code, error.message, { ...effect, sqliteCode });
+        throw new DqliteError(code, error.message, { ...outcome, sqliteCode });
       }
-      const { message, hint } = missingRight(table, definition);
-      throw new DqliteError('SQLITE', message, { hint, ...effect });
+      const { message, hint } = missingPermission(table, definition);
+      throw new DqliteError('SQLITE', message, { hint, ...outcome });
     }
   }
 }
 
 /** Returns the error for a client that may not create a table. */
-export const missingRight = (
+export const missingPermission = (
   table: string,
   definition: string,
 ): { readonly message: string; readonly hint: string } => ({

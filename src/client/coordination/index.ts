@@ -3,7 +3,7 @@ export { Locks, type LockOptions } from './lock.ts';
 export { followLease } from './lock-lease.ts';
 export { migrate, migrationStatus, type MigrateOptions, type MigrationStatusOptions } from '../migrations/migrate.ts';
 export type { MigrationState, MigrationStatus } from '../migrations/plan.ts';
-export { isTransient, missingRight } from './helper-table.ts';
+export { isTransient, missingPermission } from './helper-table.ts';
 export { checkChannel, notify } from './message-table.ts';
 export { once, type KeyFor, type OnceOptions, type OnceResult } from './once.ts';
 export { KEEP_SECONDS, ONCE } from './once-table.ts';

@@ -6,14 +6,14 @@ import { claimMs, TIMING, type LockRow } from './lock-table.ts';
 
 const RETRY_MS = 20;
 
-const LEASES = new WeakMap<AbortSignal, Lease>();
+const LEASES = new WeakMap<AbortSignal, LockLease>();
 
 /** Calls `listener` with the time for which the lock is still guaranteed, immediately and after each change. */
 export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
   LEASES.get(signal)!.follow(listener);
 }
 
-export class Lease {
+export class LockLease {
   readonly #row: LockRow;
   readonly #clock: Clock;
   readonly #owner: string;
@@ -21,9 +21,9 @@ export class Lease {
   readonly #controller = new AbortController();
   readonly #timers = new Map<'expiry' | 'renewal' | 'read', Timer>();
   /** No other instance can acquire the lock before this time on the monotonic clock. */
-  #untilMs = -Infinity;
+  #expiryMs = -Infinity;
   #renewedMs: number;
-  #isOver = false;
+  #isDone = false;
   #listener: ((leftMs: number) => void) | undefined = undefined;
 
   /** `sentMs` is the send time of the write that acquired or renewed the lock. */
@@ -48,12 +48,12 @@ export class Lease {
   }
 
   #notify(): void {
-    this.#listener?.(this.#isOver ? 0 : this.#untilMs - this.#clock.monotonicMs());
+    this.#listener?.(this.#isDone ? 0 : this.#expiryMs - this.#clock.monotonicMs());
   }
 
   /** Stops renewing, and aborts the signal. */
   abort(reason: unknown): void {
-    if (this.#isOver) return;
+    if (this.#isDone) return;
     this.#stop();
     this.#controller.abort(reason);
   }
@@ -64,7 +64,7 @@ export class Lease {
   }
 
   #stop(): void {
-    this.#isOver = true;
+    this.#isDone = true;
     this.#notify();
     for (const timer of this.#timers.values()) timer.cancel();
   }
@@ -72,15 +72,15 @@ export class Lease {
   #renewed(sentMs: number): void {
     this.#renewedMs = sentMs;
     this.#extend(sentMs + TIMING.afterRenewal * this.#leaseMs);
-    this.#at('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
-    this.#at('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#read());
+    this.#schedule('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
+    this.#schedule('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#read());
   }
 
   #extend(untilMs: number): void {
-    if (untilMs <= this.#untilMs) return;
-    this.#untilMs = untilMs;
+    if (untilMs <= this.#expiryMs) return;
+    this.#expiryMs = untilMs;
     this.#notify();
-    this.#at('expiry', untilMs, () => {
+    this.#schedule('expiry', untilMs, () => {
       const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
       this.#lose(`it could not be renewed for ${silentMs} ms`);
     });
@@ -91,13 +91,13 @@ export class Lease {
     const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
     if (isOwner === true) this.#renewed(sentMs);
     else if (isOwner === false) this.#lose('another instance now holds it');
-    else this.#at('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
+    else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
   /** Extends the lease by reading. A long write blocks renewals, but also the claim that precedes a takeover. */
   async #read(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
-    this.#at('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
+    this.#schedule('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
     const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
     if (state === 'failed') return;
     if (state?.owner !== this.#owner) this.#lose('another instance now holds it');
@@ -108,9 +108,9 @@ export class Lease {
     this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`));
   }
 
-  #at(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {
+  #schedule(purpose: 'expiry' | 'renewal' | 'read', timeMs: number, action: () => void): void {
     this.#timers.get(purpose)?.cancel();
-    if (this.#isOver) return;
+    if (this.#isDone) return;
     this.#timers.set(purpose, this.#clock.setTimer(Math.max(0, timeMs - this.#clock.monotonicMs()), action));
   }
 }

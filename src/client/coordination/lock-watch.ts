@@ -14,7 +14,7 @@ import { claimMs, leaseOf, TIMING, type LockRow, type LockState } from './lock-t
 const TIMER_SLACK_MS = 2;
 
 /** The state of a held lock when this client last read it. */
-interface Seen extends LockState {
+interface ObservedLock extends LockState {
   readonly leaseMs: number;
   /** The monotonic time since which the owner is known not to have renewed. */
   readonly sinceMs: number;
@@ -23,7 +23,7 @@ interface Seen extends LockState {
 export class LockWatch {
   readonly row: LockRow;
   readonly #clock: Clock;
-  #seen: Seen | undefined = undefined;
+  #seen: ObservedLock | undefined = undefined;
   #isRecording = false;
   #timer: Timer | undefined = undefined;
 
@@ -75,7 +75,7 @@ export class LockWatch {
     this.#timer?.cancel();
   }
 
-  async #read(defaultLeaseMs: number, options: CallOptions): Promise<Seen | undefined> {
+  async #read(defaultLeaseMs: number, options: CallOptions): Promise<ObservedLock | undefined> {
     const state = await this.row.read(options);
     if (state === undefined) return (this.#seen = undefined);
     // Use the time after the read, because the state may have been written while the read was in flight.
@@ -88,13 +88,13 @@ export class LockWatch {
     return (this.#seen = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
   }
 
-  #silentMs({ sinceMs, silentMs, leaseMs }: Seen): number {
+  #silentMs({ sinceMs, silentMs, leaseMs }: ObservedLock): number {
     const limitMs = silentMs < claimMs(leaseMs) ? claimMs(leaseMs) : Infinity;
     return Math.min(Math.floor(this.#clock.monotonicMs() - sinceMs), limitMs);
   }
 
   /** Returns whether there was something to store. */
-  async #record(seen: Seen, options: CallOptions): Promise<boolean> {
+  async #record(seen: ObservedLock, options: CallOptions): Promise<boolean> {
     const silentMs = this.#silentMs(seen);
     if (this.#isRecording || silentMs <= seen.silentMs) return false;
     this.#isRecording = true;
@@ -107,5 +107,4 @@ export class LockWatch {
   }
 }
 
-const isSame = (one: LockState, other: LockState): boolean =>
-  one.owner === other.owner && one.renewals === other.renewals;
+const isSame = (one: LockState, b: LockState): boolean => one.owner === b.owner && one.renewals === b.renewals;

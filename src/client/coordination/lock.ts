@@ -6,7 +6,7 @@ import { encodeHex } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import { isTransient } from './helper-table.ts';
-import { Lease } from './lock-lease.ts';
+import { LockLease } from './lock-lease.ts';
 import { LockRow, ownerId, TIMING, type LockConnections, type LockState } from './lock-table.ts';
 import { LockWatch } from './lock-watch.ts';
 
@@ -17,13 +17,13 @@ export interface LockOptions {
   readonly leaseMs?: number | undefined;
 }
 
-const LEASE_MS = 15_000;
+const DEFAULT_LEASE_MS = 15_000;
 /** An owner must be able to renew its lease a few times on a busy machine. */
 const MIN_LEASE_MS = 100;
 const MAX_LEASE_MS = 86_400_000;
 const BACKOFF = { firstMs: 20, maxMs: 250 };
 /** How long a failed or aborted call waits for its final writes, in case the process is about to exit. */
-const LEAVE_MS = 200;
+const CLEANUP_TIMEOUT_MS = 200;
 /** The maximum number of locks that a client tracks. After eviction, measurement resumes from the stored silence. */
 const MAX_WATCHES = 1000;
 
@@ -45,7 +45,7 @@ export class Locks {
   async run<T>(
     name: string,
     work: (signal: AbortSignal) => Promise<T>,
-    { signal, leaseMs = LEASE_MS }: LockOptions = {},
+    { signal, leaseMs = DEFAULT_LEASE_MS }: LockOptions = {},
   ): Promise<T> {
     if (!(leaseMs >= MIN_LEASE_MS && leaseMs <= MAX_LEASE_MS)) {
       throw new DqliteError(
@@ -118,7 +118,7 @@ class Acquisition {
     this.#signal = signal;
   }
 
-  async run(): Promise<Lease> {
+  async run(): Promise<LockLease> {
     const signal = this.#signal;
     const watch = this.#watch;
     try {
@@ -129,12 +129,12 @@ class Acquisition {
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
-      await within(this.#host.clock, LEAVE_MS, Promise.all([released, watch.leave()]));
+      await within(this.#host.clock, CLEANUP_TIMEOUT_MS, Promise.all([released, watch.leave()]));
       throw signal.aborted ? signal.reason : error;
     }
   }
 
-  async #tryOnce(): Promise<Lease | undefined> {
+  async #tryOnce(): Promise<LockLease | undefined> {
     const { clock } = this.#host;
     const watch = this.#watch;
     // Read first, because a write could be stuck behind one of the owner's long writes.
@@ -145,7 +145,7 @@ class Acquisition {
     if (!(await this.#write(state, isOwner))) return undefined;
     // A slow write has used up most of the lease. The next attempt renews it.
     if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
-    return new Lease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
+    return new LockLease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
   }
 
   /** Acquires or renews the lock. Returns true only if the write is known to have succeeded. */

@@ -8,7 +8,7 @@ import { sleep, type Clock } from '../../base/host/index.ts';
 import { DqliteError, type ErrorCode } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import type { Database, Statements } from './database.ts';
+import type { OnceDatabase, Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
 import { KEEP_SECONDS, ONCE } from './once-table.ts';
 
@@ -22,15 +22,15 @@ const RETRIES = 20;
 /** The pause after an unknown outcome. */
 const PAUSE_MS = 50;
 /** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
-const FINAL: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
-const ARRAYS = { rows: 'array' } as const;
+const FINAL_CODES: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
+const AS_ARRAYS = { rows: 'array' } as const;
 
 /** A result as the table stores it: JSON, or null for `undefined`. */
-type Answer = string | null;
+type Stored = string | null;
 
 /** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
 export async function once<Transaction extends Statements>(
-  db: Database<Transaction>,
+  db: OnceDatabase<Transaction>,
   host: ClientHost,
   key: string,
   work: (transaction: Transaction) => Promise<unknown>,
@@ -39,12 +39,12 @@ export async function once<Transaction extends Statements>(
   if (typeof key !== 'string' || key === '') {
     throw new DqliteError('USAGE', 'once() requires a key: a string that stays the same when the operation is retried');
   }
-  const answer = await new OnceCall(db, host, key, options).run(work);
-  return answer === null ? undefined : JSON.parse(answer);
+  const stored = await new OnceCall(db, host, key, options).run(work);
+  return stored === null ? undefined : JSON.parse(stored);
 }
 
 class OnceCall<Transaction extends Statements> {
-  readonly #db: Database<Transaction>;
+  readonly #db: OnceDatabase<Transaction>;
   readonly #clock: Clock;
   readonly #key: string;
   readonly #keepSeconds: number;
@@ -56,9 +56,9 @@ class OnceCall<Transaction extends Statements> {
    * The error from a COMMIT whose outcome is unknown. Only a later successful COMMIT can resolve the outcome, because a
    * deposed leader may serve the preceding statements from a stale snapshot.
    */
-  #doubt: DqliteError | undefined = undefined;
+  #uncertainCommit: DqliteError | undefined = undefined;
 
-  constructor(db: Database<Transaction>, { clock }: ClientHost, key: string, options: OnceOptions) {
+  constructor(db: OnceDatabase<Transaction>, { clock }: ClientHost, key: string, options: OnceOptions) {
     const { keepMs = 1000 * KEEP_SECONDS, signal, timeoutMs } = options;
     this.#db = db;
     this.#clock = clock;
@@ -68,8 +68,8 @@ class OnceCall<Transaction extends Statements> {
     this.#startMs = clock.monotonicMs();
   }
 
-  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
-    const attempt = (): Promise<Answer> =>
+  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<Stored> {
+    const attempt = (): Promise<Stored> =>
       this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: RETRIES });
     for (;;) {
       this.#isCommitting = false;
@@ -77,52 +77,52 @@ class OnceCall<Transaction extends Statements> {
         return await withTable(this.#db, ONCE.table, ONCE.definition, attempt);
       } catch (error) {
         const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
-        if (isUnknown) this.#doubt = error;
-        if (this.#doubt === undefined) throw error;
-        if (error instanceof DqliteError && FINAL.includes(error.code)) throw unknownOutcome(error, error.cause);
-        if (!isUnknown) return this.#settle(this.#doubt, error);
+        if (isUnknown) this.#uncertainCommit = error;
+        if (this.#uncertainCommit === undefined) throw error;
+        if (error instanceof DqliteError && FINAL_CODES.includes(error.code)) throw unknownOutcome(error, error.cause);
+        if (!isUnknown) return this.#resolveOutcome(this.#uncertainCommit, error);
         await sleep(this.#clock, PAUSE_MS, true);
       }
     }
   }
 
-  async #attempt(transaction: Transaction, work: (transaction: Transaction) => Promise<unknown>): Promise<Answer> {
+  async #attempt(transaction: Transaction, work: (transaction: Transaction) => Promise<unknown>): Promise<Stored> {
     this.#isCommitting = false;
-    const taken = await transaction.query(ONCE.take, [this.#key, this.#keepSeconds, this.#graceSeconds], ARRAYS);
-    let answer: Answer;
-    if (taken.length === 0) {
-      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
-      answer = row![0] as Answer;
+    const claimed = await transaction.query(ONCE.take, [this.#key, this.#keepSeconds, this.#graceSeconds], AS_ARRAYS);
+    let stored: Stored;
+    if (claimed.length === 0) {
+      const [row] = await transaction.query(ONCE.read, [this.#key], AS_ARRAYS);
+      stored = row![0] as Stored;
     } else {
       await transaction.exec(ONCE.forget);
-      answer = jsonOf(await work(transaction));
-      await transaction.exec(ONCE.keep, [this.#key, answer]);
+      stored = jsonOf(await work(transaction));
+      await transaction.exec(ONCE.keep, [this.#key, stored]);
     }
     this.#isCommitting = true;
-    return answer;
+    return stored;
   }
 
   /** Keeps a key stored by an earlier attempt of this call valid, even if the key has since expired. */
   get #graceSeconds(): number {
-    return this.#doubt === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
+    return this.#uncertainCommit === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
   }
 
   /**
    * Handles a failed retry after an unknown outcome. Returns the result if the earlier attempt committed. Otherwise
    * fences that attempt, whose COMMIT may still be in flight, and throws the retry's error.
    */
-  async #settle(doubt: DqliteError, failure: unknown): Promise<Answer> {
-    const readOrFence = async (transaction: Transaction): Promise<Answer | undefined> => {
-      const [row] = await transaction.query(ONCE.read, [this.#key], ARRAYS);
-      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as Answer;
+  async #resolveOutcome(uncertainCommit: DqliteError, failure: unknown): Promise<Stored> {
+    const readOrFence = async (transaction: Transaction): Promise<Stored | undefined> => {
+      const [row] = await transaction.query(ONCE.read, [this.#key], AS_ARRAYS);
+      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as Stored;
       await transaction.exec(ONCE.fence, [this.#key]);
       return undefined;
     };
-    const answer = await this.#db.transaction(readOrFence, this.#options).catch(() => {
-      throw unknownOutcome(doubt, failure);
+    const stored = await this.#db.transaction(readOrFence, this.#options).catch(() => {
+      throw unknownOutcome(uncertainCommit, failure);
     });
-    if (answer === undefined) throw failure;
-    return answer;
+    if (stored === undefined) throw failure;
+    return stored;
   }
 }
 
@@ -135,7 +135,7 @@ function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unkno
   });
 }
 
-function jsonOf(result: unknown): Answer {
+function jsonOf(result: unknown): Stored {
   try {
     return JSON.stringify(result) ?? null;
   } catch (cause) {

@@ -4,16 +4,16 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
 import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
-import { endable } from '../changes/feed.ts';
+import { abortable } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
 import { Client, type SharedParts } from '../client.ts';
 import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
-import { isDatabaseName, refuse, settingsOf, type Settings } from '../options.ts';
+import { isDatabaseName, throwUsage, settingsOf, type Settings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
 import { Plans } from '../query/plan.ts';
 import { clientChannels } from '../tracing/events.ts';
-import { ofKind } from '../transport/connection.ts';
+import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
 import type { CallOptions, ConnectOptions } from '../types.ts';
 import { eachDatabase, listMatching, type EachOptions } from './each.ts';
@@ -45,28 +45,28 @@ export class Databases implements AsyncDisposable {
   readonly #host: ClientHost;
   readonly #shared: SharedParts;
   readonly #streams: StreamContext;
-  readonly #closed: (() => void) | undefined;
+  readonly #onClosed: (() => void) | undefined;
   /** Connections, streams and timers keep their client alive, so only an idle one that nobody holds is collected. */
   readonly #clients = new Map<string, WeakRef<Client>>();
-  readonly #collected = new FinalizationRegistry<string>(key => {
+  readonly #finalizer = new FinalizationRegistry<string>(key => {
     if (this.#clients.get(key)?.deref() === undefined) this.#clients.delete(key);
   });
   #isClosing = false;
 
   /** Connects on first use. Calls `closed` when it is closed. Throws DqliteError USAGE. @internal */
-  constructor(options: ConnectManyOptions, host: ClientHost, areDialled = false, closed?: () => void) {
+  constructor(options: ConnectManyOptions, host: ClientHost, isDirect = false, closed?: () => void) {
     const { maxTotalConnections: max = DEFAULT_TOTAL_CONNECTIONS, ...others } = options;
     if (!Number.isInteger(max) || max < 1 || max > MAX_TOTAL_CONNECTIONS)
-      refuse(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
+      throwUsage(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
-      if (name in options) refuse(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
-    const settings = settingsOf({ ...others, database: '*' }, areDialled);
+      if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
+    const settings = settingsOf({ ...others, database: '*' }, isDirect);
     const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientChannels());
     const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
-    this.#closed = closed;
+    this.#onClosed = closed;
     this.#shared = { finder, sockets, limit, lockLimit, plans: new Plans() };
     this.#streams = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
@@ -80,14 +80,14 @@ export class Databases implements AsyncDisposable {
    */
   get(database: string, { create = this.#settings.create }: { readonly create?: boolean | undefined } = {}): Client {
     this.#checkOpen();
-    if (!isDatabaseName(database)) refuse('get() requires a database name, such as "tenant-1"');
-    if (typeof create !== 'boolean') refuse(`create must be true or false, not ${String(create)}`);
+    if (!isDatabaseName(database)) throwUsage('get() requires a database name, such as "tenant-1"');
+    if (typeof create !== 'boolean') throwUsage(`create must be true or false, not ${String(create)}`);
     const key = `${Number(create)}${database}`;
     let client = this.#clients.get(key)?.deref();
     if (client === undefined) {
       client = Client.sharing({ ...this.#settings, database, create }, this.#host, this.#shared);
       this.#clients.set(key, new WeakRef(client));
-      this.#collected.register(client, key);
+      this.#finalizer.register(client, key);
     }
     return client;
   }
@@ -167,7 +167,7 @@ export class Databases implements AsyncDisposable {
     this.#isClosing = true;
     for (const stream of this.#streams.streams) stream.close();
     await Promise.all(Array.from(this.#clients.values(), async client => client.deref()?.end(options)));
-    this.#closed?.();
+    this.#onClosed?.();
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -192,23 +192,23 @@ function databaseChanges(
   { signal, ...options }: DatabaseChangesOptions,
   checkOpen: () => void,
 ): AsyncGenerator<DatabaseChanges, void> {
-  const defect = databaseWatchDefect(options);
-  if (defect !== undefined) throw new DqliteError('USAGE', `changes(): ${defect}`);
-  const wanted = { ...options };
+  const problem = databaseWatchDefect(options);
+  if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
+  const watchOptions = { ...options };
   const request = (): WireRequest => ({
     kind: 'watch',
     name: new Uint8Array(),
     notBefore: 0,
-    json: JSON.stringify(wanted),
+    json: JSON.stringify(watchOptions),
   });
-  return endable(async function* (left) {
+  return abortable(async function* (ending) {
     checkOpen();
     const stream = new NodeStream(context, { ...CHANGES_STREAM, request, signal });
-    left.signal.addEventListener('abort', stream.close);
+    ending.signal.addEventListener('abort', stream.close);
     try {
-      for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
-        const event = JSON.parse(ofKind('event', answer).json) as DatabaseChanges;
-        wanted.after = event.position;
+      for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
+        const event = JSON.parse(expectKind('event', reply).json) as DatabaseChanges;
+        watchOptions.after = event.position;
         if (event.reset || event.changed.length + event.deleted.length > 0) yield event;
       }
     } finally {

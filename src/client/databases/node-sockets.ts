@@ -6,7 +6,7 @@
 import { within } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { Connector } from '../pool/shared-socket.ts';
-import { ServerConnection } from '../transport/connection.ts';
+import { WireConnection } from '../transport/connection.ts';
 import { clusterOf, HEAD_START_MS, leaderNamedBy, type LeaderFinder } from '../transport/leader.ts';
 
 /** The key of the attempt to reach the leader, whose address is not known yet. */
@@ -14,7 +14,7 @@ const LEADER = '';
 
 /** A channel, and the leader that its server has just named. */
 interface Checked {
-  readonly channel: ServerConnection;
+  readonly channel: WireConnection;
   readonly leader: string;
 }
 
@@ -23,7 +23,7 @@ export class NodeSockets implements Connector {
   readonly #host: ClientHost;
   readonly #timeoutMs: number;
   /** The socket for new channels, by address. A socket closes with its last channel. */
-  readonly #sockets = new Map<string, ServerConnection>();
+  readonly #sockets = new Map<string, WireConnection>();
   /** The attempts in progress. Each resolves with whether its connection can be shared. */
   readonly #dialing = new Map<string, Promise<boolean>>();
 
@@ -33,12 +33,12 @@ export class NodeSockets implements Connector {
     this.#timeoutMs = connectTimeoutMs;
   }
 
-  connect(): Promise<ServerConnection> {
+  connect(): Promise<WireConnection> {
     const finder = this.#finder;
-    const reuse = async (): Promise<ServerConnection | undefined> => {
+    const reuse = async (): Promise<WireConnection | undefined> => {
       const checked = await this.#openChannel(finder.leader);
       if (checked === undefined) return undefined;
-      if (finder.isLeader(checked.channel) && finder.leadsStill(checked.channel, checked.leader))
+      if (finder.isLeader(checked.channel) && finder.isStillLeader(checked.channel, checked.leader))
         return checked.channel;
       checked.channel.close();
       return undefined;
@@ -47,14 +47,14 @@ export class NodeSockets implements Connector {
   }
 
   /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
-  openStream(address: string): Promise<ServerConnection> {
-    const dial = (): Promise<ServerConnection> => ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+  openStream(address: string): Promise<WireConnection> {
+    const dial = (): Promise<WireConnection> => WireConnection.open(this.#host.net, address, this.#timeoutMs);
     if (this.#sockets.get(address)?.streamsOnChannels === false && this.#isOpen(address)) return dial();
-    const reuse = async (): Promise<ServerConnection | undefined> => (await this.#openChannel(address))?.channel;
-    return this.#open(address, reuse, async () => this.#greet(await dial()));
+    const reuse = async (): Promise<WireConnection | undefined> => (await this.#openChannel(address))?.channel;
+    return this.#open(address, reuse, async () => this.#handshake(await dial()));
   }
 
-  isRetired({ address, socket }: ServerConnection): boolean {
+  isRetired({ address, socket }: WireConnection): boolean {
     return this.#isOpen(address) && this.#sockets.get(address) !== socket;
   }
 
@@ -63,7 +63,7 @@ export class NodeSockets implements Connector {
     return socket !== undefined && socket.error === undefined;
   }
 
-  async #greet(connection: ServerConnection): Promise<ServerConnection> {
+  async #handshake(connection: WireConnection): Promise<WireConnection> {
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
       connection.clusterId = await clusterOf(connection);
@@ -82,9 +82,9 @@ export class NodeSockets implements Connector {
   /** Lets one caller at a time dial a destination. The others then use its socket. */
   async #open(
     key: string,
-    reuse: () => Promise<ServerConnection | undefined>,
-    dial: () => Promise<ServerConnection>,
-  ): Promise<ServerConnection> {
+    reuse: () => Promise<WireConnection | undefined>,
+    dial: () => Promise<WireConnection>,
+  ): Promise<WireConnection> {
     for (;;) {
       const channel = await reuse();
       if (channel !== undefined) return channel;
@@ -100,10 +100,10 @@ export class NodeSockets implements Connector {
   }
 
   /** The node has just responded on `fresh`. If its earlier socket responds too, that one stays. */
-  async #share(fresh: ServerConnection): Promise<ServerConnection> {
+  async #share(fresh: WireConnection): Promise<WireConnection> {
     const { address, memberAddress } = fresh;
     if (!fresh.canMultiplex || address === this.#host.sameThread) return fresh;
-    let earlier: ServerConnection | undefined;
+    let earlier: WireConnection | undefined;
     // Another attempt may replace the socket meanwhile.
     while (earlier !== this.#sockets.get(address)) {
       earlier = this.#sockets.get(address);
@@ -130,9 +130,9 @@ export class NodeSockets implements Connector {
       () => 'failed' as const,
     );
     // The request may be queued behind those of other channels, whose responses show that the socket works.
-    for (let [waitedMs, heardBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += HEAD_START_MS) {
-      if (socket.receivedBytes === heardBytes) break;
-      heardBytes = socket.receivedBytes;
+    for (let [waitedMs, receivedBytes] = [0, -1]; waitedMs < this.#timeoutMs; waitedMs += HEAD_START_MS) {
+      if (socket.receivedBytes === receivedBytes) break;
+      receivedBytes = socket.receivedBytes;
       const outcome = await within(this.#host.clock, HEAD_START_MS, checked, false);
       if (outcome === 'failed') break;
       if (outcome !== undefined) return outcome;

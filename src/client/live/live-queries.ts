@@ -8,20 +8,20 @@ import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { isForeign, parseToken } from '../../protocol/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
-import { endable, type FeedSource } from '../changes/feed.ts';
+import { abortable, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
 import type { Bound } from '../query/plan.ts';
-import { ofKind, type AnswerOf } from '../transport/connection.ts';
-import { failureError, withEffect } from '../transport/failure.ts';
+import { expectKind, type ReplyOf } from '../transport/connection.ts';
+import { failureError, withOutcome } from '../transport/failure.ts';
 import type { DateParameters } from '../types.ts';
 import { writeParameters } from '../values/parameters.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 
 /** The fields of a request besides its SQL and parameters take less than this. */
 const HEADER_BYTES = 1024;
-const NOTHING = new Uint8Array();
-const BLANK = {
-  ...({ kind: 'live', id: 0, name: NOTHING, after: '', digest: '', sql: NOTHING } as const),
+const NO_BYTES = new Uint8Array();
+const EMPTY_REQUEST = {
+  ...({ kind: 'live', id: 0, name: NO_BYTES, after: '', digest: '', sql: NO_BYTES } as const),
   parameters: ParameterTuple.of([]),
 };
 
@@ -58,7 +58,7 @@ export class ClientLiveQueries {
   }
 
   open(bound: Bound, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
-    return endable(ended => this.#results(bound, format, signal, ended));
+    return abortable(ended => this.#results(bound, format, signal, ended));
   }
 
   async *#results(
@@ -79,12 +79,12 @@ export class ClientLiveQueries {
     try {
       if (signal?.aborted === true) aborted();
       else this.#connect();
-      await this.#seeOwnWrites(ended.signal);
+      await this.#syncWithLeader(ended.signal);
       for (let rows = await this.#next(query); rows !== undefined; rows = await this.#next(query)) {
         yield decodeRows(rows, format);
       }
       const reason: unknown = ended.signal.reason;
-      if (reason instanceof DqliteError) throw withEffect(reason, { sql: bound.plan.sql, committed: undefined });
+      if (reason instanceof DqliteError) throw withOutcome(reason, { sql: bound.plan.sql, committed: undefined });
       if (reason !== null) throw reason;
     } finally {
       ended.abort(null);
@@ -106,7 +106,7 @@ export class ClientLiveQueries {
   }
 
   /** Makes the first result include every write that was acknowledged before. */
-  async #seeOwnWrites(ended: AbortSignal): Promise<void> {
+  async #syncWithLeader(ended: AbortSignal): Promise<void> {
     const known = this.#position;
     try {
       const token = await this.#source.token(ended);
@@ -140,10 +140,10 @@ export class ClientLiveQueries {
     if (!this.#isOpen) return;
     const { id, digest, sql, parameters, isSubscribed } = query;
     query.isSubscribed = true;
-    if (isSubscribed) this.#stream!.send({ ...BLANK, action: liveAction.next, id });
+    if (isSubscribed) this.#stream!.send({ ...EMPTY_REQUEST, action: liveAction.next, id });
     else
       this.#stream!.send({
-        ...BLANK,
+        ...EMPTY_REQUEST,
         action: liveAction.subscribe,
         id,
         after: this.#position,
@@ -161,7 +161,7 @@ export class ClientLiveQueries {
       this.#stream = undefined;
       this.#isOpen = false;
     } else if (this.#isOpen && query.isSubscribed) {
-      this.#stream!.send({ ...BLANK, action: liveAction.end, id: query.id });
+      this.#stream!.send({ ...EMPTY_REQUEST, action: liveAction.end, id: query.id });
     }
   }
 
@@ -170,10 +170,10 @@ export class ClientLiveQueries {
     const { context, database, doubleQuotedStrings } = this.#source;
     const request = (): WireRequest => {
       this.#isOpen = false;
-      return { ...BLANK, action: liveAction.open, name: encodeUtf8(database) };
+      return { ...EMPTY_REQUEST, action: liveAction.open, name: encodeUtf8(database) };
     };
-    const wishes = doubleQuotedStrings ? 0 : feature.strictNames;
-    const stream = new NodeStream(context, { feature: feature.live, wishes, what: 'live queries', request });
+    const extras = doubleQuotedStrings ? 0 : feature.strictNames;
+    const stream = new NodeStream(context, { feature: feature.live, extras, what: 'live queries', request });
     this.#stream = stream;
     const endAll = (reason: unknown): void => {
       if (this.#stream !== stream) return;
@@ -184,12 +184,12 @@ export class ClientLiveQueries {
   }
 
   async #receive(stream: NodeStream): Promise<void> {
-    for (let answer = await stream.next(); answer !== undefined; answer = await stream.next()) {
-      if (this.#stream === stream) this.#received(ofKind('live', answer));
+    for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
+      if (this.#stream === stream) this.#received(expectKind('live', reply));
     }
   }
 
-  #received({ id, code, text, position, rows }: AnswerOf<'live'>): void {
+  #received({ id, code, text, position, rows }: ReplyOf<'live'>): void {
     if (id === 0) return this.#opened();
     const query = this.#queries.get(id);
     if (query === undefined) return;

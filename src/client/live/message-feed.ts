@@ -11,23 +11,23 @@ import type { Parameter } from '../types.ts';
 
 const MAX_BUFFER_BYTES = 4 * 1024 * 1024;
 const MESSAGE_BYTES = 100;
-const NEWEST = `SELECT id, at FROM ${MESSAGE_TABLE} ORDER BY id DESC LIMIT 1`;
-const SINCE = `SELECT id, at, channel, CASE WHEN channel = ? THEN message END AS message FROM ${MESSAGE_TABLE}
+const SELECT_NEWEST = `SELECT id, at FROM ${MESSAGE_TABLE} ORDER BY id DESC LIMIT 1`;
+const SELECT_SINCE = `SELECT id, at, channel, CASE WHEN channel = ? THEN message END AS message FROM ${MESSAGE_TABLE}
   WHERE id >= ? ORDER BY id LIMIT 1000`;
 
 /** Identifies a message. The time distinguishes it from a message that has the same id after a restore. */
-export interface MessageMark {
+export interface MessagePosition {
   readonly id: number;
   readonly at: number;
 }
 
-export interface StoredMessage extends MessageMark {
+export interface StoredMessage extends MessagePosition {
   readonly channel: string;
   /** JSON. */
   readonly message: string;
 }
 
-const START: MessageMark = { id: 0, at: 0 };
+const START: MessagePosition = { id: 0, at: 0 };
 
 /** What the feed needs from its client. */
 export interface MessageSource {
@@ -39,7 +39,7 @@ export interface MessageSource {
 }
 
 /** Called when there may be something to read. The waiter has missed nothing on its channel up to `upTo`. */
-export type Waiter = (upTo: MessageMark) => void;
+export type Waiter = (upTo: MessagePosition) => void;
 
 export class MessageFeed {
   readonly #source: MessageSource;
@@ -48,7 +48,7 @@ export class MessageFeed {
   readonly #buffer = new Map<number, StoredMessage>();
   #bytes = 0;
   readonly #waiters = new Map<string, Set<Waiter>>();
-  newest: MessageMark = START;
+  newest: MessagePosition = START;
   /** Increases whenever the buffer restarts. */
   generation = 0;
   /** Why the feed has ended. The error is undefined if the client was closed. */
@@ -56,7 +56,7 @@ export class MessageFeed {
   /** Resolves when the feed has started or ended. */
   readonly started: Promise<void>;
   /** The number of open subscriptions. */
-  users = 0;
+  subscriberCount = 0;
 
   constructor(source: MessageSource) {
     this.#source = source;
@@ -77,7 +77,7 @@ export class MessageFeed {
   }
 
   /** Whether the buffer has every message after this one. */
-  covers({ id }: MessageMark): boolean {
+  covers({ id }: MessagePosition): boolean {
     return id >= this.newest.id - this.#buffer.size;
   }
 
@@ -94,20 +94,20 @@ export class MessageFeed {
     };
   }
 
-  /** With `isPatient`, waits for a busy connection pool without a time limit. */
-  async readNewest(isPatient = false): Promise<MessageMark> {
-    const [newest = START] = await this.#read(NEWEST, [], isPatient);
+  /** With `waitsForPool`, waits for a busy connection pool without a time limit. */
+  async readNewest(waitsForPool = false): Promise<MessagePosition> {
+    const [newest = START] = await this.#read(SELECT_NEWEST, [], waitsForPool);
     return newest;
   }
 
   /** Reads some messages, starting at `id`. Only those on the channel have their text. */
   async readSince(id: number, channel: string): Promise<StoredMessage[]> {
-    const rows = await this.#read(SINCE, [channel, id], true);
+    const rows = await this.#read(SELECT_SINCE, [channel, id], true);
     await this.#source.seen();
     return rows;
   }
 
-  async #read(sql: string, parameters: readonly Parameter[], isPatient: boolean): Promise<StoredMessage[]> {
+  async #read(sql: string, parameters: readonly Parameter[], waitsForPool: boolean): Promise<StoredMessage[]> {
     const { signal } = this.#controller;
     const rows: StoredMessage[] = [];
     let bytes = 0;
@@ -120,9 +120,9 @@ export class MessageFeed {
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       // The client retries a stream only until its first row.
-      if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters, isPatient);
+      if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters, waitsForPool);
       // The read itself has no timeout, so the application is using all connections.
-      if (isPatient && error.code === 'TIMEOUT') return this.#read(sql, parameters, isPatient);
+      if (waitsForPool && error.code === 'TIMEOUT') return this.#read(sql, parameters, waitsForPool);
       if (!error.message.includes(`no such table: ${MESSAGE_TABLE}`)) throw error;
     }
     return rows;

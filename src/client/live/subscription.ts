@@ -3,7 +3,7 @@
 import { checkChannel } from '../coordination/index.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
-import type { MessageFeed, MessageMark, StoredMessage } from './message-feed.ts';
+import type { MessageFeed, MessagePosition, StoredMessage } from './message-feed.ts';
 
 export interface ListenOptions {
   /** The `position` of a notification or of a subscription. Later messages are replayed. Default: only new messages. */
@@ -19,14 +19,14 @@ export type Notification<T = unknown> =
 
 /** A notification that has not been delivered yet. A gap has no `json`. */
 interface Pending {
-  readonly mark: MessageMark;
+  readonly mark: MessagePosition;
   readonly json: string | undefined;
 }
 
 const DONE = { done: true, value: undefined } as const;
-const positionOf = ({ id, at }: MessageMark): string => `${id}.${at}`;
+const positionOf = ({ id, at }: MessagePosition): string => `${id}.${at}`;
 
-function parsePosition(position: string): MessageMark {
+function parsePosition(position: string): MessagePosition {
   const match = /^(\d{1,15})\.(-?\d{1,15})$/.exec(position);
   if (match !== null) return { id: Number(match[1]), at: Number(match[2]) };
   throw new DqliteError('USAGE', `"after" is not the position of a notification: ${position}`, {
@@ -42,13 +42,13 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   readonly #feed: MessageFeed;
   readonly #signal: AbortSignal | undefined;
   /** Everything up to this message is delivered or pending. Undefined until listening has begun. */
-  #read: MessageMark | undefined;
-  #delivered: MessageMark | undefined;
+  #read: MessagePosition | undefined;
+  #delivered: MessagePosition | undefined;
   readonly #pending = new Queue<Pending>();
   /** The generation of the feed's buffer that `#read` is known to belong to. */
   #generation = -1;
   /** Serializes calls of `next`. */
-  #turn: Promise<unknown>;
+  #lastNext: Promise<unknown>;
   #stopWaiting: (() => void) | undefined = undefined;
   /** Whether the feed will report the next message on the channel. */
   #isWaiting = false;
@@ -63,15 +63,15 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     this.#delivered = this.#read = after === undefined ? undefined : parsePosition(after);
     this.#signal = signal;
     this.#feed = openFeed();
-    this.#feed.users++;
+    this.#feed.subscriberCount++;
     const closed = new Promise<void>(resolve => (this.#stopWaiting = resolve));
-    signal?.addEventListener('abort', this.#aborted);
-    if (signal?.aborted === true) this.#aborted();
+    signal?.addEventListener('abort', this.#onAbort);
+    if (signal?.aborted === true) this.#onAbort();
     this.ready = Promise.race([this.#begin().catch((error: unknown) => this.#fail(error)), closed]).then(() => {
       if (this.#isClosed) throw this.#error ?? new DqliteError('CLOSED', 'the subscription was closed');
     });
     // The loop reports the error too, so the application need not await `ready`.
-    this.#turn = this.ready.catch(() => {});
+    this.#lastNext = this.ready.catch(() => {});
   }
 
   /** Where a new subscription can resume (`after`), even if no message has arrived. Undefined until `ready`. */
@@ -105,8 +105,8 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   }
 
   next(): Promise<IteratorResult<Notification<T>, undefined>> {
-    const result = this.#turn.then(() => this.#next());
-    this.#turn = result.catch(() => {});
+    const result = this.#lastNext.then(() => this.#next());
+    this.#lastNext = result.catch(() => {});
     return result;
   }
 
@@ -151,17 +151,17 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
 
   #wait(): Promise<void> {
     return new Promise(resolve => {
-      const woken = (upTo: MessageMark): void => {
+      const onWake = (upTo: MessagePosition): void => {
         if (upTo.id > this.#read!.id) this.#delivered = this.#read = upTo;
         this.#stopWaiting = undefined;
         this.#isWaiting = false;
         resolve();
       };
-      const cancel = this.#feed.wait(this.#channel, woken);
+      const cancel = this.#feed.wait(this.#channel, onWake);
       this.#isWaiting = true;
       this.#stopWaiting = () => {
         cancel();
-        woken(this.#feed.newest);
+        onWake(this.#feed.newest);
       };
     });
   }
@@ -200,7 +200,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     this.#close(end === undefined ? error : end.error);
   }
 
-  readonly #aborted = (): void => this.#close(abortError(this.#signal!));
+  readonly #onAbort = (): void => this.#close(abortError(this.#signal!));
 
   #close(error: unknown): void {
     if (this.#isClosed) return;
@@ -208,9 +208,9 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     this.#isClosed = true;
     this.#error = error;
     this.#pending.drain();
-    this.#signal?.removeEventListener('abort', this.#aborted);
+    this.#signal?.removeEventListener('abort', this.#onAbort);
     this.#stopWaiting?.();
-    if (--this.#feed.users === 0) this.#feed.stop();
+    if (--this.#feed.subscriberCount === 0) this.#feed.stop();
   }
 
   /** Ends the subscription. A loop that is waiting for a message ends normally. */

@@ -19,10 +19,10 @@ import { Pool } from '../pool/pool.ts';
 import type { Plan } from '../query/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import { ServerConnection } from '../transport/connection.ts';
+import { WireConnection } from '../transport/connection.ts';
 import type { Finder, LeaderFinder } from '../transport/leader.ts';
 import type { LeaderSession } from '../transport/session.ts';
-import { LocalCalls, type LocalReader } from './local-calls.ts';
+import { DirectReads, type LocalReader } from './direct-reads.ts';
 
 /** The node that runs in the application's process. */
 export interface EmbeddedNode {
@@ -41,8 +41,8 @@ export interface EmbeddedNode {
 }
 
 /** How often the client polls the leader's commit index, unless `maxStalenessMs` requires a shorter interval. */
-const LONGEST_PAUSE_MS = 250;
-const SHORTEST_PAUSE_MS = 25;
+const MAX_POLL_INTERVAL_MS = 250;
+const MIN_POLL_INTERVAL_MS = 25;
 /** The maximum number of commit indexes that the client remembers while the embedded node is behind. */
 const MAX_UNAPPLIED = 100;
 /** A read waits this long for a connection to the embedded node, then goes to the leader. */
@@ -52,17 +52,17 @@ const TOKEN_MS = 1000;
 /** How often a waiting read checks for cancellation and for a forged token. */
 const CHECK_MS = 25;
 /** The timeout for one request to a node. */
-const ANSWER_MS = 2000;
+const RESPONSE_TIMEOUT_MS = 2000;
 
 /** Always connects to the embedded node, whether or not it is the leader. */
 function nodeFinder({ net }: ClientHost, address: string): Finder {
-  const connect = (): Promise<ServerConnection> => ServerConnection.open(net, address, ANSWER_MS);
+  const connect = (): Promise<WireConnection> => WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
   return {
     leader: address,
     connect,
     search: connect,
     isLeader: () => true,
-    leadsStill: () => true,
+    isStillLeader: () => true,
     unreachableMs: () => -Infinity,
     forget() {},
     learn() {},
@@ -76,11 +76,11 @@ export class LocalReplica {
   readonly #node: EmbeddedNode;
   readonly #finder: LeaderFinder;
   readonly #removeReader: () => void;
-  readonly #calls: LocalCalls | undefined;
+  readonly #reads: DirectReads | undefined;
   /** The node's last known position in the log. */
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
   /** The replica has everything that was committed before this time. */
-  #completeMs = -Infinity;
+  #upToDateMs = -Infinity;
   /** When this client's last write finished. */
   #writtenMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
@@ -88,9 +88,9 @@ export class LocalReplica {
   /** The latest commit index from the leader, and when it was requested. */
   #newest = { ms: -Infinity, index: 0 };
   /** The connection that polls the leader. */
-  #leader: ServerConnection | undefined = undefined;
+  #leader: WireConnection | undefined = undefined;
   /** The same connection as `#leader`, once its server is known to support READINDEX. */
-  #answering: ServerConnection | undefined = undefined;
+  #verifiedLeader: WireConnection | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
@@ -99,21 +99,21 @@ export class LocalReplica {
     this.#node = node;
     this.#finder = finder;
     this.#removeReader = node.replica.addReader();
-    this.#calls = node.localReader && new LocalCalls(node.localReader, host.clock, settings);
-    const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, localCalls: this.#calls };
+    this.#reads = node.localReader && new DirectReads(node.localReader, host.clock, settings);
+    const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, directReads: this.#reads };
     this.pool = new Pool({ ...settings, ...isLocal, host }, nodeFinder(host, node.address), channels);
     void this.#poll();
   }
 
   /** An upper bound on the replica's staleness in milliseconds, or Infinity if unknown. */
   get ageMs(): number {
-    return this.#host.clock.monotonicMs() - this.#completeMs;
+    return this.#host.clock.monotonicMs() - this.#upToDateMs;
   }
 
   /** Whether the replica is fresh enough for a read that starts now. It must include this client's writes. */
   get isFresh(): boolean {
     const { ageMs } = this;
-    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#completeMs >= this.#writtenMs;
+    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#upToDateMs >= this.#writtenMs;
   }
 
   /**
@@ -127,9 +127,9 @@ export class LocalReplica {
     // The token is forged if a poll that started after this read returns a lower commit index.
     const isForged = (): boolean => this.#newest.ms >= startMs && this.#newest.index < token.index;
     const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_MS;
-    const isOver = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
+    const shouldStop = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
     let isRunning = await this.#reach(0, 0);
-    while (isRunning && !this.#has(token) && !isOver()) isRunning = await this.#reach(token.index, CHECK_MS);
+    while (isRunning && !this.#has(token) && !shouldStop()) isRunning = await this.#reach(token.index, CHECK_MS);
     return this.isFresh && (this.#has(token) || isForged());
   }
 
@@ -143,7 +143,7 @@ export class LocalReplica {
   async #reach(index: number, timeoutMs: number): Promise<boolean> {
     const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
     // The node enforces `timeoutMs` in its own thread, which may be blocked.
-    const position = await within(this.#host.clock, timeoutMs + ANSWER_MS, reached, false);
+    const position = await within(this.#host.clock, timeoutMs + RESPONSE_TIMEOUT_MS, reached, false);
     if (position === undefined) return false;
     this.#position = position;
     return true;
@@ -170,7 +170,7 @@ export class LocalReplica {
    * Must be called when no leader was found for a read. Returns whether the replica can serve the read anyway. The
    * replica may be missing this client's latest writes, but must have reached the read token `after`.
    */
-  isBetterThanNothing(plan: Plan, after: string | undefined): boolean {
+  canServeWithoutLeader(plan: Plan, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
     const token = after === undefined ? undefined : parseToken(after);
     if (token !== undefined && !this.#has(token)) return false;
@@ -179,7 +179,7 @@ export class LocalReplica {
   }
 
   /** Must be called when a local read has failed. Returns whether the leader must run it instead. */
-  refused(plan: Plan, error: DqliteError): boolean {
+  fallsBack(plan: Plan, error: DqliteError): boolean {
     if (error.sqliteCode === SQLITE_READONLY) {
       plan.needsLeader = true;
       return true;
@@ -188,12 +188,12 @@ export class LocalReplica {
     if (error.sqliteCode === SQLITE_CANTOPEN) return true;
     if (error.code !== 'NOT_LEADER' && error.code !== 'CONNECTION' && error.code !== 'TIMEOUT') return false;
     // The embedded node has stopped, or no longer replicates data.
-    this.#forget();
+    this.#markStale();
     return true;
   }
 
   /** Adds the replica's staleness to a NO_LEADER error, if that was why the read needed the leader. */
-  explained(plan: Plan, error: DqliteError): DqliteError {
+  withStaleness(plan: Plan, error: DqliteError): DqliteError {
     if (!plan.isRead || plan.needsLeader || this.isFresh || error.code !== 'NO_LEADER') return error;
     const age = this.ageMs === Infinity ? 'is unknown' : `is ${Math.round(this.ageMs)} ms`;
     const { hint, cause } = error;
@@ -208,7 +208,7 @@ export class LocalReplica {
     this.#isClosed = true;
     this.#timer?.cancel();
     this.#disconnect();
-    this.#calls?.close();
+    this.#reads?.close();
     void this.pool.close(0);
   }
 
@@ -217,34 +217,34 @@ export class LocalReplica {
     this.#leader = undefined;
   }
 
-  #forget(): void {
-    this.#completeMs = -Infinity;
+  #markStale(): void {
+    this.#upToDateMs = -Infinity;
     this.#unapplied = [];
   }
 
   /** Periodically measures the replica's staleness. */
   async #poll(): Promise<void> {
     const { clock } = this.#host;
-    await this.#askLeader();
-    if (this.#unapplied.length > 0) await this.#askNode();
+    await this.#pollLeader();
+    if (this.#unapplied.length > 0) await this.#pollNode();
     if (this.#isClosed) return this.#disconnect();
-    const pauseMs = Math.min(Math.max(this.#node.maxStalenessMs / 4, SHORTEST_PAUSE_MS), LONGEST_PAUSE_MS);
+    const pauseMs = Math.min(Math.max(this.#node.maxStalenessMs / 4, MIN_POLL_INTERVAL_MS), MAX_POLL_INTERVAL_MS);
     this.#timer = clock.setTimer(pauseMs, () => void this.#poll());
   }
 
-  async #askLeader(): Promise<void> {
+  async #pollLeader(): Promise<void> {
     const { clock } = this.#host;
     try {
       this.#leader ??= await this.#finder.connect();
-      if (!(await this.#answersReadIndex(this.#leader))) return;
+      if (!(await this.#supportsReadIndex(this.#leader))) return;
       const ms = clock.monotonicMs();
-      const answer = await this.#leader.callWithin(clock, ANSWER_MS, { kind: 'readIndex', id: this.#node.id });
-      if (answer.kind !== 'readIndex') return;
-      this.#newest = { ms, index: answer.index };
+      const reply = await this.#leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'readIndex', id: this.#node.id });
+      if (reply.kind !== 'readIndex') return;
+      this.#newest = { ms, index: reply.index };
       if (this.#unapplied.length < MAX_UNAPPLIED) this.#unapplied.push(this.#newest);
     } catch (error) {
       // The leader rejects the request if the node no longer replicates data.
-      if (error instanceof DqliteError && error.code === 'SQLITE') this.#forget();
+      if (error instanceof DqliteError && error.code === 'SQLITE') this.#markStale();
       this.#disconnect();
     }
   }
@@ -253,24 +253,24 @@ export class LocalReplica {
    * Checks whether the leader supports READINDEX, because C dqlite never responds to it and leaks the connection.
    * Rejects if a server without READINDEX has lost leadership.
    */
-  async #answersReadIndex(leader: ServerConnection): Promise<boolean> {
-    if (this.#answering === leader) return true;
+  async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
+    if (this.#verifiedLeader === leader) return true;
     const { clock } = this.#host;
-    const greeting = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
-    const welcome = await leader.callWithin(clock, ANSWER_MS, greeting);
-    if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#answering = leader;
+    const hello = { kind: 'client', id: EXTENSION_ID, features: feature.report } as const;
+    const welcome = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, hello);
+    if (welcome.kind === 'welcome' && (welcome.features ?? 0) !== 0) this.#verifiedLeader = leader;
     else {
-      const named = await leader.callWithin(clock, ANSWER_MS, { kind: 'leader' });
+      const named = await leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'leader' });
       if (named.kind !== 'server' || named.address !== leader.memberAddress)
         throw new DqliteError('NOT_LEADER', 'not leader');
     }
-    return this.#answering === leader;
+    return this.#verifiedLeader === leader;
   }
 
-  async #askNode(): Promise<void> {
+  async #pollNode(): Promise<void> {
     await this.#reach(0, 0);
     const appliedIndex = this.#position.index;
-    for (const { ms, index } of this.#unapplied) if (index <= appliedIndex) this.#completeMs = ms;
+    for (const { ms, index } of this.#unapplied) if (index <= appliedIndex) this.#upToDateMs = ms;
     this.#unapplied = this.#unapplied.filter(({ index }) => index > appliedIndex);
   }
 }

@@ -13,13 +13,13 @@ import { RECORDS } from './history.ts';
 import type { Format, Migration } from './migration.ts';
 import { ORPHANS, type Recorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
-import { scriptOf, type Script } from './script.ts';
+import { scriptOf, type FileScript } from './script.ts';
 
 /** A dedicated connection. */
-export interface Connection extends Statements, AsyncDisposable {}
+export interface MigrationConnection extends Statements, AsyncDisposable {}
 
 export interface MigratedDatabase extends Statements {
-  reserve(options?: CallOptions): Promise<Connection>;
+  reserve(options?: CallOptions): Promise<MigrationConnection>;
 }
 
 export interface Context {
@@ -39,8 +39,8 @@ const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list
 /** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
 const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
 const PAUSE_MS = 100;
-const TRANSIENT: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
-const COULD_BE_STRING = /no such column: ("[^]*") - should this be a string literal/;
+const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
+const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
 /** The tools for all other formats use SQLite builds that accept double-quoted strings. */
 const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
 
@@ -52,7 +52,7 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   try {
     if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
   } catch (error) {
-    throw error instanceof DqliteError ? explained(error, migration) : error;
+    throw error instanceof DqliteError ? migrationError(error, migration) : error;
   }
   for (const pragma of script.omitted)
     warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
@@ -71,7 +71,7 @@ async function runWithForeignKeys(
   context: Context,
   recorder: Recorder,
   migration: Migration,
-  script: Script,
+  script: FileScript,
 ): Promise<boolean> {
   const [first, second] = await foreignKeysFor(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
@@ -115,7 +115,7 @@ async function runWithForeignKeys(
 async function foreignKeysFor(
   { db, call }: Context,
   { format, sql }: Migration,
-  { foreignKeys, mayDelete, mayUpdate, mayInsert }: Script,
+  { foreignKeys, mayDelete, mayUpdate, mayInsert }: FileScript,
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
   if (foreignKeys !== undefined) return [foreignKeys];
   if (format === 'plain' || format === 'Prisma') return ['on'];
@@ -144,7 +144,7 @@ function isAboutForeignKeys(error: unknown): boolean {
 function transactionOf(
   recorder: Recorder,
   migration: Migration,
-  { statements }: Script,
+  { statements }: FileScript,
   keys: ForeignKeys,
   check: ReusedKeyCheck | undefined,
 ): string {
@@ -197,7 +197,7 @@ async function runWithQuotes(
   try {
     return await commit(context, keys, sql);
   } catch (error) {
-    const quoted = error instanceof DqliteError ? COULD_BE_STRING.exec(error.message)?.[1] : undefined;
+    const quoted = error instanceof DqliteError ? DOUBLE_QUOTED_STRING_ERROR.exec(error.message)?.[1] : undefined;
     if (quoted === undefined || STRICT_NAMES.has(format)) throw error;
     await using db = context.lenient();
     const isApplied = await commit({ ...context, db }, keys, sql);
@@ -223,14 +223,14 @@ export async function commit({ db, host, call }: Context, keys: ForeignKeys, sql
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       if (error.message.includes(`constraint failed: ${RECORDS}.`)) return false;
-      const isTransient = TRANSIENT.has(error.code) || error.sqliteCode === SQLITE_BUSY;
+      const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY;
       if (!isTransient || call.signal?.aborted === true) throw error;
     }
     await sleep(host.clock, PAUSE_MS, true);
   }
 }
 
-function explained(error: DqliteError, { name }: Migration): DqliteError {
+function migrationError(error: DqliteError, { name }: Migration): DqliteError {
   let { message, hint } = error;
   if (message.includes(ORPHANS)) {
     message = ORPHANS;
@@ -239,7 +239,7 @@ function explained(error: DqliteError, { name }: Migration): DqliteError {
   } else if (message.includes('foreign_keys=OFF')) {
     message = 'DROP TABLE would delete or change rows in tables that reference this one';
     hint = 'add PRAGMA foreign_keys=OFF to the file to leave those rows unchanged';
-  } else if (COULD_BE_STRING.test(message)) {
+  } else if (DOUBLE_QUOTED_STRING_ERROR.test(message)) {
     hint =
       'if the double-quoted text is meant as a string, use single quotes, or pass --double-quoted-strings (doubleQuotedStrings in connect)';
   }

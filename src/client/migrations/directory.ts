@@ -3,7 +3,7 @@
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { mayReverse } from './effects.ts';
-import { entriesOf, foreignMigration, readMigration, readText, type Entry } from './files.ts';
+import { entriesOf, foreignMigration, readMigration, readText, type DirEntry } from './files.ts';
 import {
   compare,
   compareNumbered,
@@ -33,15 +33,15 @@ export interface MigrationDirectory {
   readonly compare: (a: string, b: string) => number;
 }
 
-type Found = Migration | Ignored;
+type ClassifiedEntry = Migration | Ignored;
 
 const JOURNAL = 'meta/_journal.json';
 const SQL = /\.sql$/i;
-const CODE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
+const CODE_FILE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
 /** Endings that are too common in ordinary names to skip the file. */
-const DOUBTFUL_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
+const AMBIGUOUS_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
 const MAX_DEPTH = 8;
 
 /** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
@@ -86,15 +86,15 @@ function orderOf(migrations: readonly Migration[]): MigrationDirectory['compare'
   return isAll('Prisma') || isAll('dbmate') ? compare : compareNumbered;
 }
 
-const ignore = ({ file }: Entry, reason: string, isSuspect = false): Ignored => ({ name: file, reason, isSuspect });
+const ignore = ({ file }: DirEntry, reason: string, isSuspect = false): Ignored => ({ name: file, reason, isSuspect });
 
 /** Classifies an entry that is not part of the layout. */
-function leftOver(entry: Entry, reason: string): Ignored {
+function classifyLeftover(entry: DirEntry, reason: string): Ignored {
   if (entry.children?.some(name => SQL.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
   return SQL.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
 }
 
-function codeMigration(entry: Entry, format: Format): Migration {
+function codeMigration(entry: DirEntry, format: Format): Migration {
   return foreignMigration(entry, format, {
     reason: 'is not an SQL file',
     hint: 'run it with its own tool and mark it as applied with --baseline, rewrite it in SQL, or move it out of the directory',
@@ -103,7 +103,7 @@ function codeMigration(entry: Entry, format: Format): Migration {
 
 // --- Drizzle 0.x --------------------------------------------------------------------------------------------------
 
-async function readJournal(root: string, entries: readonly Entry[]): Promise<Found[]> {
+async function readJournal(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
   const file = path.join(root, JOURNAL);
   const migrations: Migration[] = [];
   for (const [tag, when] of await journalOf(root)) {
@@ -116,7 +116,7 @@ async function readJournal(root: string, entries: readonly Entry[]): Promise<Fou
   }
   const used = new Set(['meta', ...migrations.map(({ file }) => file)]);
   const rest = entries.filter(({ name }) => !used.has(name));
-  return [...migrations, ...rest.map(entry => leftOver(entry, `is not listed in ${JOURNAL}`))];
+  return [...migrations, ...rest.map(entry => classifyLeftover(entry, `is not listed in ${JOURNAL}`))];
 }
 
 async function journalOf(root: string): Promise<ReadonlyMap<string, number | undefined>> {
@@ -149,8 +149,8 @@ function compareFlyway(a: string, b: string): number {
 }
 
 /** Flyway searches subdirectories too. */
-async function readFlyway(root: string, entries: readonly Entry[], depth = 0): Promise<Found[]> {
-  const found: Found[] = [];
+async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0): Promise<ClassifiedEntry[]> {
+  const found: ClassifiedEntry[] = [];
   for (const entry of entries) {
     const { name, file, children } = entry;
     if (children !== undefined && depth < MAX_DEPTH) {
@@ -160,11 +160,11 @@ async function readFlyway(root: string, entries: readonly Entry[], depth = 0): P
         hint: 'move its SQL into a migration, or move the file out of the directory',
       });
     } else if (!FLYWAY.test(name)) {
-      const isCode = flywayVersion(name) !== undefined && CODE.test(name);
+      const isCode = flywayVersion(name) !== undefined && CODE_FILE.test(name);
       found.push(
         isCode
           ? codeMigration(entry, 'Flyway')
-          : leftOver(entry, 'does not have a Flyway file name, such as V1__users.sql'),
+          : classifyLeftover(entry, 'does not have a Flyway file name, such as V1__users.sql'),
       );
     } else if (name.startsWith('U')) {
       found.push(ignore(entry, 'is a down migration'));
@@ -193,15 +193,15 @@ function checkedForFlyway(migration: Migration, settings: string): Migration {
 
 // --- Numbered files and directories -------------------------------------------------------------------------------
 
-async function readNumbered(root: string, entries: readonly Entry[]): Promise<Found[]> {
+async function readNumbered(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
   const names = new Set(entries.map(({ name }) => name.toLowerCase()));
   const isDrizzle = entries.some(
     ({ children }) => children?.includes('migration.sql') && children.includes('snapshot.json'),
   );
   const format = names.has('migration_lock.toml') ? 'Prisma' : isDrizzle ? 'Drizzle' : 'plain';
   const migrations: Migration[] = [];
-  const found: Found[] = [];
-  const rest: Entry[] = [];
+  const found: ClassifiedEntry[] = [];
+  const rest: DirEntry[] = [];
   for (const entry of entries) {
     if (entry.children === undefined && isDown(entry.name.toLowerCase(), names)) {
       found.push(ignore(entry, 'is a down migration'));
@@ -217,9 +217,9 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
   const stems = new Set(migrations.map(({ name }) => name.split('.', 1).join()));
   for (const entry of rest) {
     // Assume that a script named after an SQL file is just a loader for that file.
-    const isTwin = stems.has(entry.name.split('.', 1).join());
+    const hasSqlCounterpart = stems.has(entry.name.split('.', 1).join());
     found.push(
-      isTwin && CODE.test(entry.name)
+      hasSqlCounterpart && CODE_FILE.test(entry.name)
         ? ignore(entry, 'is not an SQL file', true)
         : unrecognized(entry, isWrangler, migrations),
     );
@@ -230,11 +230,11 @@ async function readNumbered(root: string, entries: readonly Entry[]): Promise<Fo
 /** `scale_down.sql` is an ordinary name, unless `scale_up.sql` or `scale.sql` exists too. */
 function isDown(name: string, names: ReadonlySet<string>): boolean {
   if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
-  const hasTwin = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
+  const hasUpCounterpart = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
     [`${separator}up`, `${separator}do`, ''].some(up =>
       names.has(name.slice(0, index) + up + name.slice(index + word.length)),
     );
-  return SQL.test(name) && downWords(name).some(hasTwin);
+  return SQL.test(name) && downWords(name).some(hasUpCounterpart);
 }
 
 /** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
@@ -242,7 +242,7 @@ const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WO
 
 /** `1_rollback.sql` could undo `1_create.sql` or be an independent migration. It runs only if its SQL is unrelated. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
-  const countOf = ({ name }: Migration): number => downWords(name).length + Number(DOUBTFUL_DOWN.test(name));
+  const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
   // In `1_2fa.sql`, the 2 belongs to the description.
@@ -258,7 +258,7 @@ function checkedForDown(migration: Migration, all: readonly Migration[]): Migrat
   return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 
-async function readFile(root: string, { name }: Entry): Promise<Migration | undefined> {
+async function readFile(root: string, { name }: DirEntry): Promise<Migration | undefined> {
   if (!SQL.test(name)) return undefined;
   if (numberOf(name) !== undefined) {
     const format = /^\d+\.do\./.test(name) ? 'Postgrator' : /\.up\.sql$/i.test(name) ? 'up/down' : 'plain';
@@ -271,7 +271,7 @@ async function readFile(root: string, { name }: Entry): Promise<Migration | unde
 
 async function readSubdirectory(
   root: string,
-  { name, children }: Entry,
+  { name, children }: DirEntry,
   format: Format,
 ): Promise<Migration | undefined> {
   if (children!.includes('migration.sql')) {
@@ -283,20 +283,20 @@ async function readSubdirectory(
   return children!.includes('up.sql') ? readMigration(root, `${name}/up.sql`, name, 'Diesel') : undefined;
 }
 
-function unrecognized(entry: Entry, isWrangler: boolean, migrations: readonly Migration[]): Found {
+function unrecognized(entry: DirEntry, isWrangler: boolean, migrations: readonly Migration[]): ClassifiedEntry {
   const { name, children } = entry;
   if (numberOf(name) === undefined) {
     if (isWrangler && SQL.test(name)) {
       const reason = 'has no number, but wrangler would apply it';
       return foreignMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
     }
-    return leftOver(entry, 'has no number at the start of its name');
+    return classifyLeftover(entry, 'has no number at the start of its name');
   }
   if (children === undefined)
-    return CODE.test(name)
+    return CODE_FILE.test(name)
       ? codeMigration(entry, 'plain')
       : ignore(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
-  if (!children.some(child => SQL.test(child) || CODE.test(child))) return ignore(entry, 'has no SQL file', true);
+  if (!children.some(child => SQL.test(child) || CODE_FILE.test(child))) return ignore(entry, 'has no SQL file', true);
   if (!mayBeMigration(entry, migrations))
     return ignore(entry, 'is a subdirectory without migration.sql or up.sql', true);
   const reason = 'is a directory without migration.sql or up.sql';
@@ -304,7 +304,7 @@ function unrecognized(entry: Entry, isWrangler: boolean, migrations: readonly Mi
 }
 
 /** A directory such as `2025-retired` is not a migration: it has numbered files, or its number is out of sequence. */
-function mayBeMigration({ name, children }: Entry, migrations: readonly Migration[]): boolean {
+function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migration[]): boolean {
   if (children!.some(child => SQL.test(child) && numberOf(child) !== undefined)) return false;
   const number = numberOf(name)!;
   const isNear = (other = 0n): boolean => number <= other + 1n || String(number).length === String(other).length;

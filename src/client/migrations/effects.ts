@@ -3,7 +3,7 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 
-export interface Effect {
+export interface SqlEffect {
   /** In lower case. REPLACE counts as INSERT. */
   readonly verb: string;
   /** The folded name of the table, index, view, trigger or PRAGMA. */
@@ -30,7 +30,7 @@ const REVERSES: Readonly<Record<string, readonly string[]>> = {
   pragma: ['pragma'],
 };
 
-export function effectsOf(sql: string): Effect[] {
+export function effectsOf(sql: string): SqlEffect[] {
   return Array.from(splitStatements(sql), ({ text }) => {
     const verb = scanSql(text).statements[0]!.verb.toLowerCase();
     const words = statementWords(text);

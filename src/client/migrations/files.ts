@@ -4,10 +4,10 @@ import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { hashOf, type Format, type Migration, type Refusal } from './migration.ts';
+import { hashOf, type Format, type Migration, type Rejection } from './migration.ts';
 import { sectionsOf } from './sections.ts';
 
-export interface Entry {
+export interface DirEntry {
   readonly name: string;
   /** The path relative to the migration directory, with forward slashes. */
   readonly file: string;
@@ -19,12 +19,12 @@ export interface Entry {
 const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
 
 /** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
-export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
-  const directory = path.resolve(root, below);
+export async function entriesOf(root: string, subdirectory = ''): Promise<DirEntry[]> {
+  const directory = path.resolve(root, subdirectory);
   const names = await readdir(directory).catch((cause: unknown) => {
     throw new DqliteError('CONFIGURATION', `cannot read the migrations directory: ${directory}`, { cause });
   });
-  const entries: Entry[] = [];
+  const entries: DirEntry[] = [];
   for (const name of names.filter(isVisible).sort()) {
     const target = path.join(directory, name);
     let children: string[] | undefined;
@@ -32,14 +32,14 @@ export async function entriesOf(root: string, below = ''): Promise<Entry[]> {
       if ((await stat(target)).isDirectory()) children = (await readdir(target)).filter(isVisible);
     } catch (cause) {
       // Ignore a broken link only if its name rules out a migration: no leading number, and a non-SQL extension.
-      if (!/^\D.*\.(?!sql$)\w+$/i.test(name)) throw unreadable(target, cause);
+      if (!/^\D.*\.(?!sql$)\w+$/i.test(name)) throw unreadableError(target, cause);
     }
-    entries.push({ name, file: path.posix.join(below, name), children });
+    entries.push({ name, file: path.posix.join(subdirectory, name), children });
   }
   return entries;
 }
 
-function unreadable(file: string, cause: unknown): DqliteError {
+function unreadableError(file: string, cause: unknown): DqliteError {
   const hint = 'check the file permissions. If the path is a symbolic link, check that the target exists';
   return new DqliteError('CONFIGURATION', `${file} cannot be read: ${messageOf(cause)}`, { cause, hint });
 }
@@ -47,7 +47,7 @@ function unreadable(file: string, cause: unknown): DqliteError {
 export async function readText(root: string, file: string): Promise<{ bytes: Uint8Array; text: string }> {
   const target = path.join(root, file);
   const bytes = await readFile(target).catch((cause: unknown) => {
-    throw unreadable(target, cause);
+    throw unreadableError(target, cause);
   });
   return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
 }
@@ -67,6 +67,6 @@ export async function readMigration(root: string, file: string, name: string, fo
 }
 
 /** Returns a migration that only another tool can run. */
-export function foreignMigration({ name, file }: Entry, format: Format, refusal: Refusal): Migration {
+export function foreignMigration({ name, file }: DirEntry, format: Format, refusal: Rejection): Migration {
   return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', refusal, isForeign: true };
 }

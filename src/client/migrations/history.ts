@@ -4,11 +4,11 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { fold, quoteText } from '../../base/sql/quote.ts';
 import type { Statements } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
-import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type Table, type Tool } from './tools.ts';
+import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type ToolTable, type Tool } from './tools.ts';
 
 export const RECORDS = 'dqlite_migration';
 
-export interface Row {
+export interface ToolRow {
   readonly key: string;
   /** `baseline`: every migration up to this version counts as applied. */
   readonly state: 'applied' | 'failed' | 'baseline';
@@ -18,11 +18,11 @@ export interface Row {
 
 export interface ToolHistory {
   readonly tool: Tool;
-  readonly table: Table;
-  readonly rows: readonly Row[];
+  readonly table: ToolTable;
+  readonly rows: readonly ToolRow[];
 }
 
-export interface History {
+export interface AppliedHistory {
   /** The checksums in dqlite-node's records, by migration name. */
   readonly records: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
@@ -35,7 +35,11 @@ export interface History {
 type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
 
 /** Read-only. `ignored` lists the tables to skip, and may include `user_version`. */
-export async function readHistory(db: Statements, ignored: readonly string[], call: CallOptions): Promise<History> {
+export async function readHistory(
+  db: Statements,
+  ignored: readonly string[],
+  call: CallOptions,
+): Promise<AppliedHistory> {
   const read: Read = sql => db.query(sql, [], { ...call, rows: 'array' });
   const isIgnored = (name: string): boolean => ignored.some(other => fold(other) === fold(name));
   let records = await readRecords(read);
@@ -79,7 +83,7 @@ async function readOthers(read: Read, names: readonly string[]): Promise<{ tools
       // Cast to text, so that the client's integer and date options have no effect.
       const texts = 'CAST(key AS TEXT), state, CAST(checksum AS TEXT), CAST(name AS TEXT)';
       const values = await read(`SELECT ${texts} FROM (${tool.select(table)}) WHERE key IS NOT NULL`);
-      const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as Row);
+      const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as ToolRow);
       tools.push({ tool, table, rows });
     } else if (OTHER_HISTORY.test(name) || TOOLS.some(({ table }) => table === name)) {
       if ((await read(`SELECT 1 FROM ${table.id} LIMIT 1`)).length > 0) unknown.push(name);

@@ -9,7 +9,7 @@ import { apply, commit, type Context } from './apply.ts';
 import { readDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
-import { isProblem, planOf, type MigrationStatus, type Step } from './plan.ts';
+import { isProblem, planOf, type MigrationStatus, type FileStep } from './plan.ts';
 import { DEFINITION, Recorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
@@ -90,20 +90,20 @@ export async function migrate(
   }
 }
 
-function refuse({ name, reason, hint }: Step): never {
+function throwUsage({ name, reason, hint }: FileStep): never {
   throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
 }
 
-function pendingOf(steps: readonly Step[], done: ReadonlySet<Migration>): Step[] {
+function pendingOf(steps: readonly FileStep[], done: ReadonlySet<Migration>): FileStep[] {
   const problem = steps.find(isProblem);
-  if (problem !== undefined) refuse(problem);
+  if (problem !== undefined) throwUsage(problem);
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
 /** A baseline overrides other tools' history and validation errors, but not dqlite-node's own records. */
-function baselineOf(steps: readonly Step[], last: true | string): Step[] {
+function baselineOf(steps: readonly FileStep[], last: true | string): FileStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
-  if (problem !== undefined) refuse(problem);
+  if (problem !== undefined) throwUsage(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : indexOf(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
@@ -111,14 +111,14 @@ function baselineOf(steps: readonly Step[], last: true | string): Step[] {
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;
   const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);
-  return refuse({
+  return throwUsage({
     ...marked[second]!,
     reason: `is defined twice: ${one} and ${other}`,
     hint: 'renumber one of the two files',
   });
 }
 
-function indexOf(steps: readonly Step[], wanted: string): number {
+function indexOf(steps: readonly FileStep[], wanted: string): number {
   const isVersion = /^\d+(?:\.\d+)*$/.test(wanted);
   const matches = steps.filter(({ name, migration }) => {
     const version = flywayVersion(name) ?? /^\d+/.exec(name)?.[0];

@@ -16,7 +16,7 @@ export type Format =
   | 'sql-migrate'
   | 'sqlite'; // the npm package
 
-export interface Refusal {
+export interface Rejection {
   /** Continues the sentence "the migration NAME ...". */
   readonly reason: string;
   readonly hint?: string | undefined;
@@ -38,7 +38,7 @@ export interface Migration {
   /** Drizzle's timestamp, in milliseconds. */
   readonly when?: number | undefined;
   /** Why the migration cannot run. Relevant only while it is pending. */
-  readonly refusal?: Refusal | undefined;
+  readonly refusal?: Rejection | undefined;
   /** Why the migration may not run as its author intended. Continues the sentence "the migration NAME ...". */
   readonly warning?: string | undefined;
   /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */

@@ -1,10 +1,10 @@
 /** Compares a migration directory with the history of a database, and decides the state of each migration. */
 
 import type { MigrationDirectory } from './directory.ts';
-import type { History, ToolHistory } from './history.ts';
+import type { AppliedHistory, ToolHistory } from './history.ts';
 import { compareVersions, dieselVersion, flywayVersion, isRepeatable, numberOf, type Migration } from './migration.ts';
 import { scriptOf } from './script.ts';
-import { FAILED_HINT, isFlywayBaseline, relate, type Findings } from './tool-history.ts';
+import { FAILED_HINT, isFlywayBaseline, matchHistory, type ToolMatches } from './tool-history.ts';
 
 /**
  * - `applied`, `pending`
@@ -37,7 +37,7 @@ export interface MigrationStatus {
   readonly hint?: string | undefined;
 }
 
-export interface Step extends MigrationStatus {
+export interface FileStep extends MigrationStatus {
   /** Undefined for records without a file, and for entries that are not migrations. */
   readonly migration?: Migration;
   /** Whether the migration is recorded in `dqlite_migration`. */
@@ -46,8 +46,8 @@ export interface Step extends MigrationStatus {
   readonly table?: string;
 }
 
-export interface Plan {
-  readonly steps: readonly Step[];
+export interface MigrationPlan {
+  readonly steps: readonly FileStep[];
   /** The other tools' history tables, which must also record newly applied migrations. */
   readonly tools: readonly ToolHistory[];
 }
@@ -55,14 +55,14 @@ export interface Plan {
 export const isProblem = ({ state }: MigrationStatus): boolean =>
   ['changed', 'missing', 'failed', 'blocked'].includes(state);
 
-const RESTORE = 'restore the original file, and put the changes in a new migration';
+const RESTORE_HINT = 'restore the original file, and put the changes in a new migration';
 
-export function planOf(directory: MigrationDirectory, history: History): Plan {
+export function planOf(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
   const { migrations, ignored } = directory;
-  const { own, withoutFile } = ownSteps(directory, history.records);
+  const { own, withoutFile } = recordedSteps(directory, history.records);
   const recorded = new Set(own.keys());
   const names = new Set(history.records.keys());
-  const all = history.tools.map(tool => ({ ...tool, ...relate(tool, migrations, recorded, names) }));
+  const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
   const related = all.filter(({ isRelated }) => isRelated);
   const known = migrations.map(migration => own.get(migration) ?? foreignStep(migration, related));
   const steps = checkPending(withFlywayBaseline(known));
@@ -75,18 +75,18 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
   const first = migrations.find(({ isForeign }) => !isForeign)!;
   return {
     steps: [
-      ...(isUnexplained ? [unexplained(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
+      ...(isUnexplained ? [unexplainedHistoryStep(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
       ...steps.slice(1),
       ...withoutFile,
       ...related.flatMap(({ failed, table }) =>
-        failed.map((name): Step => ({
+        failed.map((name): FileStep => ({
           name,
           state: 'failed',
           reason: `is marked as failed in ${table.name}`,
           hint: FAILED_HINT,
         })),
       ),
-      ...ignored.map(({ name, reason, isSuspect }): Step => {
+      ...ignored.map(({ name, reason, isSuspect }): FileStep => {
         if (!history.records.has(name)) return { name, reason, state: isSuspect ? 'skipped' : 'ignored' };
         return {
           name,
@@ -103,21 +103,21 @@ export function planOf(directory: MigrationDirectory, history: History): Plan {
 }
 
 /** Derives migration states from dqlite-node's own records. */
-function ownSteps(
+function recordedSteps(
   { migrations, ignored, compare, path }: MigrationDirectory,
-  records: History['records'],
-): { own: Map<Migration, Step>; withoutFile: Step[] } {
-  const own = new Map<Migration, Step>();
-  const free = new Map(records);
-  for (const { name } of [...migrations, ...ignored]) free.delete(name);
+  records: AppliedHistory['records'],
+): { own: Map<Migration, FileStep>; withoutFile: FileStep[] } {
+  const own = new Map<Migration, FileStep>();
+  const unmatched = new Map(records);
+  for (const { name } of [...migrations, ...ignored]) unmatched.delete(name);
   for (const migration of migrations) {
     const { name, checksum, isForeign } = migration;
     const step = { name, migration, isRecorded: true };
     const recorded = records.get(name);
     if (recorded === undefined) {
-      const [before] = isForeign ? [] : ([...free].find(([, other]) => other === checksum) ?? []);
+      const [before] = isForeign ? [] : ([...unmatched].find(([, other]) => other === checksum) ?? []);
       if (before === undefined) continue;
-      free.delete(before);
+      unmatched.delete(before);
       own.set(migration, { ...step, state: 'applied', reason: `was applied as ${before}` });
     } else if (recorded === checksum) {
       own.set(migration, { ...step, state: 'applied' });
@@ -125,24 +125,24 @@ function ownSteps(
       const changed = {
         state: 'changed',
         reason: `has changed since it was applied (directory: ${path})`,
-        hint: RESTORE,
+        hint: RESTORE_HINT,
       } as const;
       own.set(migration, isRepeatable(migration) ? { name, migration, state: 'pending' } : { ...step, ...changed });
     }
   }
   const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isForeign)?.name;
-  const withoutFile = [...free]
+  const withoutFile = [...unmatched]
     .sort(([a], [b]) => compare(a, b))
-    .flatMap(([name, checksum]): Step | [] => {
+    .flatMap(([name, checksum]): FileStep | [] => {
       if (checksum === '') return []; // code that another tool has run
       // During a rolling upgrade the previous version of the application may start again.
       if (last === undefined || compare(name, last) > 0) return { name, state: 'newer' };
-      return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE };
+      return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE_HINT };
     });
   return { own, withoutFile };
 }
 
-function foreignStep(migration: Migration, histories: readonly (ToolHistory & Findings)[]): Step {
+function foreignStep(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): FileStep {
   const { name } = migration;
   const findings = histories.flatMap(({ byMigration, table }) => {
     const finding = byMigration.get(migration);
@@ -153,7 +153,7 @@ function foreignStep(migration: Migration, histories: readonly (ToolHistory & Fi
 }
 
 /** On a new database, Flyway's latest baseline (B) replaces all versions up to it. Otherwise baselines are ignored. */
-function withFlywayBaseline(steps: readonly Step[]): Step[] {
+function withFlywayBaseline(steps: readonly FileStep[]): FileStep[] {
   const isNew = steps.every(({ state }) => state === 'pending');
   const baseline = steps.findLastIndex(
     ({ migration, state }) => isFlywayBaseline(migration!) && (isNew || state === 'applied'),
@@ -176,33 +176,33 @@ function uniqueVersion(migration: Migration): string | undefined {
 }
 
 /** Validates all pending migrations before any of them runs. */
-function checkPending(steps: readonly Step[]): Step[] {
+function checkPending(steps: readonly FileStep[]): FileStep[] {
   const newest = steps.findLastIndex(({ state, migration }) => state === 'applied' && !isRepeatable(migration!));
   const newestRecorded = steps.findLastIndex(({ isRecorded }) => isRecorded);
   return steps.map((step, i) => {
     if (step.state !== 'pending') return step;
     const migration = step.migration!;
     const { format, isForeign } = migration;
-    const refusal = migration.refusal ?? scriptOf(migration.sql).refusal;
-    if (isForeign && i < newestRecorded) return { ...step, ...refusal, state: 'skipped' };
-    if (refusal !== undefined) return { ...step, ...refusal, state: 'blocked' };
+    const rejection = migration.refusal ?? scriptOf(migration.sql).refusal;
+    if (isForeign && i < newestRecorded) return { ...step, ...rejection, state: 'skipped' };
+    if (rejection !== undefined) return { ...step, ...rejection, state: 'blocked' };
     const version = uniqueVersion(migration);
-    const twin = [steps[i - 1], steps[i + 1]].find(other => {
+    const duplicate = [steps[i - 1], steps[i + 1]].find(other => {
       const its = other && uniqueVersion(other.migration!);
       return (
         other?.name === step.name || (version !== undefined && its !== undefined && compareVersions(version, its) === 0)
       );
     });
     const hint = 'give the migration a new version number';
-    if (twin !== undefined)
-      return { ...step, state: 'blocked', reason: `has the same version as ${twin.migration!.file}`, hint };
+    if (duplicate !== undefined)
+      return { ...step, state: 'blocked', reason: `has the same version as ${duplicate.migration!.file}`, hint };
     if (i > newest || (format !== 'goose' && format !== 'Flyway')) return step;
     const reason = `is older than ${steps[newest]!.name}, which is already applied, and ${format} does not run migrations out of order`;
     return { ...step, state: 'blocked', reason, hint };
   });
 }
 
-function unexplained(source: string, step: Step): Step {
+function unexplainedHistoryStep(source: string, step: FileStep): FileStep {
   const what =
     source === 'user_version'
       ? 'PRAGMA user_version is set'

@@ -3,7 +3,7 @@
 import { quoteText } from '../../base/sql/quote.ts';
 import { RECORDS, type ToolHistory } from './history.ts';
 import { isRepeatable, type Migration } from './migration.ts';
-import type { Plan, Step } from './plan.ts';
+import type { MigrationPlan, FileStep } from './plan.ts';
 import { TOOLS } from './tools.ts';
 
 export const ORPHANS = 'rows have lost the rows that they refer to';
@@ -19,7 +19,7 @@ export class Recorder {
   readonly #setup: string[] = [];
 
   /** `tables` are the names of all tables in the database. */
-  constructor({ steps, tools }: Plan, tables: readonly string[]) {
+  constructor({ steps, tools }: MigrationPlan, tables: readonly string[]) {
     this.#targets = [...tools];
     const settled = steps.filter(
       ({ migration, state }) => migration !== undefined && (state === 'applied' || state === 'skipped'),
@@ -35,7 +35,7 @@ export class Recorder {
       for (const { migration } of settled) this.#setup.push(foreignRecord(target, migration!));
     }
     // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
-    const isCopied = ({ isRecorded, table }: Step): boolean =>
+    const isCopied = ({ isRecorded, table }: FileStep): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
     for (const { migration } of settled.filter(isCopied)) this.#setup.push(ownRecord(migration!, 'OR IGNORE'));
   }
@@ -69,7 +69,7 @@ export class Recorder {
   }
 
   /** Returns SQL that marks migrations as applied without running them. Like a claim, they fail on conflict. */
-  baseline(steps: readonly Step[]): string {
+  baseline(steps: readonly FileStep[]): string {
     const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>
       steps

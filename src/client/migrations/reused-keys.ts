@@ -9,8 +9,8 @@ import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { wordsOf } from '../../base/sql/words.ts';
 import type { Statements } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
-import { effectsOf, type Effect } from './effects.ts';
-import type { Statement } from './script.ts';
+import { effectsOf, type SqlEffect } from './effects.ts';
+import type { FileStatement } from './script.ts';
 
 /**
  * How the row that took a key relates to the row that had it, if the two differ:
@@ -37,7 +37,7 @@ interface Key {
 
 interface Successor {
   /** The statement that creates the table, and its name at that time. Undefined if that is not a new rowid table. */
-  readonly created: { readonly statement: Statement; readonly name: string } | undefined;
+  readonly created: { readonly statement: FileStatement; readonly name: string } | undefined;
 }
 
 interface ForeignKey {
@@ -61,16 +61,16 @@ export class ReusedKeyCheck {
   /** The tables whose rows or names the migration changes itself. */
   readonly #changed: ReadonlySet<string | undefined>;
 
-  private constructor(keys: readonly Key[], effects: readonly Effect[]) {
+  private constructor(keys: readonly Key[], effects: readonly SqlEffect[]) {
     this.#keys = keys;
-    const isAddition = ({ verb, rest }: Effect): boolean => verb === 'alter' && rest[0]?.keyword === 'add';
+    const isAddition = ({ verb, rest }: SqlEffect): boolean => verb === 'alter' && rest[0]?.keyword === 'add';
     this.#changed = new Set(effects.filter(effect => !isAddition(effect)).map(({ target }) => target));
   }
 
   /** Returns undefined if the schema has no foreign keys. */
   static async of(
     db: Statements,
-    statements: readonly Statement[],
+    statements: readonly FileStatement[],
     call: CallOptions,
   ): Promise<ReusedKeyCheck | undefined> {
     const effects = statements.flatMap(({ text }) => effectsOf(text));
@@ -105,7 +105,7 @@ export class ReusedKeyCheck {
   }
 
   /** Returns the statements that run right after one of the migration's. */
-  following(statement: Statement): string[] {
+  following(statement: FileStatement): string[] {
     return this.#keys.flatMap(({ successor }, n) =>
       successor?.created?.statement === statement ? assignmentTriggersOf(successor.created.name, n) : [],
     );
@@ -192,7 +192,7 @@ function triggersOf(key: Key, n: number): string {
 }
 
 /** Returns the tables that end up with the name of a table that the statements drop or rename, by folded name. */
-function successorsOf(statements: readonly Statement[]): Map<string, Successor> {
+function successorsOf(statements: readonly FileStatement[]): Map<string, Successor> {
   const tables = new Map<string, Successor>();
   const freed = new Set<string>();
   for (const statement of statements.filter(({ head }) => /^(?:CREATE|DROP|ALTER) TABLE\b/.test(head))) {

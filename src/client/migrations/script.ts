@@ -4,17 +4,17 @@ import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma
 import { foldUpper } from '../../base/sql/quote.ts';
 import { stageAfter, type Stage } from '../../base/sql/statements.ts';
 import { tokenAt } from '../../base/sql/tokens.ts';
-import type { Refusal } from './migration.ts';
+import type { Rejection } from './migration.ts';
 
-export interface Statement {
+export interface FileStatement {
   /** Includes the semicolon. */
   readonly text: string;
   /** The first few tokens in upper case, separated by spaces. */
   readonly head: string;
 }
 
-export interface Script {
-  readonly statements: readonly Statement[];
+export interface FileScript {
+  readonly statements: readonly FileStatement[];
   /** The setting that the script requests: `off` if any of its PRAGMAs turns foreign keys off. */
   readonly foreignKeys: 'on' | 'off' | undefined;
   /** Whether it may delete rows, which can trigger foreign key actions. */
@@ -25,7 +25,7 @@ export interface Script {
   readonly vacuums: boolean;
   /** The PRAGMAs that are left out. */
   readonly omitted: readonly string[];
-  readonly refusal: Refusal | undefined;
+  readonly refusal: Rejection | undefined;
 }
 
 const HEAD_TOKENS = 8;
@@ -43,7 +43,7 @@ const FILE_SETTING =
 const isOfMain = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
 
 /** Whether a statement is left out of the transaction, because it has no effect there or `apply` does its work. */
-function isHandled({ text, head }: Statement): boolean {
+function isHandled({ text, head }: FileStatement): boolean {
   if (BEGIN.test(head) || COMMIT.test(head) || VACUUM.test(head)) return true;
   const pragma = pragmaOf(text);
   if (pragma === undefined) return false;
@@ -54,7 +54,7 @@ function isHandled({ text, head }: Statement): boolean {
   );
 }
 
-export function scriptOf(sql: string): Script {
+export function scriptOf(sql: string): FileScript {
   const { all, isComplete, mayDelete } = split(sql);
   const settings = all.flatMap(({ text }) => foreignKeysSetting(text) ?? []);
   const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isOfMain);
@@ -67,12 +67,12 @@ export function scriptOf(sql: string): Script {
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
     vacuums: all.some(({ head }) => VACUUM.test(head)),
     omitted: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
-    refusal: textRefusal(sql, isComplete) ?? controlRefusal(all),
+    refusal: textRejection(sql, isComplete) ?? controlRejection(all),
   };
 }
 
-function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete: boolean } {
-  const all: Statement[] = [];
+function split(sql: string): { all: FileStatement[]; isComplete: boolean; mayDelete: boolean } {
+  const all: FileStatement[] = [];
   let stage: Stage = 'none';
   let head: string[] = [];
   let start = 0;
@@ -110,7 +110,7 @@ function split(sql: string): { all: Statement[]; isComplete: boolean; mayDelete:
   return { all, isComplete: !isInTrigger(stage), mayDelete };
 }
 
-function textRefusal(sql: string, isComplete: boolean): Refusal | undefined {
+function textRejection(sql: string, isComplete: boolean): Rejection | undefined {
   if (sql.includes('\0'))
     return { reason: 'contains a NUL character', hint: 'the file may be corrupt, or it may mix UTF-8 and UTF-16' };
   return isComplete
@@ -124,7 +124,7 @@ const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 
  * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
  * to escape the tool's transaction and turn foreign keys off.
  */
-function controlRefusal(statements: readonly Statement[]): Refusal | undefined {
+function controlRejection(statements: readonly FileStatement[]): Rejection | undefined {
   const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';
   if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head))) return { reason: 'contains a ROLLBACK', hint };
   const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));

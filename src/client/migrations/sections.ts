@@ -3,13 +3,13 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
 import { mayReverse } from './effects.ts';
-import type { Format, Refusal } from './migration.ts';
+import type { Format, Rejection } from './migration.ts';
 
 export interface Sections {
   /** Undefined if the file has no markers. */
   readonly format: Format | undefined;
   readonly sql: string;
-  readonly refusal?: Refusal | undefined;
+  readonly refusal?: Rejection | undefined;
   readonly warning?: string | undefined;
 }
 

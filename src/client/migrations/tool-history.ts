@@ -1,30 +1,30 @@
 /** Matches the rows of another tool's history table to the migrations in a directory. */
 
-import type { Row, ToolHistory } from './history.ts';
-import { compareVersions, hashOf, isRepeatable, numberOf, type Migration, type Refusal } from './migration.ts';
+import type { ToolRow, ToolHistory } from './history.ts';
+import { compareVersions, hashOf, isRepeatable, numberOf, type Migration, type Rejection } from './migration.ts';
 import { drizzle } from './tools.ts';
 
 /** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */
-export interface Finding extends Refusal {
+export interface ToolMatch extends Rejection {
   readonly state: 'applied' | 'skipped' | 'changed' | 'failed' | 'blocked';
 }
 
-export interface Findings {
+export interface ToolMatches {
   /** Whether the table tracks the migrations in this directory. */
   readonly isRelated: boolean;
   /** Migrations without an entry are pending. */
-  readonly byMigration: ReadonlyMap<Migration, Finding>;
+  readonly byMigration: ReadonlyMap<Migration, ToolMatch>;
   /** The keys of failed migrations that have no file. */
   readonly failed: readonly string[];
 }
 
 /** `recorded` holds the migrations that dqlite-node has recorded. `names` holds the names in all of its records. */
-export function relate(
+export function matchHistory(
   history: ToolHistory,
   migrations: readonly Migration[],
   recorded: ReadonlySet<Migration>,
   names: ReadonlySet<string>,
-): Findings {
+): ToolMatches {
   const { tool, table, rows } = history;
   const keyed = migrations.filter(migration => tool.keyOf(migration) !== undefined);
   const matches = match(history, keyed);
@@ -34,7 +34,7 @@ export function relate(
   const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
   const matchedKeys = new Set([...matched].map(({ key }) => key));
   const withoutFile = foreign.filter(row => !matchedKeys.has(row.key));
-  const byMigration = new Map<Migration, Finding>();
+  const byMigration = new Map<Migration, ToolMatch>();
   const source = `${table.name} (${tool.name})`;
   for (const migration of keyed) {
     const row = matches.get(migration);
@@ -53,7 +53,10 @@ export function relate(
   };
 }
 
-type Keys = readonly [ofRow: (row: Row) => string | null, ofMigration: (migration: Migration) => string | undefined];
+type Keys = readonly [
+  ofRow: (row: ToolRow) => string | null,
+  ofMigration: (migration: Migration) => string | undefined,
+];
 
 const secondOf = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
 const fileHash = ({ bytes }: Migration): string => hashOf('sha256', bytes);
@@ -75,13 +78,13 @@ const normalized = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
 /** Pairs each migration with at most one row, and each row with at most one migration. */
-function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, Row> {
+function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
   const byKey: Keys = [({ key }) => normalized(key)!, migration => normalized(tool.keyOf(migration))];
-  const matches = new Map<Migration, Row>();
+  const matches = new Map<Migration, ToolRow>();
   // A migration that failed and then succeeded has both rows.
   const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
   for (const [ofRow, ofMigration] of tool === drizzle ? DRIZZLE_KEYS : [byKey]) {
-    const candidates = new Map<string | null | undefined, Row[]>();
+    const candidates = new Map<string | null | undefined, ToolRow[]>();
     for (const row of free) candidates.set(ofRow(row), [...(candidates.get(ofRow(row)) ?? []), row]);
     for (const migration of migrations) {
       const row =
@@ -101,7 +104,7 @@ export const isFlywayBaseline = ({ format, name }: Migration): boolean => format
 export const FAILED_HINT =
   'the migration may be partly applied. Either finish it manually and run --baseline --to with its name, or revert it manually and delete its row from the history table';
 
-function withRow({ tool }: ToolHistory, migration: Migration, row: Row): Finding | undefined {
+function withRow({ tool }: ToolHistory, migration: Migration, row: ToolRow): ToolMatch | undefined {
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
   const { text, bytes, isForeign } = migration;
   const unix = text.replaceAll('\r\n', '\n');
@@ -125,12 +128,12 @@ function withoutRow(
   { tool }: ToolHistory,
   migration: Migration,
   all: readonly Migration[],
-  foreign: readonly Row[],
-  withoutFile: readonly Row[],
-): Finding | undefined {
+  foreign: readonly ToolRow[],
+  withoutFile: readonly ToolRow[],
+): ToolMatch | undefined {
   const key = tool.keyOf(migration)!;
   if (isRepeatable(migration)) return undefined;
-  const isNotOlder = (row: Row): boolean =>
+  const isNotOlder = (row: ToolRow): boolean =>
     numberOf(row.key) !== undefined && numberOf(key) !== undefined && compareVersions(row.key, key) >= 0;
   if (foreign.some(row => row.state === 'baseline' && isNotOlder(row)))
     return { state: 'applied', reason: 'is at or below the version recorded in TABLE' };

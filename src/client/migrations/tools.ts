@@ -12,7 +12,7 @@ import {
   type Migration,
 } from './migration.ts';
 
-export interface Table {
+export interface ToolTable {
   readonly name: string;
   /** The name, quoted for SQL. */
   readonly id: string;
@@ -26,7 +26,7 @@ export interface Tool {
   /** The sorted names of the columns, separated by spaces. */
   readonly columns: RegExp;
   /** Selects `key`, `state` (applied, failed or baseline), `checksum` and `name`. */
-  select(table: Table): string;
+  select(table: ToolTable): string;
   /** Returns the key under which the tool records a migration; undefined if the tool would not run it. */
   keyOf(migration: Migration): string | undefined;
   /** The name of the key column. */
@@ -36,15 +36,15 @@ export interface Tool {
   /** For tools that never run a migration older than their newest record. */
   readonly skipsOlder?: (migration: Migration) => boolean;
   /** Returns the statements that record a migration and clear any earlier failure. */
-  record(table: Table, migration: Migration, key: string): string;
+  record(table: ToolTable, migration: Migration, key: string): string;
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
-  readonly has?: (table: Table, migration: Migration, key: string) => string;
+  readonly has?: (table: ToolTable, migration: Migration, key: string) => string;
   /** If set, dqlite-node creates the table when it applies migrations in this format. */
   readonly creates?: { readonly format: Format; definition(migration: Migration): string };
 }
 
 const rows = (
-  table: Table,
+  table: ToolTable,
   key: string,
   { state = "'applied'", checksum = 'NULL', name = 'NULL', where = 'true' } = {},
 ): string =>

@@ -54,7 +54,7 @@ export class ConnectionLimit {
   }
 
   /** Must be called when a connection becomes idle. */
-  idled(pool: LimitedPool): void {
+  markIdle(pool: LimitedPool): void {
     this.#idle.delete(pool);
     this.#idle.add(pool);
   }

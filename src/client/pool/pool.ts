@@ -15,8 +15,8 @@ import type { Channels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { ServerConnection } from '../transport/connection.ts';
-import { withEffect } from '../transport/failure.ts';
+import type { WireConnection } from '../transport/connection.ts';
+import { withOutcome } from '../transport/failure.ts';
 import type { Finder } from '../transport/leader.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
@@ -46,8 +46,8 @@ export interface PoolState {
 interface Waiter {
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly shares: boolean;
-  readonly give: (session: PooledSession) => void;
-  readonly fail: (error: unknown) => void;
+  readonly resolve: (session: PooledSession) => void;
+  readonly reject: (error: unknown) => void;
 }
 
 /**
@@ -56,7 +56,7 @@ interface Waiter {
  */
 const BACKOFF = { firstMs: 5, maxMs: 250, growth: 1.5 };
 /** Connections opened within this interval share one request for the member list. */
-const FRESH_MS = 100;
+const MEMBER_LIST_MAX_AGE_MS = 100;
 
 export class Pool implements LimitedPool {
   #settings: PoolSettings;
@@ -68,7 +68,7 @@ export class Pool implements LimitedPool {
   readonly #all = new Set<PooledSession>();
   /** A stack: the most recently used connection is reused first. */
   #idle: PooledSession[] = [];
-  #leftover: PooledSession | undefined = undefined;
+  #parked: PooledSession | undefined = undefined;
   readonly #sharing: Sharing;
   readonly #waiters = new Queue<Waiter>();
   #opening = 0;
@@ -80,7 +80,7 @@ export class Pool implements LimitedPool {
   #drained: (() => void) | undefined = undefined;
   #checkTimer: Timer | undefined = undefined;
   /** Unresponsive servers for which the pool is looking for a replacement leader. */
-  readonly #suspected = new Set<string>();
+  readonly #unresponsive = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
   #failure: unknown = undefined;
 
@@ -106,13 +106,13 @@ export class Pool implements LimitedPool {
   /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
-    this.#settings.soleCaller?.begin(this.#calls);
+    this.#settings.singleCaller?.begin(this.#calls);
     this.#calls++;
     try {
       return await call();
     } finally {
       this.#calls--;
-      this.#settleClose();
+      this.#notifyIfDrained();
     }
   }
 
@@ -127,7 +127,7 @@ export class Pool implements LimitedPool {
   takeShared(): PooledSession | undefined {
     if (this.#waiters.length > 0) return undefined;
     const shared = this.#sharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
-    if (shared !== undefined || this.#idle.at(-1)?.mayBeShared !== true) return shared;
+    if (shared !== undefined || this.#idle.at(-1)?.canShareReads !== true) return shared;
     const session = this.#idle.pop()!;
     this.#sharing.begin(session);
     return session;
@@ -145,34 +145,34 @@ export class Pool implements LimitedPool {
   ): Promise<PooledSession> {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
-      if (cancellation?.error !== undefined) throw withEffect(cancellation.error, { committed: false });
-      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => leave(this.#late()), true);
+      if (cancellation?.error !== undefined) throw withOutcome(cancellation.error, { committed: false });
+      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => leave(this.#timeout()), true);
       const end = (): void => {
         timer.cancel();
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
         shares,
-        give: session => {
+        resolve: session => {
           end();
           resolve(session);
         },
-        fail: error => {
+        reject: error => {
           end();
           reject(error);
         },
       };
       const leave = (error: DqliteError): void => {
-        if (this.#waiters.remove(waiter)) waiter.fail(error);
+        if (this.#waiters.remove(waiter)) waiter.reject(error);
       };
-      if (cancellation !== undefined) cancellation.handler = error => leave(withEffect(error, { committed: false }));
+      if (cancellation !== undefined) cancellation.handler = error => leave(withOutcome(error, { committed: false }));
       this.#waiters.push(waiter);
       this.grow();
     });
   }
 
   /** The error for a call that has waited too long. */
-  #late(): DqliteError {
+  #timeout(): DqliteError {
     const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
     if (this.#opening > 0) {
       if (this.#failure instanceof DqliteError) return this.#failure;
@@ -181,11 +181,11 @@ export class Pool implements LimitedPool {
         committed: false,
       });
     }
-    const isTotal = limit !== undefined && this.size < maxConnections;
-    const option = isTotal ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
+    const isTotalLimit = limit !== undefined && this.size < maxConnections;
+    const option = isTotalLimit ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
     return new DqliteError(
       'TIMEOUT',
-      `no connection became available within ${acquireTimeoutMs} ms: ${isTotal ? limit.max : this.#all.size} are in use`,
+      `no connection became available within ${acquireTimeoutMs} ms: ${isTotalLimit ? limit.max : this.#all.size} are in use`,
       {
         hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`,
         committed: false,
@@ -211,8 +211,8 @@ export class Pool implements LimitedPool {
     if (this.#sharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
     if (!session.isIdle) return void session.rollback().then(() => this.release(session));
-    if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#isHome(session)) {
-      return this.#setAside(session);
+    if (session.temporary.length > 0 && this.#settings.maxConnections > 1 && !this.#holdsTemporaryObjects(session)) {
+      return this.#park(session);
     }
     const { host, checkIntervalMs, limit } = this.#settings;
     const isRetired = this.#connector.isRetired?.(session.connection) === true;
@@ -226,10 +226,10 @@ export class Pool implements LimitedPool {
    * Takes a connection with temporary tables out of the pool, but keeps it open in case a later call needs the tables.
    * Only the latest such connection is kept.
    */
-  #setAside(session: PooledSession): void {
+  #park(session: PooledSession): void {
     if (this.#phase !== 'open') return this.discard(session);
-    this.#leftover?.close();
-    this.#leftover = session;
+    this.#parked?.close();
+    this.#parked = session;
     session.usedMs = this.#settings.host.clock.monotonicMs();
     this.#all.delete(session);
     this.#settings.limit?.release(this);
@@ -238,12 +238,12 @@ export class Pool implements LimitedPool {
 
   /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
   restores(error: unknown): boolean {
-    const leftover = this.#leftover;
-    if (leftover?.isBroken !== false || this.#settings.soleCaller?.claims(leftover, error) !== true) return false;
-    this.#leftover = undefined;
-    this.#all.add(leftover);
+    const parked = this.#parked;
+    if (parked?.isBroken !== false || this.#settings.singleCaller?.claims(parked, error) !== true) return false;
+    this.#parked = undefined;
+    this.#all.add(parked);
     this.#settings.limit?.add();
-    this.#offer(leftover);
+    this.#offer(parked);
     return true;
   }
 
@@ -257,18 +257,18 @@ export class Pool implements LimitedPool {
     const { limit } = this.#settings;
     const waiter = this.#waiters.shift();
     if (waiter !== undefined) {
-      const isShared = waiter.shares && session.mayBeShared;
+      const isShared = waiter.shares && session.canShareReads;
       if (isShared) this.#sharing.begin(session);
-      waiter.give(session);
+      waiter.resolve(session);
       while (isShared && this.#waiters.peek()?.shares === true && this.#sharing.join(() => true) !== undefined) {
-        this.#waiters.shift()!.give(session);
+        this.#waiters.shift()!.resolve(session);
       }
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
       this.#remove(session);
     } else {
-      if (this.#isHome(this.#idle.at(-1))) this.#idle.splice(-1, 0, session);
+      if (this.#holdsTemporaryObjects(this.#idle.at(-1))) this.#idle.splice(-1, 0, session);
       else this.#idle.push(session);
-      limit?.idled(this);
+      limit?.markIdle(this);
     }
   }
 
@@ -282,26 +282,26 @@ export class Pool implements LimitedPool {
    * Returns whether the connection has temporary tables that later calls use. The pool never closes such a connection
    * for being idle, and lends it out first.
    */
-  #isHome(session: PooledSession | undefined): boolean {
-    return session !== undefined && this.#settings.soleCaller?.isHome(session) === true;
+  #holdsTemporaryObjects(session: PooledSession | undefined): boolean {
+    return session !== undefined && this.#settings.singleCaller?.isHome(session) === true;
   }
 
   /** Closes the idle connections that have no state, and keeps no minimum from now on. */
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
-    this.#removeIdle(session => !this.#isHome(session));
+    this.#removeIdle(session => !this.#holdsTemporaryObjects(session));
   }
 
   /** Closes the idle connections to a server that is no longer the leader. */
-  #leaderLost(server: ServerConnection): void {
+  #leaderLost(server: WireConnection): void {
     this.#finder.forget(server);
     this.#removeIdle(({ connection }) => connection.memberAddress === server.memberAddress);
   }
 
   #removeIdle(isUnwanted: (session: PooledSession) => boolean): void {
     const idle = this.#idle;
-    // Update the list first: closing a connection calls `#broken`, which would modify it.
+    // Update the list first: closing a connection calls `#onBroken`, which would modify it.
     this.#idle = idle.filter(session => !isUnwanted(session));
     for (const session of idle) if (isUnwanted(session)) this.#remove(session);
   }
@@ -315,7 +315,7 @@ export class Pool implements LimitedPool {
     const wasMember = this.#all.delete(session);
     if (!session.isBroken) session.close();
     if (wasMember) this.#settings.limit?.release(this);
-    this.#settleClose();
+    this.#notifyIfDrained();
   }
 
   // --- Opening --------------------------------------------------------------------------------------------------
@@ -344,7 +344,7 @@ export class Pool implements LimitedPool {
         this.#opening--;
         this.#failure = undefined;
         this.#all.add(session);
-        session.connection.onBroken = () => this.#broken(session);
+        session.connection.onBroken = () => this.#onBroken(session);
         session.usedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
         else this.#offer(session);
@@ -352,7 +352,7 @@ export class Pool implements LimitedPool {
         return;
       } catch (error) {
         this.#failure = error;
-        if (!isWorthRetrying(error)) this.#waiters.shift()?.fail(error);
+        if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
       }
       if (this.#waiters.length < this.#opening) break;
       // Add jitter, so that clients do not all retry at once.
@@ -367,16 +367,16 @@ export class Pool implements LimitedPool {
   async #openOnce(trace: CallTrace | undefined): Promise<PooledSession> {
     const { database, host } = this.#settings;
     const startMs = host.clock.monotonicMs();
-    let connection: ServerConnection | undefined;
+    let connection: WireConnection | undefined;
     try {
       connection = await this.#connector.connect();
       trace?.sentTo(connection.address);
       const session = await PooledSession.open(connection, database, this.#settings);
       this.#publish(connection.address, startMs, undefined);
-      this.#finder.learn(connection, FRESH_MS);
+      this.#finder.learn(connection, MEMBER_LIST_MAX_AGE_MS);
       return session;
     } catch (error) {
-      if (connection !== undefined && isWorthRetrying(error)) this.#finder.forget(connection);
+      if (connection !== undefined && isRetryable(error)) this.#finder.forget(connection);
       this.#publish(connection?.address, startMs, error);
       throw error;
     }
@@ -392,7 +392,7 @@ export class Pool implements LimitedPool {
 
   // --- Idle connections -----------------------------------------------------------------------------------------
 
-  #broken(session: PooledSession): void {
+  #onBroken(session: PooledSession): void {
     const position = this.#idle.indexOf(session);
     // If the connection is in use, its call receives the error and releases it.
     if (position === -1) return;
@@ -406,21 +406,21 @@ export class Pool implements LimitedPool {
     const { host, checkIntervalMs } = this.#settings;
     this.#checkTimer = host.clock.setTimer(checkIntervalMs / 2, () => {
       this.#checkTimer = undefined;
-      this.#suspectSilent();
-      if (isSecondHalf) this.#check();
-      const hasConnections = this.#all.size > 0 || this.#leftover?.isBroken === false;
+      this.#checkSilentConnections();
+      if (isSecondHalf) this.#checkIdleConnections();
+      const hasConnections = this.#all.size > 0 || this.#parked?.isBroken === false;
       if (hasConnections || this.#settings.minConnections > 0) this.#startChecking(!isSecondHalf);
     });
   }
 
   /** Closes surplus idle connections, and checks that the others are still connected to the leader. */
-  #check(): void {
+  #checkIdleConnections(): void {
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
     const nowMs = host.clock.monotonicMs();
-    if (this.#leftover !== undefined && nowMs - this.#leftover.usedMs >= idleTimeoutMs) this.#leftover.close();
+    if (this.#parked !== undefined && nowMs - this.#parked.usedMs >= idleTimeoutMs) this.#parked.close();
     for (const session of [...this.#idle]) {
       const idleMs = nowMs - session.usedMs;
-      if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#isHome(session)) {
+      if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#holdsTemporaryObjects(session)) {
         this.#removeIdle(other => other === session);
       } else if (idleMs >= checkIntervalMs) {
         void this.#examine(session);
@@ -433,44 +433,44 @@ export class Pool implements LimitedPool {
    * Looks for a new leader when a server has not responded to a call. The call may just be slow, but it may also be
    * stuck behind a network partition, which TCP takes about 15 minutes to detect.
    */
-  #suspectSilent(): void {
+  #checkSilentConnections(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
     for (const session of this.#all) {
       const { connection } = session;
-      const isSilent = connection.awaitsAnswer && connection.receivedBytes === session.heardBytes;
-      session.heardBytes = connection.awaitsAnswer ? connection.receivedBytes : -1;
+      const isSilent = connection.awaitsResponse && connection.receivedBytes === session.heardBytes;
+      session.heardBytes = connection.awaitsResponse ? connection.receivedBytes : -1;
       session.heardSocketBytes = connection.socket.receivedBytes;
       session.silentMs = isSilent ? Math.min(session.silentMs, nowMs) : Infinity;
-      if (isSilent && !this.#suspected.has(connection.memberAddress)) void this.#lookForAnother(connection);
+      if (isSilent && !this.#unresponsive.has(connection.memberAddress)) void this.#searchForNewLeader(connection);
     }
   }
 
-  async #lookForAnother(silent: ServerConnection): Promise<void> {
+  async #searchForNewLeader(silent: WireConnection): Promise<void> {
     const { address, memberAddress } = silent;
-    this.#suspected.add(memberAddress);
+    this.#unresponsive.add(memberAddress);
     try {
       const found = await this.#finder.search();
       found.close();
-      const leadsStill = found.memberAddress === memberAddress;
-      const reason = leadsStill
+      const isStillLeader = found.memberAddress === memberAddress;
+      const reason = isStillLeader
         ? 'was temporarily unreachable'
         : `is not responding, and ${found.address} is now the leader`;
       const error = new DqliteError('CONNECTION', `${address} ${reason}`);
-      const silentSockets = new Set<ServerConnection>();
+      const silentSockets = new Set<WireConnection>();
       for (const session of this.#all) {
         const { connection } = session;
-        if (connection.memberAddress !== memberAddress || !connection.awaitsAnswer) continue;
-        if (leadsStill && !this.#wasCutOff(session)) continue;
+        if (connection.memberAddress !== memberAddress || !connection.awaitsResponse) continue;
+        if (isStillLeader && !this.#wasUnreachable(session)) continue;
         connection.close(error);
         if (connection.socket.receivedBytes === session.heardSocketBytes) silentSockets.add(connection.socket);
       }
       // The other channels of these sockets would wait for the same retransmission.
       for (const socket of silentSockets) socket.close(error);
-      if (!leadsStill) this.#leaderLost(silent);
+      if (!isStillLeader) this.#leaderLost(silent);
     } catch {
       // No other leader was found, so keep waiting for the silent server.
     } finally {
-      this.#suspected.delete(memberAddress);
+      this.#unresponsive.delete(memberAddress);
     }
   }
 
@@ -478,7 +478,7 @@ export class Pool implements LimitedPool {
    * Whether the server was unreachable while this connection was silent. TCP retransmits with exponential backoff, so
    * the response could be delayed by as long as the outage lasted.
    */
-  #wasCutOff({ connection, heardBytes, silentMs }: PooledSession): boolean {
+  #wasUnreachable({ connection, heardBytes, silentMs }: PooledSession): boolean {
     return connection.receivedBytes === heardBytes && this.#finder.unreachableMs(connection.address) >= silentMs;
   }
 
@@ -491,17 +491,17 @@ export class Pool implements LimitedPool {
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
     const timer = host.clock.setTimer(connectTimeoutMs, () => {
-      // If a call has taken the connection, do not close it: the server may just be busy. `#suspectSilent` handles that
+      // If a call has taken the connection, do not close it: the server may just be busy. `#checkSilentConnections` handles that
       // case.
       if (this.#idle.includes(session)) connection.close(new DqliteError('CONNECTION', `${address} is not responding`));
     });
     try {
-      const answer = await connection.call({ kind: 'leader' });
-      if (answer.kind !== 'server' || !this.#finder.leadsStill(connection, answer.address))
+      const reply = await connection.call({ kind: 'leader' });
+      if (reply.kind !== 'server' || !this.#finder.isStillLeader(connection, reply.address))
         this.#leaderLost(connection);
       else this.#finder.learn(connection, checkIntervalMs);
     } catch {
-      // The connection broke, and `#broken` has already handled that.
+      // The connection broke, and `#onBroken` has already handled that.
     } finally {
       timer.cancel();
     }
@@ -518,18 +518,18 @@ export class Pool implements LimitedPool {
   async #close(timeoutMs: number): Promise<void> {
     this.#phase = 'draining';
     this.#checkTimer?.cancel();
-    this.#leftover?.close();
+    this.#parked?.close();
     for (const session of this.#idle.splice(0)) this.#remove(session);
     const drained = new Promise<void>(resolve => (this.#drained = resolve));
-    this.#settleClose();
+    this.#notifyIfDrained();
     await within(this.#settings.host.clock, timeoutMs, drained);
     this.#phase = 'closed';
-    for (const waiter of this.#waiters.drain()) waiter.fail(closedError());
+    for (const waiter of this.#waiters.drain()) waiter.reject(closedError());
     for (const session of this.#all) session.close();
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */
-  #settleClose(): void {
+  #notifyIfDrained(): void {
     if (this.#phase === 'draining' && this.#calls === 0 && this.#all.size === 0) this.#drained?.();
   }
 }
@@ -539,7 +539,7 @@ function closedError(): DqliteError {
 }
 
 /** Whether a retry may succeed in opening a connection: there is currently no leader, or a connection broke. */
-function isWorthRetrying(error: unknown): boolean {
+function isRetryable(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return error.code === 'NO_LEADER' || error.code === 'NOT_LEADER' || error.code === 'CONNECTION';
 }

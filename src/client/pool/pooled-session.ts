@@ -1,24 +1,24 @@
 /** A session with the pool's bookkeeping: who is using it, and which connection state its statements have left. */
 
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
-import type { LocalCalls } from '../local/local-calls.ts';
+import type { DirectReads } from '../local/direct-reads.ts';
 import type { ConnectionUse } from '../query/connection-state.ts';
 import type { Bound, Plan } from '../query/plan.ts';
 import type { Collected } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { ServerConnection } from '../transport/connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import type { RowStream } from '../transport/row-stream.ts';
-import { LeaderSession, type SessionOptions } from '../transport/session.ts';
+import { LeaderSession, type SessionConfig } from '../transport/session.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import type { SoleCaller } from './sole-caller.ts';
+import type { SingleCaller } from './single-caller.ts';
 import type { TemporaryObjects } from './temporary-objects.ts';
 
-export interface PooledSessionOptions extends SessionOptions {
+export interface PooledSessionOptions extends SessionConfig {
   /** Set if the pool can have several connections. */
-  readonly soleCaller?: SoleCaller | undefined;
+  readonly singleCaller?: SingleCaller | undefined;
   readonly temporaryObjects?: TemporaryObjects;
   /** Runs short reads in this thread. */
-  readonly localCalls?: LocalCalls | undefined;
+  readonly directReads?: DirectReads | undefined;
 }
 
 const MAX_TEMPORARY = 100;
@@ -45,7 +45,7 @@ export class PooledSession extends LeaderSession {
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentMs: number = Infinity;
 
-  constructor(connection: ServerConnection, options: PooledSessionOptions, features: number) {
+  constructor(connection: WireConnection, options: PooledSessionOptions, features: number) {
     super(connection, options, features);
     this.#options = options;
   }
@@ -98,15 +98,15 @@ export class PooledSession extends LeaderSession {
 
   #execute(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     this.#recordEffects(bound.plan);
-    if (this.#options.localCalls === undefined) return super.execute(bound, format, cancellation);
+    if (this.#options.directReads === undefined) return super.execute(bound, format, cancellation);
     return this.#readInThread(bound, format, cancellation);
   }
 
   async #readInThread(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
-    const localCalls = this.#options.localCalls!;
-    const pause = localCalls.pause();
+    const directReads = this.#options.directReads!;
+    const pause = directReads.pause();
     if (pause !== undefined) await pause;
-    const read = cancellation?.error === undefined ? localCalls.collect(bound, format) : undefined;
+    const read = cancellation?.error === undefined ? directReads.collect(bound, format) : undefined;
     if (read === undefined) return super.execute(bound, format, cancellation);
     const end = await read.ended;
     if (end.kind === 'done') return read;
@@ -114,11 +114,11 @@ export class PooledSession extends LeaderSession {
   }
 
   #recordEffects(plan: Plan): void {
-    this.#options.soleCaller?.running(this, plan);
+    this.#options.singleCaller?.running(this, plan);
     if (!plan.altersConnection) return;
     this.isAltered = true;
-    const { created, defect } = plan.connectionUse;
+    const { created, hazard } = plan.connectionUse;
     this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
-    this.hasState ||= created.length > 0 || defect?.state === 'setting';
+    this.hasState ||= created.length > 0 || hazard?.state === 'setting';
   }
 }

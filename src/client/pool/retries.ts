@@ -12,7 +12,7 @@ import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import { isBusy, mayRunElsewhere, notRun, RetryElsewhere } from '../transport/failure.ts';
+import { isBusy, canRetryOnAnotherServer, notSent, RetryElsewhere } from '../transport/failure.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
 
@@ -22,7 +22,7 @@ const BACKOFF = { firstMs: 2, maxMs: 200 };
  * A "not leader" response that takes longer than this suggests that the statement itself caused the server to lose
  * leadership. A follower responds immediately.
  */
-const SUSPICIOUS_MS = 250;
+const SLOW_REJECTION_MS = 250;
 /**
  * Stop retrying after this many servers have failed while running the statement, because the statement may be the
  * cause.
@@ -30,7 +30,7 @@ const SUSPICIOUS_MS = 250;
 const MAX_LOST_SERVERS = 2;
 
 /** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */
-export class Patience {
+export class WaitBudget {
   readonly #clock: Clock;
   #leftMs: number;
   #sinceMs: number | undefined = undefined;
@@ -45,12 +45,12 @@ export class Patience {
   }
 
   /** Starts the clock, unless it is already running. */
-  lost(): void {
+  start(): void {
     this.#sinceMs ??= this.#clock.monotonicMs();
   }
 
   /** Stops the clock, because the call has a connection. */
-  found(): void {
+  stop(): void {
     this.#leftMs = this.leftMs;
     this.#sinceMs = undefined;
   }
@@ -75,22 +75,22 @@ export class Retries {
   }
 
   /** Returns the time budget for one call, which may use `run` several times. */
-  patience(): Patience {
-    return new Patience(this.#host.clock, this.#settings.acquireTimeoutMs);
+  budget(): WaitBudget {
+    return new WaitBudget(this.#host.clock, this.#settings.acquireTimeoutMs);
   }
 
   /**
    * Runs `work` on a connection, and retries it if it had no effect. Releases the connection after each failure. On
-   * success, `work` or the caller must release it. `after` is the read token, if any. `held` is a connection for the
+   * success, `work` or the caller must release it. `after` is the read token, if any. `acquired` is a connection for the
    * first attempt that the caller has already acquired.
    */
   async run<T>(
     plan: Plan,
     cancellation: Cancellation | undefined,
     work: Work<T>,
-    patience: Patience = this.patience(),
+    budget: WaitBudget = this.budget(),
     after?: string,
-    held?: PooledSession,
+    acquired?: PooledSession,
   ): Promise<T> {
     const { clock } = this.#host;
     const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
@@ -102,7 +102,7 @@ export class Retries {
         return await work(session, replica.pool);
       } catch (error) {
         if (session !== undefined) replica.pool.release(session, error);
-        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !replica.refused(plan, error))
+        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !replica.fallsBack(plan, error))
           throw error;
       }
     }
@@ -112,11 +112,11 @@ export class Retries {
       // A call that can be canceled must not share a connection: an interrupt could stop another call's statement.
       const shares = plan.isQuick && cancellation === undefined;
       const session =
-        (attempt === 1 ? held : undefined) ??
+        (attempt === 1 ? acquired : undefined) ??
         this.#take(shares) ??
-        (await this.#acquire(plan, cancellation, patience, shares, after));
-      if (session === undefined) return this.run(plan, cancellation, work, patience, after);
-      patience.found();
+        (await this.#acquire(plan, cancellation, budget, shares, after));
+      if (session === undefined) return this.run(plan, cancellation, work, budget, after);
+      budget.stop();
       const startMs = clock.monotonicMs();
       firstTryMs ??= startMs;
       try {
@@ -130,16 +130,16 @@ export class Retries {
         }
         if (!(error instanceof DqliteError)) throw error;
         const nowMs = clock.monotonicMs();
-        const isElsewhere = mayRunElsewhere(error);
-        if (isElsewhere) patience.lost();
-        if (isElsewhere && (error.code === 'CONNECTION' || nowMs - startMs > SUSPICIOUS_MS)) lostServers++;
-        const isWorthIt = isElsewhere
-          ? patience.leftMs > 0
+        const needsAnotherServer = canRetryOnAnotherServer(error);
+        if (needsAnotherServer) budget.start();
+        if (needsAnotherServer && (error.code === 'CONNECTION' || nowMs - startMs > SLOW_REJECTION_MS)) lostServers++;
+        const hasTimeLeft = needsAnotherServer
+          ? budget.leftMs > 0
           : isBusy(error) && nowMs - firstTryMs < this.#settings.busyTimeoutMs;
-        const mayRetry = isWorthIt && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
+        const mayRetry = hasTimeLeft && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
         if (!mayRetry || cancellation?.error !== undefined) throw error;
         await this.pause(attempt, error);
-        if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
+        if (cancellation?.error !== undefined) throw notSent(cancellation.error, plan);
       }
     }
   }
@@ -153,18 +153,18 @@ export class Retries {
   async #acquire(
     plan: Plan,
     cancellation: Cancellation | undefined,
-    patience: Patience,
+    budget: WaitBudget,
     shares: boolean,
     after: string | undefined,
   ): Promise<PooledSession | undefined> {
-    patience.lost();
+    budget.start();
     try {
-      return await this.#pool.acquire(cancellation, patience.leftMs, shares);
+      return await this.#pool.acquire(cancellation, budget.leftMs, shares);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
-      if (mayBeLocal && this.#replica?.isBetterThanNothing(plan, after) === true) return undefined;
-      throw notRun(this.#replica?.explained(plan, error) ?? error, plan);
+      if (mayBeLocal && this.#replica?.canServeWithoutLeader(plan, after) === true) return undefined;
+      throw notSent(this.#replica?.withStaleness(plan, error) ?? error, plan);
     }
   }
 

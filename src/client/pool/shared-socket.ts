@@ -2,23 +2,23 @@
 
 import { within } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
-import type { ServerConnection } from '../transport/connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
 
 /** Opens the connections of pools. */
 export interface Connector {
   /** Returns a connection to the leader. Rejects like `Finder.connect`. */
-  connect(): Promise<ServerConnection>;
+  connect(): Promise<WireConnection>;
   /** Whether a connection should be closed after its call, so that its socket can close. */
-  isRetired?(connection: ServerConnection): boolean;
+  isRetired?(connection: WireConnection): boolean;
 }
 
 export class SharedSocket {
   readonly #finder: Finder;
   readonly #host: ClientHost;
   /** The socket for new channels. An earlier one stays open until its last channel closes. */
-  #socket: ServerConnection | undefined = undefined;
-  #dialing: Promise<ServerConnection> | undefined = undefined;
+  #socket: WireConnection | undefined = undefined;
+  #dialing: Promise<WireConnection> | undefined = undefined;
   /** Whether the last connection could not be multiplexed. If so, connections are dialed in parallel. */
   #isUnsupported = false;
 
@@ -28,7 +28,7 @@ export class SharedSocket {
   }
 
   /** Returns a connection to the leader. Rejects like `Finder.connect`. */
-  async connect(): Promise<ServerConnection> {
+  async connect(): Promise<WireConnection> {
     const channel = this.#openChannel();
     if (channel !== undefined && (await this.#reachesLeader(channel))) return channel;
     if (this.#isUnsupported) return this.#dial();
@@ -45,14 +45,14 @@ export class SharedSocket {
     }
   }
 
-  #openChannel(): ServerConnection | undefined {
+  #openChannel(): WireConnection | undefined {
     const socket = this.#socket;
     return socket !== undefined && this.#finder.isLeader(socket) ? socket.openChannel() : undefined;
   }
 
   /** Closes the channel unless the leader responds on it promptly. A socket can die without any error. */
-  async #reachesLeader(channel: ServerConnection): Promise<boolean> {
-    const leads = leaderNamedBy(channel).then(leader => this.#finder.leadsStill(channel, leader));
+  async #reachesLeader(channel: WireConnection): Promise<boolean> {
+    const leads = leaderNamedBy(channel).then(leader => this.#finder.isStillLeader(channel, leader));
     // After an error, a new socket either works or reports the cause.
     const outcome = await within(this.#host.clock, HEAD_START_MS, leads, false).catch(() => 'failed' as const);
     if (outcome === true) return true;
@@ -64,7 +64,7 @@ export class SharedSocket {
     return false;
   }
 
-  async #dial(): Promise<ServerConnection> {
+  async #dial(): Promise<WireConnection> {
     const connection = await this.#finder.connect();
     this.#isUnsupported = !connection.canMultiplex || connection.address === this.#host.sameThread;
     if (this.#isUnsupported || connection.error !== undefined) return connection;

@@ -7,9 +7,9 @@ import type { Clock } from '../../base/host/types.ts';
 import type { PooledSession } from './pooled-session.ts';
 
 /** The maximum number of calls on a shared connection. */
-const MAX_SHARERS = 128;
+const MAX_SHARED_CALLS = 128;
 /** Calls that are stuck behind a slow call move to another connection after one to two times this delay. */
-const OVERTAKE_MS = 50;
+const SLOW_CALL_MS = 50;
 
 export class Sharing {
   readonly #clock: Clock;
@@ -24,7 +24,7 @@ export class Sharing {
   /** Joins the shared connection. Returns undefined if there is none or it is full. */
   join(isUsable: (session: PooledSession) => boolean): PooledSession | undefined {
     const session = this.#current;
-    if (session === undefined || session.sharers === MAX_SHARERS || !isUsable(session)) return undefined;
+    if (session === undefined || session.sharers === MAX_SHARED_CALLS || !isUsable(session)) return undefined;
     session.sharers++;
     this.#watch(session);
     return session;
@@ -48,12 +48,12 @@ export class Sharing {
     if (this.#isWatching) return;
     this.#isWatching = true;
     const { oldest } = session;
-    this.#clock.setTimer(OVERTAKE_MS, () => {
+    this.#clock.setTimer(SLOW_CALL_MS, () => {
       this.#isWatching = false;
       if (session.sharers > 1 && oldest !== undefined && oldest === session.oldest) {
         if (this.#current === session) this.#current = undefined;
         oldest.plan.isQuick = false;
-        session.overtake(oldest);
+        session.retryCallsBehind(oldest);
       }
       if (this.#current !== undefined && this.#current.sharers > 1) this.#watch(this.#current);
     });

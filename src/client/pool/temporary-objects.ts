@@ -8,21 +8,21 @@
 import { quoteName } from '../../base/sql/quote.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
 import { Plan } from '../query/plan.ts';
-import { rejection, TEMPORARY_HINT } from '../query/connection-state.ts';
-import { objectUses, type ObjectUse, type SchemaObject } from '../query/object-use.ts';
+import { poolHazardError, TEMPORARY_HINT } from '../query/connection-state.ts';
+import { objectUses, type ObjectUse, type ObjectName } from '../query/object-use.ts';
 
 /** The parts of a session that this class uses. */
-export interface Connection {
+export interface TempOwner {
   readonly isBroken: boolean;
   /** The temporary objects that were created on this connection. */
-  readonly temporary: readonly SchemaObject[];
+  readonly temporary: readonly ObjectName[];
   readonly isResumed: boolean;
   readonly isReserved: boolean;
   readonly inTransaction: boolean;
 }
 
-interface Tracked extends SchemaObject {
-  readonly connection: Connection;
+interface Tracked extends ObjectName {
+  readonly connection: TempOwner;
   isReported?: boolean;
 }
 
@@ -48,14 +48,14 @@ interface Level {
 }
 
 /** Triggers have a namespace of their own. */
-const keyOf = ({ type, name }: SchemaObject): string => `${type === 'trigger' ? type : 'table'} ${name}`;
+const keyOf = ({ type, name }: ObjectName): string => `${type === 'trigger' ? type : 'table'} ${name}`;
 
 const changesOf = (levels: readonly Level[]): Change[] => levels.flatMap(({ changes }) => changes);
 
 export class TemporaryObjects {
-  #home: Connection | undefined = undefined;
+  #home: TempOwner | undefined = undefined;
   #objects = new Map<string, Tracked>();
-  readonly #transactions = new Map<Connection, Level[]>();
+  readonly #transactions = new Map<TempOwner, Level[]>();
   readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
   readonly #hasOneConnection: boolean;
 
@@ -67,7 +67,7 @@ export class TemporaryObjects {
    * The home connection, which holds the temporary objects. Objects that were created on any other connection count as
    * lost.
    */
-  get home(): Connection | undefined {
+  get home(): TempOwner | undefined {
     if (this.#home?.isBroken === true) this.#home = undefined;
     return this.#home;
   }
@@ -78,7 +78,7 @@ export class TemporaryObjects {
   }
 
   /** Makes this the home connection. `objects` are the temporary objects that already exist on it. */
-  adopt(connection: Connection, objects: readonly SchemaObject[] = []): void {
+  adopt(connection: TempOwner, objects: readonly ObjectName[] = []): void {
     this.#home = connection;
     for (const object of objects) {
       if (!this.#objects.has(keyOf(object))) this.#objects.set(keyOf(object), { ...object, connection });
@@ -86,18 +86,18 @@ export class TemporaryObjects {
   }
 
   /** Whether the caller must call `begin` before it sends this statement. */
-  concern(connection: Connection, { connectionUse }: Plan): boolean {
-    return this.exist || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#lasts(connection));
+  concern(connection: TempOwner, { connectionUse }: Plan): boolean {
+    return this.exist || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#keeps(connection));
   }
 
   /** Whether later calls will use the objects that are created on this connection. */
-  #lasts(connection: Connection): boolean {
+  #keeps(connection: TempOwner): boolean {
     return connection.isResumed || (!connection.isReserved && (this.#hasOneConnection || connection === this.home));
   }
 
   /** Throws DqliteError USAGE if the statement needs an object that the connection does not have. */
-  begin(connection: Connection, plan: Plan): TrackedRun {
-    if (plan.connectionUse.created.length > 0 && this.#lasts(connection)) this.adopt(connection);
+  begin(connection: TempOwner, plan: Plan): TrackedRun {
+    if (plan.connectionUse.created.length > 0 && this.#keeps(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
       this.#undo(changesOf(levels), false);
@@ -130,7 +130,7 @@ export class TemporaryObjects {
     };
   }
 
-  #check(objects: Map<string, Tracked>, connection: Connection, plan: Plan, use: ObjectUse, text: StatementText): void {
+  #check(objects: Map<string, Tracked>, connection: TempOwner, plan: Plan, use: ObjectUse, text: StatementText): void {
     const { created } = plan.connectionUse;
     const isChange = text.kind === 'change';
     for (const object of objects.values()) {
@@ -141,7 +141,7 @@ export class TemporaryObjects {
       if (object.connection === this.home) {
         if (connection.temporary.length > 0 || created.length > 0) continue;
         const message = `the temporary object ${name} belongs to a single connection, but calls share a connection pool`;
-        throw rejection({ message, hint: TEMPORARY_HINT }, plan.sql);
+        throw poolHazardError({ message, hint: TEMPORARY_HINT }, plan.sql);
       }
       // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger
       // was lost.
@@ -154,12 +154,12 @@ export class TemporaryObjects {
       for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.home;
       const message = `the temporary object ${name} was lost with its connection`;
       const hint = `create it again, or run DROP ${type.toUpperCase()} IF EXISTS temp.${quoteName(name)}`;
-      throw rejection({ message, hint }, plan.sql);
+      throw poolHazardError({ message, hint }, plan.sql);
     }
   }
 
   /** Updates `objects` with the effects of a statement, and returns the undo records. */
-  #apply(objects: Map<string, Tracked>, connection: Connection, use: ObjectUse): Change[] {
+  #apply(objects: Map<string, Tracked>, connection: TempOwner, use: ObjectUse): Change[] {
     const { created, dropped, renamedTo, tables } = use;
     const { home } = this;
     const removed: Tracked[] = [];
@@ -181,7 +181,7 @@ export class TemporaryObjects {
     }
     // A script may drop an object and create it again.
     const isNew =
-      known === undefined && created !== undefined && (this.#lasts(connection) || this.#objects.has(keyOf(created)));
+      known === undefined && created !== undefined && (this.#keeps(connection) || this.#objects.has(keyOf(created)));
     if (isNew || isRecreated) {
       if (home === undefined) this.adopt(connection);
       added.push({ ...created!, connection });
@@ -195,7 +195,7 @@ export class TemporaryObjects {
   /**
    * Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects.
    */
-  #ran(connection: Connection, { kind }: StatementText, { lastName }: ObjectUse, changes: readonly Change[]): void {
+  #ran(connection: TempOwner, { kind }: StatementText, { lastName }: ObjectUse, changes: readonly Change[]): void {
     // A transaction may have begun before the first object was created.
     const levels =
       this.#transactions.get(connection) ?? (connection.inTransaction ? [{ name: undefined, changes: [] }] : []);
@@ -214,7 +214,7 @@ export class TemporaryObjects {
   }
 
   /** Must be called when the connection turns out to be outside a transaction, which an error may have ended. */
-  transactionEnded(connection: Connection): void {
+  transactionEnded(connection: TempOwner): void {
     this.#undo(changesOf(this.#transactions.get(connection) ?? []), false);
     this.#transactions.delete(connection);
   }

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { scanSql } from '../../base/sql/statements.ts';
 import { connectionUse } from './connection-state.ts';
 
-const isRefused = (sql: string): boolean => connectionUse(sql, scanSql(sql).statements).defect !== undefined;
+const isRefused = (sql: string): boolean => connectionUse(sql, scanSql(sql).statements).hazard !== undefined;
 
 test('rejects SQL that depends on the state of a single connection', () => {
   const refused = [

@@ -7,10 +7,10 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { appliedPragma, isOn } from '../../base/sql/pragma.ts';
 import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
 import { calledCounter, splitStatements } from '../../base/sql/words.ts';
-import { objectUses, type SchemaObject } from './object-use.ts';
+import { objectUses, type ObjectName } from './object-use.ts';
 
 /** Why a SQL string would produce wrong results on a pooled connection. */
-export interface Defect {
+export interface PoolHazard {
   readonly state: 'setting' | 'counters' | 'temporary';
   readonly message: string;
   readonly hint: string;
@@ -18,9 +18,9 @@ export interface Defect {
 
 export interface ConnectionUse {
   /** Undefined if the SQL can run on any connection. */
-  readonly defect: Defect | undefined;
+  readonly hazard: PoolHazard | undefined;
   /** The temporary objects that the SQL creates. */
-  readonly created: readonly SchemaObject[];
+  readonly created: readonly ObjectName[];
 }
 
 /** The per-connection PRAGMAs that affect which rows a statement reads or may write. */
@@ -33,21 +33,21 @@ const SETTINGS: ReadonlySet<string> = new Set([
 ]);
 
 /** A quick filter: most SQL contains none of these words and needs no further analysis. */
-const SUSPICIOUS = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
+const MAY_USE_STATE = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 
-const NONE: ConnectionUse = { defect: undefined, created: [] };
-const RESERVE = 'reserve() for a dedicated connection';
-export const TEMPORARY_HINT: string = `use ${RESERVE}, or transaction()`;
+const NONE: ConnectionUse = { hazard: undefined, created: [] };
+const RESERVE_HINT = 'reserve() for a dedicated connection';
+export const TEMPORARY_HINT: string = `use ${RESERVE_HINT}, or transaction()`;
 
 export function connectionUse(sql: string, statements: readonly StatementText[]): ConnectionUse {
   const setting = statements.some(({ verb }) => verb === 'PRAGMA' || verb === 'EXPLAIN')
     ? changedSetting(sql)
     : undefined;
-  if (setting === undefined && !SUSPICIOUS.test(sql)) return NONE;
+  if (setting === undefined && !MAY_USE_STATE.test(sql)) return NONE;
   const uses = objectUses(sql);
   const created = uses.flatMap(use => use.created ?? []);
   if (setting !== undefined)
-    return { created, defect: defect('setting', `PRAGMA ${setting} changes`, `use ${RESERVE}`) };
+    return { created, hazard: hazardOf('setting', `PRAGMA ${setting} changes`, `use ${RESERVE_HINT}`) };
   let hasInserted = false;
   let hasChanged = false;
   let isUnused = false;
@@ -59,14 +59,14 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     const counter = calledCounter(text);
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
-      const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE}`;
-      return { created, defect: defect('counters', `${counter}() reads the state of`, hint) };
+      const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE_HINT}`;
+      return { created, hazard: hazardOf('counters', `${counter}() reads the state of`, hint) };
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
   if (!isUnused) return { ...NONE, created };
-  return { created, defect: defect('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
+  return { created, hazard: hazardOf('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
 /** The error for SQL that leaves a pooled connection in a transaction. With `hasRun`, the client has rolled it back. */
@@ -75,23 +75,23 @@ export function leftOpen(
   hasRun: boolean,
 ): DqliteError {
   const message = `${statements[0]!.verb}: a transaction needs a single connection, but calls share a connection pool`;
-  const hint = `use transaction() or batch(), or ${RESERVE}`;
+  const hint = `use transaction() or batch(), or ${RESERVE_HINT}`;
   if (!hasRun) return new DqliteError('USAGE', message, { hint, sql });
   // Statements before the open transaction may have committed.
-  const isWhole = statements[0]!.kind === 'begin' && !statements.some(({ kind }) => ENDS.has(kind));
+  const isOneTransaction = statements[0]!.kind === 'begin' && !statements.some(({ kind }) => ENDING_KINDS.has(kind));
   return new DqliteError('USAGE', `${message}. The SQL left a transaction open, so it was rolled back`, {
     hint: `add COMMIT, or ${hint}`,
     sql,
-    committed: isWhole ? false : 'unknown',
+    committed: isOneTransaction ? false : 'unknown',
   });
 }
 
-const ENDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
+const ENDING_KINDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
 
-export const rejection = ({ message, hint }: Pick<Defect, 'message' | 'hint'>, sql: string): DqliteError =>
+export const poolHazardError = ({ message, hint }: Pick<PoolHazard, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });
 
-function defect(state: Defect['state'], what: string, hint: string): Defect {
+function hazardOf(state: PoolHazard['state'], what: string, hint: string): PoolHazard {
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 

@@ -7,7 +7,7 @@ import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from 
 import { checkCallOptions, type Settings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
 import type { Bound, Plan, Plans } from './plan.ts';
-import { Query, refusedQuery } from './query.ts';
+import { Query, rejectedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
 import { Statement } from './statement.ts';
@@ -53,7 +53,7 @@ export abstract class Executor {
         const bound = this.#plans.ofTemplate(strings, values);
         return this.#query<R>(bound.plan, bound.parameters, {});
       } catch (error) {
-        return refusedQuery<R>(error);
+        return rejectedQuery<R>(error);
       }
     },
   );
@@ -87,7 +87,7 @@ export abstract class Executor {
       const plan = this.#plans.of(sql);
       return this.#query(plan, plan.order(parameters), options);
     } catch (error) {
-      return refusedQuery(error);
+      return rejectedQuery(error);
     }
   }
 
@@ -200,8 +200,8 @@ export abstract class Executor {
   /** Frees the plan's prepared statements on the server. @internal */
   protected abstract finalize(plan: Plan): void;
 
-  /** Throws DqliteError USAGE for a statement that is not allowed here. `isPart` is true within a batch. @internal */
-  protected abstract checkPlan(plan: Plan, isPart?: boolean): void;
+  /** Throws DqliteError USAGE for a statement that is not allowed here. `isInBatch` is true within a batch. @internal */
+  protected abstract checkPlan(plan: Plan, isInBatch?: boolean): void;
 
   /** @internal */
   protected format(options: RowOptions): RowFormat {
@@ -225,8 +225,8 @@ export abstract class Executor {
       checkParameters(values, this.defaults.dateParameters);
       this.checkPlan(plan, true);
       if (plan.statements.length > 1 || plan.givesRows) {
-        const defect = plan.givesRows ? 'returns rows' : 'contains several statements';
-        throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${defect}`, {
+        const problem = plan.givesRows ? 'returns rows' : 'contains several statements';
+        throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${problem}`, {
           hint: plan.givesRows ? 'use transaction()' : 'pass each statement separately',
           sql,
         });

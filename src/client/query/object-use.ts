@@ -6,7 +6,7 @@
 import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 
 /** All names in this file are folded. */
-export interface SchemaObject {
+export interface ObjectName {
   /** `table`, `view`, `index` or `trigger`. */
   readonly type: string;
   readonly name: string;
@@ -16,9 +16,9 @@ export interface SchemaObject {
 
 export interface ObjectUse {
   /** The temporary object that the statement creates. */
-  readonly created: SchemaObject | undefined;
+  readonly created: ObjectName | undefined;
   /** The target of DROP. `start` and `end` enclose its name in the SQL, including IF EXISTS and the schema. */
-  readonly dropped: (SchemaObject & { readonly start: number; readonly end: number }) | undefined;
+  readonly dropped: (ObjectName & { readonly start: number; readonly end: number }) | undefined;
   /** The new name in ALTER TABLE ... RENAME TO. */
   readonly renamedTo: string | undefined;
   /** The table and view names that could resolve to a temporary object: unqualified names, and those in `temp`. */

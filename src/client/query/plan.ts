@@ -27,7 +27,7 @@ export class Plan {
   readonly bytes: Uint8Array;
   readonly statements: readonly StatementText[];
   /** Whether the script is a single transaction. */
-  readonly #isAtomic: boolean;
+  readonly #isOneTransaction: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
   readonly prepared: boolean;
   /**
@@ -55,7 +55,7 @@ export class Plan {
     this.bytes = encodeUtf8(keepsComments ? sql : sql.slice(0, end));
     this.statements = statements;
     this.prepared = prepared;
-    this.#isAtomic = isAtomic;
+    this.#isOneTransaction = isAtomic;
     this.altersConnection = statements.some(altersConnection);
     this.connectionUse = connectionUse(sql, statements);
     this.changesRows = statements.some(({ kind }) => kind === 'change');
@@ -70,7 +70,7 @@ export class Plan {
 
   /** Whether the SQL takes effect atomically. */
   get isSingle(): boolean {
-    return this.statements.length === 1 || this.#isAtomic;
+    return this.statements.length === 1 || this.#isOneTransaction;
   }
 
   /** Whether the SQL is read-only, and so always safe to retry. */
@@ -91,8 +91,8 @@ export class Plan {
       return parameters;
     }
     if (typeof parameters !== 'object' || parameters === null) {
-      const given = parameters === null ? 'null' : `a ${typeof parameters}`;
-      throw new DqliteError('USAGE', `parameters must be an array or an object, not ${given}`, {
+      const actual = parameters === null ? 'null' : `a ${typeof parameters}`;
+      throw new DqliteError('USAGE', `parameters must be an array or an object, not ${actual}`, {
         hint: 'pass an array such as [a, b], or an object of named parameters such as { a, b }',
         sql: this.sql,
       });
@@ -139,7 +139,7 @@ export interface Bound {
 /** How many plans are cached. */
 const MAX_PLANS = 500;
 /** Longer SQL strings are not cached, because they are rarely sent twice. */
-const MAX_KEPT_SQL = 10_000;
+const MAX_CACHED_SQL_LENGTH = 10_000;
 
 export class Plans {
   readonly #bySql = new Map<string, Plan>();
@@ -147,10 +147,10 @@ export class Plans {
   #byTemplate = new WeakMap<readonly string[], Plan>();
 
   of(sql: string): Plan {
-    const kept = this.#bySql.get(sql);
-    if (kept !== undefined) return kept;
+    const cached = this.#bySql.get(sql);
+    if (cached !== undefined) return cached;
     const plan = new Plan(sql);
-    if (sql.length > MAX_KEPT_SQL) return plan;
+    if (sql.length > MAX_CACHED_SQL_LENGTH) return plan;
     if (this.#bySql.size >= MAX_PLANS) {
       // Evict the oldest half. A Map iterates in insertion order.
       for (const key of [...this.#bySql.keys()].slice(0, MAX_PLANS / 2)) this.#bySql.delete(key);
@@ -161,8 +161,8 @@ export class Plans {
 
   /** Throws DqliteError USAGE. */
   ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): Bound {
-    const kept = this.#byTemplate.get(strings);
-    if (kept !== undefined && values.every(isParameter)) return { plan: kept, parameters: values as Parameter[] };
+    const cached = this.#byTemplate.get(strings);
+    if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
     const bound = this.ofFragment(buildFragment(strings, values));
     if (values.every(isParameter)) this.#byTemplate.set(strings, bound.plan);
     return bound;
@@ -191,7 +191,7 @@ function isParameter(value: TemplateValue): boolean {
 }
 
 /** RELEASE is absent, because it ends the transaction only if it names the savepoint that began it. */
-const AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionStatus>>> = {
+const STATUS_AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionStatus>>> = {
   begin: 'open',
   savepoint: 'open',
   rollbackTo: 'open',
@@ -205,7 +205,7 @@ export function impliedStatus(
   before: TransactionStatus | undefined,
   hasSucceeded: boolean,
 ): TransactionStatus | undefined {
-  if (lastControl !== undefined) return hasSucceeded ? AFTER_SUCCESS[lastControl] : undefined;
+  if (lastControl !== undefined) return hasSucceeded ? STATUS_AFTER_SUCCESS[lastControl] : undefined;
   // An error can end a transaction, but cannot begin one.
   return hasSucceeded || before === 'idle' ? before : undefined;
 }

@@ -104,10 +104,10 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 }
 
-const NOTHING: Bound = { plan: new Plan('BEGIN'), parameters: [] };
+const PLACEHOLDER: Bound = { plan: new Plan('BEGIN'), parameters: [] };
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
-export function refusedQuery<R>(error: unknown): Query<R> {
+export function rejectedQuery<R>(error: unknown): Query<R> {
   const fail = async (): Promise<never> => {
     throw error;
   };
@@ -116,7 +116,7 @@ export function refusedQuery<R>(error: unknown): Query<R> {
   };
   const runner: Runner = { collect: fail, iterate: () => new RowIterator(fail), live };
   // Embedding the query in a template throws the same error.
-  return Object.defineProperty(new Query<R>(runner, NOTHING, {}), 'sql', {
+  return Object.defineProperty(new Query<R>(runner, PLACEHOLDER, {}), 'sql', {
     get(): never {
       throw error;
     },

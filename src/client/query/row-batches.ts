@@ -35,42 +35,42 @@ export async function openBatches(
     throw error;
   }
   const unwatch = session.watch(stream, cancellation);
-  const over = async (): Promise<void> => {
+  const finish = async (): Promise<void> => {
     const end = await stream.ended;
     unwatch();
     cancellation.end();
-    const isLeft = stream.isStopped && cancellation.error === undefined;
-    if (end.kind !== 'done' && !isLeft) throw session.errorOf(bound.plan, end, cancellation);
+    const wasDropped = stream.isStopped && cancellation.error === undefined;
+    if (end.kind !== 'done' && !wasDropped) throw session.errorOf(bound.plan, end, cancellation);
     // All rows have arrived, but some are still unread.
     if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
   };
   await stream.begun();
-  if (stream.end !== undefined && !stream.hasRows) await over();
-  return { columns: stream.columns.map(({ name }) => name), batches: batches(stream, cancellation, over) };
+  if (stream.end !== undefined && !stream.hasRows) await finish();
+  return { columns: stream.columns.map(({ name }) => name), batches: batches(stream, cancellation, finish) };
 }
 
 async function* batches(
   stream: RowStream,
   cancellation: Cancellation,
-  over: () => Promise<void>,
+  finish: () => Promise<void>,
 ): AsyncGenerator<unknown[]> {
   try {
     for (;;) {
-      const rows = cancellation.error === undefined ? atHand(stream) : [];
+      const rows = cancellation.error === undefined ? takeBufferedRows(stream) : [];
       if (rows.length > 0) yield rows;
       else if (stream.end !== undefined) break;
       else await stream.more();
     }
-    await over();
+    await finish();
   } finally {
     if (stream.end === undefined) {
       stream.stop();
-      await over().catch(() => {});
+      await finish().catch(() => {});
     }
   }
 }
 
-function atHand(stream: RowStream): unknown[] {
+function takeBufferedRows(stream: RowStream): unknown[] {
   const rows: unknown[] = [];
   try {
     for (let row = stream.take(); row !== undefined; row = stream.take()) rows.push(row);

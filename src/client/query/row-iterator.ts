@@ -15,7 +15,7 @@ const DONE: IteratorResult<unknown> = { done: true, value: undefined };
 export class RowIterator implements AsyncIterableIterator<unknown> {
   readonly #open: () => Promise<OpenedStream>;
   #opened: OpenedStream | undefined = undefined;
-  #isOver = false;
+  #isDone = false;
   /** Serializes the calls that must wait for rows. */
   #tail: Promise<void> = Promise.resolve();
 
@@ -38,7 +38,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
 
   next(): Promise<IteratorResult<unknown>> {
     const opened = this.#opened;
-    if (opened !== undefined && !this.#isOver) {
+    if (opened !== undefined && !this.#isDone) {
       try {
         const value = opened.stream.take();
         if (value !== undefined) return Promise.resolve({ done: false, value });
@@ -46,15 +46,15 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
         return this.#failed(error);
       }
     }
-    return this.#inTurn();
+    return this.#nextInOrder();
   }
 
   /** Only the caller awaits the returned promise, so that V8 includes the caller in async stack traces. */
-  async #inTurn(): Promise<IteratorResult<unknown>> {
-    const before = this.#tail;
+  async #nextInOrder(): Promise<IteratorResult<unknown>> {
+    const previous = this.#tail;
     let leave!: () => void;
     this.#tail = new Promise<void>(resolve => (leave = resolve));
-    await before;
+    await previous;
     try {
       return await this.#next();
     } finally {
@@ -63,13 +63,13 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   }
 
   async #next(): Promise<IteratorResult<unknown>> {
-    if (this.#isOver) return DONE;
+    if (this.#isDone) return DONE;
     let opened = this.#opened;
     if (opened === undefined) {
       try {
         opened = this.#opened = await this.#open();
       } catch (error) {
-        this.#isOver = true;
+        this.#isDone = true;
         throw error;
       }
     }
@@ -85,7 +85,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
       if (stream.end !== undefined) break;
       await stream.more();
     }
-    this.#isOver = true;
+    this.#isDone = true;
     await opened.end();
     return DONE;
   }
@@ -100,12 +100,12 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   /** Called when the caller breaks out of the loop. Resolves when the connection is released. */
   async return(): Promise<IteratorResult<unknown>> {
     await this.#tail;
-    if (!this.#isOver) await this.#stop();
+    if (!this.#isDone) await this.#stop();
     return DONE;
   }
 
   async #stop(): Promise<void> {
-    this.#isOver = true;
+    this.#isDone = true;
     this.#opened?.stream.stop();
     await this.#opened?.end().catch(() => {});
   }

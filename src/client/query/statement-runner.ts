@@ -8,13 +8,13 @@ import type { Settings } from '../options.ts';
 import type { Pool } from '../pool/pool.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Retries } from '../pool/retries.ts';
-import type { SoleCaller } from '../pool/sole-caller.ts';
+import type { SingleCaller } from '../pool/single-caller.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
-import { ofKind } from '../transport/connection.ts';
-import { RetryElsewhere, withEffect } from '../transport/failure.ts';
+import { expectKind } from '../transport/connection.ts';
+import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
@@ -23,29 +23,29 @@ import type { Bound } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
-const QUICK_MS = 50;
-const QUICK_ROWS = 100;
+const FAST_READ_MS = 50;
+const FAST_READ_ROWS = 100;
 
-interface Parts {
+interface Deps {
   readonly settings: Settings;
   readonly clock: Clock;
   readonly channels: Channels;
   readonly pool: Pool;
   readonly retries: Retries;
-  readonly soleCaller: SoleCaller | undefined;
+  readonly singleCaller: SingleCaller | undefined;
   readonly replica: LocalReplica | undefined;
   readonly format: (options: QueryOptions) => RowFormat;
 }
 
 export class StatementRunner {
-  readonly #parts: Parts;
+  readonly #deps: Deps;
 
-  constructor(parts: Parts) {
-    this.#parts = parts;
+  constructor(deps: Deps) {
+    this.#deps = deps;
   }
 
   #cancellationOf({ signal, timeoutMs }: CallOptions): Cancellation | undefined {
-    return Cancellation.of(this.#parts.clock, signal, timeoutMs ?? this.#parts.settings.timeoutMs);
+    return Cancellation.of(this.#deps.clock, signal, timeoutMs ?? this.#deps.settings.timeoutMs);
   }
 
   async collect(bound: Bound, options: QueryOptions): Promise<Collected> {
@@ -53,7 +53,7 @@ export class StatementRunner {
     const run = (session: PooledSession, pool: Pool): Promise<Collected> =>
       this.#execute(session, pool, bound, options, cancellation);
     try {
-      return await this.#parts.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
+      return await this.#deps.retries.run(bound.plan, cancellation, run, undefined, options.after ?? undefined);
     } finally {
       cancellation?.end();
     }
@@ -67,17 +67,17 @@ export class StatementRunner {
     cancellation: Cancellation | undefined,
   ): Promise<Collected> {
     const { plan } = bound;
-    const { clock, channels, soleCaller, replica, format } = this.#parts;
+    const { clock, channels, singleCaller, replica, format } = this.#deps;
     const isTimed = plan.isRead && session.sharers === 0;
     const startMs = isTimed || channels.query.hasSubscribers ? clock.monotonicMs() : 0;
-    soleCaller?.admit(session, plan);
+    singleCaller?.admit(session, plan);
     let collected: Collected;
     try {
       collected = await session.execute(bound, format(options), cancellation);
       if (!session.isIdle && (await session.transactionStatus(cancellation)) !== 'idle') throw leftOpen(plan, true);
     } catch (error) {
       if (!plan.isRead) replica?.written(session, false);
-      if (plan.statements.length === 1) this.#checkLeftover(error);
+      if (plan.statements.length === 1) this.#retryOnParkedConnection(error);
       if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
       // Release the write lock before the caller sees the error.
       if (!session.isIdle) await session.rollback();
@@ -85,21 +85,21 @@ export class StatementRunner {
     }
     this.observe(session, plan, startMs, collected.rowCount, undefined);
     if (!plan.isRead) replica?.written(session, true);
-    if (isTimed) plan.isQuick = collected.rowCount <= QUICK_ROWS && clock.monotonicMs() - startMs < QUICK_MS;
+    if (isTimed) plan.isQuick = collected.rowCount <= FAST_READ_ROWS && clock.monotonicMs() - startMs < FAST_READ_MS;
     pool.release(session);
     return collected;
   }
 
   /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */
-  #checkLeftover(error: unknown): void {
-    if (this.#parts.replica === undefined && this.#parts.pool.restores(error)) throw new RetryElsewhere();
+  #retryOnParkedConnection(error: unknown): void {
+    if (this.#deps.replica === undefined && this.#deps.pool.restores(error)) throw new RetryElsewhere();
   }
 
   readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
-    const { query } = this.#parts.channels;
+    const { query } = this.#deps.channels;
     if (!query.hasSubscribers) return;
-    const durationMs = this.#parts.clock.monotonicMs() - startMs;
-    const { database } = this.#parts.settings;
+    const durationMs = this.#deps.clock.monotonicMs() - startMs;
+    const { database } = this.#deps.settings;
     const { address: server } = session;
     query.publish({ database, server, sql, durationMs, rowCount, ...(error === undefined ? {} : { error }) });
   };
@@ -109,7 +109,7 @@ export class StatementRunner {
     try {
       const open = (session: PooledSession, pool: Pool): Promise<OpenedStream> =>
         this.#openOn(session, pool, bound, options, cancellation);
-      return await this.#parts.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
+      return await this.#deps.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
     } catch (error) {
       cancellation?.end();
       throw error;
@@ -124,17 +124,17 @@ export class StatementRunner {
     cancellation: Cancellation | undefined,
   ): Promise<OpenedStream> {
     const { plan } = bound;
-    const { clock } = this.#parts;
+    const { clock } = this.#deps;
     const startMs = clock.monotonicMs();
-    this.#parts.soleCaller?.admit(session, plan);
-    const stream = await session.stream(bound, this.#parts.format(options), cancellation);
+    this.#deps.singleCaller?.admit(session, plan);
+    const stream = await session.stream(bound, this.#deps.format(options), cancellation);
     const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
     // Throw errors that precede the first row here, so that `Retries` can retry the query.
     await stream.begun();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
       const error = session.errorOf(plan, stream.end, cancellation);
-      this.#checkLeftover(error);
+      this.#retryOnParkedConnection(error);
       throw error;
     }
     const finish = async (): Promise<void> => {
@@ -154,15 +154,15 @@ export class StatementRunner {
   }
 
   /** Sends the leader a request without side effects. */
-  async askLeader<T>(question: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
+  async askLeader<T>(request: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
     const cancellation = this.#cancellationOf(options);
     try {
-      return await this.#parts.retries.run(BEGIN.plan, cancellation, async session => {
-        const stop = (error: DqliteError): void => session.connection.close(withEffect(error, { committed: false }));
+      return await this.#deps.retries.run(BEGIN.plan, cancellation, async session => {
+        const stop = (error: DqliteError): void => session.connection.close(withOutcome(error, { committed: false }));
         if (cancellation !== undefined) cancellation.handler = stop;
-        const answer = await question(session);
-        this.#parts.pool.release(session);
-        return answer;
+        const reply = await request(session);
+        this.#deps.pool.release(session);
+        return reply;
       });
     } finally {
       cancellation?.end();
@@ -171,9 +171,9 @@ export class StatementRunner {
 }
 
 /** Requests a read token from the leader. Rejects with DqliteError UNSUPPORTED for C dqlite and old versions. */
-export async function askToken({ connection, mayBeShared }: LeaderSession): Promise<string> {
+export async function requestToken({ connection, canShareReads }: LeaderSession): Promise<string> {
   // Older servers may never respond to an unknown request.
-  if (!mayBeShared) {
+  if (!canShareReads) {
     throw new DqliteError(
       'UNSUPPORTED',
       'the leader does not support read tokens: it runs C dqlite or an older version',
@@ -184,6 +184,6 @@ export async function askToken({ connection, mayBeShared }: LeaderSession): Prom
   }
   const leader = await connection.call({ kind: 'leader' });
   if (leader.kind !== 'server' || leader.id === 0n) throw new DqliteError('NOT_LEADER', 'the server reports no leader');
-  const { index } = ofKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
+  const { index } = expectKind('readIndex', await connection.call({ kind: 'readIndex', id: leader.id }));
   return formatToken(connection.clusterId, index);
 }

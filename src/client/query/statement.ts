@@ -2,7 +2,7 @@
 
 import { checkParameters } from '../values/parameters.ts';
 import { Plan, type Bound } from './plan.ts';
-import { Query, refusedQuery, type Runner } from './query.ts';
+import { Query, rejectedQuery, type Runner } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {
   CallOptions,
@@ -54,7 +54,7 @@ export class Statement<R> {
     try {
       return new Query(this.#runner, this.#bind(parameters), { ...this.#options, ...options });
     } catch (error) {
-      return refusedQuery(error);
+      return rejectedQuery(error);
     }
   }
 

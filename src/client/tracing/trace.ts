@@ -29,7 +29,7 @@ export interface Trace {
 }
 
 /** The SQL of a query, or the name of another operation. */
-export type Traced =
+export type TraceSubject =
   | 'TRANSACTION'
   | 'CONNECT'
   | { readonly sql: string; readonly statements: readonly StatementText[] };
@@ -42,19 +42,19 @@ export class CallTrace implements Trace {
   serverAddress: string | undefined = undefined;
   serverPort: number | undefined = undefined;
   error?: unknown;
-  readonly #about: Readonly<Record<string, string | number>>;
+  readonly #baseAttributes: Readonly<Record<string, string | number>>;
 
-  constructor(database: string, server: string | undefined, about: Traced) {
+  constructor(database: string, server: string | undefined, subject: TraceSubject) {
     this.database = database;
-    if (typeof about === 'string') {
-      this.name = `${about} ${database}`;
+    if (typeof subject === 'string') {
+      this.name = `${subject} ${database}`;
       this.query = undefined;
-      this.#about = { 'db.operation.name': about };
+      this.#baseAttributes = { 'db.operation.name': subject };
     } else {
-      this.#about = attributesOf(about);
-      const { [SUMMARY]: summary = `${about.statements[0]!.verb} ${database}` } = this.#about;
+      this.#baseAttributes = attributesOf(subject);
+      const { [SUMMARY]: summary = `${subject.statements[0]!.verb} ${database}` } = this.#baseAttributes;
       this.name = String(summary);
-      this.query = about.sql;
+      this.query = subject.sql;
     }
     if (server !== undefined) this.sentTo(server);
   }
@@ -70,7 +70,7 @@ export class CallTrace implements Trace {
     return {
       'db.system.name': 'sqlite',
       'db.namespace': database,
-      ...this.#about,
+      ...this.#baseAttributes,
       ...(serverAddress === undefined ? {} : { 'server.address': serverAddress }),
       ...(serverPort === undefined ? {} : { 'server.port': serverPort }),
       ...(error === undefined ? {} : attributesOfError(error)),
@@ -80,7 +80,7 @@ export class CallTrace implements Trace {
 
 const SUMMARY = 'db.query.summary';
 
-function attributesOf({ sql, statements }: Exclude<Traced, string>): Record<string, string | number> {
+function attributesOf({ sql, statements }: Exclude<TraceSubject, string>): Record<string, string | number> {
   const summary = summaryOf(sql);
   const count = statements.filter(statement => !isTransactionControl(statement)).length;
   return {

@@ -6,7 +6,7 @@
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
 import type { Bound } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
-import { CallTrace, type Traced } from './trace.ts';
+import { CallTrace, type TraceSubject } from './trace.ts';
 
 export class Traces {
   readonly #database: string;
@@ -37,13 +37,13 @@ export class Traces {
     let opening!: Promise<OpenedStream>;
     let succeed!: () => void;
     let fail!: (error: unknown) => void;
-    const life = new Promise<void>((resolve, reject) => {
+    const completion = new Promise<void>((resolve, reject) => {
       succeed = resolve;
       fail = reject;
     });
     const begin = (): Promise<void> => {
       opening = open({ ...bound, trace });
-      return life;
+      return completion;
     };
     this.#query.tracePromise(begin, trace).catch(() => {});
     try {
@@ -72,8 +72,8 @@ export class Traces {
     return this.#connect.hasSubscribers ? traced(this.#connect, this.#begin('CONNECT'), run) : run();
   }
 
-  #begin(about: Traced): CallTrace {
-    return new CallTrace(this.#database, this.#leader(), about);
+  #begin(subject: TraceSubject): CallTrace {
+    return new CallTrace(this.#database, this.#leader(), subject);
   }
 }
 

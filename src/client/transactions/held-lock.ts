@@ -11,17 +11,17 @@ export interface HeldLock {
 
 /** Acquires the lock. `onLease` receives the remaining lease time whenever the lease changes. */
 export function holdLock(client: Client, name: string, onLease?: (leftMs: number) => void): Promise<HeldLock> {
-  return new Promise((taken, refused) => {
+  return new Promise((resolve, reject) => {
     const work = (signal: AbortSignal): Promise<void> =>
       new Promise(end => {
         const release = (): Promise<void> => {
           end();
-          return over;
+          return finished;
         };
         if (onLease !== undefined) followLease(signal, onLease);
-        taken({ signal, release });
+        resolve({ signal, release });
       });
-    const over = client.lock(name, work);
-    over.catch(refused);
+    const finished = client.lock(name, work);
+    finished.catch(reject);
   });
 }

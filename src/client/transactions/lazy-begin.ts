@@ -5,9 +5,9 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
-import type { Patience, Retries } from '../pool/retries.ts';
+import type { WaitBudget, Retries } from '../pool/retries.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import { mayRunElsewhere } from '../transport/failure.ts';
+import { canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN } from '../transport/session.ts';
 
 export class LazyBegin {
@@ -15,12 +15,12 @@ export class LazyBegin {
   session: PooledSession;
   state: 'pending' | 'begun' | 'failed' = 'pending';
   readonly #retries: Retries;
-  readonly #patience: Patience;
+  readonly #budget: WaitBudget;
 
-  constructor(session: PooledSession, retries: Retries, patience: Patience) {
+  constructor(session: PooledSession, retries: Retries, budget: WaitBudget) {
     this.session = session;
     this.#retries = retries;
-    this.#patience = patience;
+    this.#budget = budget;
   }
 
   /** `send` must begin the transaction on its argument. If it fails and no transaction is open, so has the transaction. */
@@ -30,16 +30,16 @@ export class LazyBegin {
       try {
         return { result: await send(session) };
       } catch (thrown) {
-        const error = withoutEffect(thrown);
-        const isElsewhere = error instanceof DqliteError && mayRunElsewhere(error);
-        if (!isElsewhere && (await session.transactionStatus(cancellation)) === 'open') return { error };
+        const error = asUncommitted(thrown);
+        const needsAnotherServer = error instanceof DqliteError && canRetryOnAnotherServer(error);
+        if (!needsAnotherServer && (await session.transactionStatus(cancellation)) === 'open') return { error };
         session.trackTransaction(false);
         throw error;
       }
     };
     let outcome;
     try {
-      outcome = await this.#retries.run(BEGIN.plan, cancellation, attempt, this.#patience, undefined, this.session);
+      outcome = await this.#retries.run(BEGIN.plan, cancellation, attempt, this.#budget, undefined, this.session);
     } catch (error) {
       this.state = 'failed';
       throw error;
@@ -51,7 +51,7 @@ export class LazyBegin {
 }
 
 /** A statement in a transaction cannot have committed, so a lost leadership only means that the leader has changed. */
-function withoutEffect(error: unknown): unknown {
+function asUncommitted(error: unknown): unknown {
   if (!(error instanceof DqliteError) || error.code !== 'LEADERSHIP_LOST') return error;
   return new DqliteError('NOT_LEADER', error.message, { cause: error, committed: false });
 }

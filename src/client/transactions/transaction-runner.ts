@@ -5,17 +5,17 @@ import { SQLITE_BUSY_SNAPSHOT } from '../../base/lib/sqlite-codes.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { CallTrace } from '../tracing/trace.ts';
-import { Cancellation, orCancelled } from '../transport/cancellation.ts';
-import { isBusy, mayRunElsewhere } from '../transport/failure.ts';
+import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
+import { isBusy, canRetryOnAnotherServer } from '../transport/failure.ts';
 import { BEGIN } from '../transport/session.ts';
 import type { TransactionOptions } from '../types.ts';
 import { LazyBegin } from './lazy-begin.ts';
-import { Transaction, type ClientParts } from './transaction.ts';
+import { Transaction, type ClientContext } from './transaction.ts';
 
 const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 
 /** What a transaction needs from its client. */
-export interface TransactionOwner extends ClientParts {
+export interface TransactionContext extends ClientContext {
   readonly retries: Retries;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
   ended(session: PooledSession | undefined, startMs: number, failure: unknown): void;
@@ -26,7 +26,7 @@ type Attempt<T> =
   | { readonly isCommitted: false; readonly failure: unknown; readonly mayRetry: boolean; readonly needsLock: boolean };
 
 export async function runTransaction<T>(
-  owner: TransactionOwner,
+  owner: TransactionContext,
   work: (transaction: Transaction) => Promise<T>,
   options: TransactionOptions,
   trace: CallTrace | undefined,
@@ -36,7 +36,7 @@ export async function runTransaction<T>(
   if (!MODES.includes(mode)) throw new DqliteError('USAGE', `mode must be one of ${MODES.join(', ')}, not ${mode}`);
   const { clock } = owner.host;
   const cancellation = Cancellation.of(clock, signal, timeoutMs);
-  const patience = owner.retries.patience();
+  const budget = owner.retries.budget();
   const begin = async (session: PooledSession): Promise<PooledSession> => {
     if (mode !== 'lazy') await session.begin(mode, cancellation);
     return session;
@@ -45,9 +45,9 @@ export async function runTransaction<T>(
     for (let count = 1; ; count++) {
       const startMs = clock.monotonicMs();
       // BEGIN is always retried, because the function has not run yet.
-      const session = await owner.retries.run(BEGIN.plan, cancellation, begin, patience);
+      const session = await owner.retries.run(BEGIN.plan, cancellation, begin, budget);
       trace?.sentTo(session.address);
-      const lazy = mode === 'lazy' ? new LazyBegin(session, owner.retries, patience) : undefined;
+      const lazy = mode === 'lazy' ? new LazyBegin(session, owner.retries, budget) : undefined;
       const attempt = await runAttempt(new Transaction(owner, lazy ?? session, cancellation), lazy, work, cancellation);
       const last = lazy?.session ?? session;
       if (last !== session) trace?.sentTo(last.address);
@@ -76,9 +76,9 @@ async function runAttempt<T>(
 ): Promise<Attempt<T>> {
   const ids = transaction.session.provisionalIds;
   try {
-    const result = await orCancelled(work(transaction), cancellation, false);
+    const result = await raceCancellation(work(transaction), cancellation, false);
     // The callbacks of a statement that the function did not await may run after COMMIT is sent.
-    if (transaction.isBusy) ids?.keepAll();
+    if (transaction.isBusy) ids?.pinAll();
     await transaction.settled();
     transaction.close(undefined);
     await transaction.idle();
@@ -93,9 +93,9 @@ async function runAttempt<T>(
     if (isOpen) await session.rollback();
     // Any error is retryable if it may stem from a conflict that the callback caught, or from a deposed leader's stale
     // data. The ROLLBACK of an optimistic transaction detects the latter, because only a leader responds to it.
-    const isVoid = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.endedBy));
-    const needsLock = ids?.isExposed === true && (isConflict(failure) || isConflict(transaction.endedBy));
-    return { isCommitted: false, failure, mayRetry: isVoid || hadNoEffect(failure), needsLock };
+    const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
+    const needsLock = ids?.wasRead === true && (isConflict(failure) || isConflict(transaction.abortCause));
+    return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
   }
 }
 
@@ -107,5 +107,5 @@ function hadNoEffect(thrown: unknown): boolean {
   // An ORM that runs inside the transaction wraps the client's error in its own.
   const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
   if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
-  return isBusy(error) || mayRunElsewhere(error) || isConflict(error) || error.code === 'NO_LEADER';
+  return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error) || error.code === 'NO_LEADER';
 }

@@ -15,21 +15,21 @@ import type { OpenedStream } from '../query/row-iterator.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
-import { withEffect } from '../transport/failure.ts';
+import { withOutcome } from '../transport/failure.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import type { BatchStatement, CallOptions, ExecResult, QueryOptions } from '../types.ts';
 import type { Fragment } from '../values/fragment.ts';
-import { resultOf } from '../values/result.ts';
+import { combineResults } from '../values/result.ts';
 import { LazyBegin } from './lazy-begin.ts';
 
 /** How long the server may keep sending rows of a stopped stream before the client closes the connection. */
-const DRAIN_MS = 30_000;
+const DRAIN_TIMEOUT_MS = 30_000;
 
 /** Called after each statement. */
 export type Observer = (session: PooledSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
 
 /** The parts of a client that all its transactions share. */
-export interface ClientParts {
+export interface ClientContext {
   readonly plans: Plans;
   readonly defaults: Defaults;
   readonly host: ClientHost;
@@ -39,18 +39,18 @@ export interface ClientParts {
 }
 
 /** Serializes statements. If a statement is queued behind a stream, the stream's remaining rows are buffered. */
-class Line {
+class StatementQueue {
   #tail: Promise<unknown> = Promise.resolve();
   #waiting = 0;
   #stream: RowStream | undefined = undefined;
 
   async run<T>(work: () => Promise<T>): Promise<T> {
     this.#waiting++;
-    this.#stream?.spool();
-    const before = this.#tail;
+    this.#stream?.bufferRemainingRows();
+    const previous = this.#tail;
     let leave!: () => void;
     this.#tail = new Promise<void>(resolve => (leave = resolve));
-    await before;
+    await previous;
     this.#waiting--;
     try {
       return await work();
@@ -62,7 +62,7 @@ class Line {
   /** Registers the stream that currently occupies the connection. */
   streaming(stream: RowStream): void {
     this.#stream = stream;
-    if (this.#waiting > 0) stream.spool();
+    if (this.#waiting > 0) stream.bufferRemainingRows();
   }
 
   streamed(): void {
@@ -94,7 +94,7 @@ function errorOf(closed: DqliteError | Ended | undefined): DqliteError | undefin
   return new DqliteError('CLOSED', 'the transaction has ended', { cause: closed.cause });
 }
 
-function rolledBack(error: DqliteError): DqliteError {
+function rolledBackError(error: DqliteError): DqliteError {
   return new DqliteError(error.code, `the transaction was rolled back: ${error.message}`, {
     cause: error,
     committed: false,
@@ -103,11 +103,11 @@ function rolledBack(error: DqliteError): DqliteError {
 }
 
 export class Transaction extends Executor {
-  readonly #client: ClientParts;
+  readonly #client: ClientContext;
   readonly #start: PooledSession | LazyBegin;
   /** Set if the first statement begins the transaction. */
   readonly #lazy: LazyBegin | undefined;
-  readonly #line: Line;
+  readonly #queue: StatementQueue;
   readonly #depth: number;
   readonly #outer: Transaction | undefined;
   readonly #cancellation: Cancellation | undefined;
@@ -120,7 +120,7 @@ export class Transaction extends Executor {
 
   /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
-    client: ClientParts,
+    client: ClientContext,
     start: PooledSession | LazyBegin,
     cancellation: Cancellation | undefined,
     outer?: Transaction,
@@ -131,7 +131,7 @@ export class Transaction extends Executor {
     this.#lazy = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
     this.#outer = outer;
-    this.#line = outer === undefined ? new Line() : outer.#line;
+    this.#queue = outer === undefined ? new StatementQueue() : outer.#queue;
     this.#depth = outer === undefined ? 0 : outer.#depth + 1;
   }
 
@@ -160,7 +160,7 @@ export class Transaction extends Executor {
     const { host } = this.#client;
     const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      return await this.#line.run(() => this.#runNow(bound, options, own));
+      return await this.#queue.run(() => this.#runNow(bound, options, own));
     } finally {
       own?.end();
     }
@@ -188,13 +188,13 @@ export class Transaction extends Executor {
 
   /** Returns the transaction status after the statements that are running or queued. @internal */
   transactionStatus(): Promise<TransactionStatus> {
-    return this.#line.run(() => this.session.transactionStatus(this.#cancellation));
+    return this.#queue.run(() => this.session.transactionStatus(this.#cancellation));
   }
 
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
   protected async examine(error: unknown): Promise<void> {
     const state = this.#lazy?.state;
-    if (state === 'failed') this.#closed ??= error instanceof DqliteError ? rolledBack(error) : { cause: error };
+    if (state === 'failed') this.#closed ??= error instanceof DqliteError ? rolledBackError(error) : { cause: error };
     if (state === 'failed' || state === 'pending') return;
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
     if (this.session.isBroken) {
@@ -207,7 +207,7 @@ export class Transaction extends Executor {
         },
       );
     } else if ((await this.session.transactionStatus(this.#cancellation)) !== 'open') {
-      this.#closed ??= rolledBack(error);
+      this.#closed ??= rolledBackError(error);
     }
   }
 
@@ -217,14 +217,14 @@ export class Transaction extends Executor {
   }
 
   /** The error for new statements if this transaction or an enclosing one has ended or was canceled. */
-  get #refusal(): DqliteError | undefined {
+  get #closedError(): DqliteError | undefined {
     const outer = this.#outer;
-    return errorOf(this.#closed) ?? this.#cancellation?.error ?? (outer === undefined ? undefined : outer.#refusal);
+    return errorOf(this.#closed) ?? this.#cancellation?.error ?? (outer === undefined ? undefined : outer.#closedError);
   }
 
   #checkOpen(plan: Plan): void {
-    const error = this.#refusal;
-    if (error !== undefined) throw withEffect(error, { sql: plan.sql, committed: false });
+    const error = this.#closedError;
+    if (error !== undefined) throw withOutcome(error, { sql: plan.sql, committed: false });
   }
 
   /**
@@ -265,27 +265,29 @@ export class Transaction extends Executor {
     const cancellation = own ?? this.#cancellation;
     return new Promise((resolve, reject) => {
       // Other statements wait until the stream ends.
-      const over = this.#line.run(async () => {
+      const finished = this.#queue.run(async () => {
         let error: unknown;
         try {
           this.#checkOpen(bound.plan);
           const startMs = host.clock.monotonicMs();
-          if (this.#lazy?.state === 'pending') await this.#beginAlone(this.#lazy, cancellation);
+          if (this.#lazy?.state === 'pending') await this.#beginSeparately(this.#lazy, cancellation);
           const session = this.session;
           const stream = await session.stream(bound, this.format(options), cancellation);
-          this.#line.streaming(stream);
+          this.#queue.streaming(stream);
           const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
-          const end = (): Promise<void> => (stream.isStopped ? this.#drained(over) : over);
+          const end = (): Promise<void> => (stream.isStopped ? this.#waitForDrain(finished) : finished);
           resolve({ stream, end });
           const ended = await stream.ended;
           unwatch?.();
-          this.#line.streamed();
+          this.#queue.streamed();
           if (ended.kind !== 'done') {
-            const isLeft = ended.kind === 'stopped' && cancellation?.error === undefined;
-            error = isLeft ? stream.tooMuch : (stream.tooMuch ?? session.errorOf(bound.plan, ended, cancellation));
-            await this.examine(isLeft ? LEFT : error);
+            const wasDropped = ended.kind === 'stopped' && cancellation?.error === undefined;
+            error = wasDropped
+              ? stream.overflow
+              : (stream.overflow ?? session.errorOf(bound.plan, ended, cancellation));
+            await this.examine(wasDropped ? ABANDONED : error);
           } else {
-            error = stream.tooMuch;
+            error = stream.overflow;
           }
           observe(session, bound.plan, startMs, stream.rowCount, error);
         } finally {
@@ -293,13 +295,13 @@ export class Transaction extends Executor {
         }
         if (error !== undefined) throw error;
       });
-      over.catch(reject);
-      void this.#track(() => over).catch(() => {});
+      finished.catch(reject);
+      void this.#track(() => finished).catch(() => {});
     });
   }
 
   /** Begins a lazy transaction with a separate request, because a stream cannot be retried. */
-  async #beginAlone(lazy: LazyBegin, cancellation: Cancellation | undefined): Promise<void> {
+  async #beginSeparately(lazy: LazyBegin, cancellation: Cancellation | undefined): Promise<void> {
     try {
       await lazy.run(session => session.begin('immediate', cancellation), cancellation);
     } catch (error) {
@@ -321,7 +323,7 @@ export class Transaction extends Executor {
   async collectAll(statements: readonly Bound[], options: CallOptions): Promise<ExecResult> {
     const results: ExecResult[] = [];
     for (const bound of statements) results.push(await this.collect(bound, options));
-    return resultOf(results, this.defaults.integers);
+    return combineResults(results, this.defaults.integers);
   }
 
   /** Uses no savepoint, because an open one would reject the caller's concurrent statements. @internal */
@@ -348,7 +350,7 @@ export class Transaction extends Executor {
 
   async #nest<T>(inner: Transaction, name: string, work: (transaction: Transaction) => Promise<T>): Promise<T> {
     const run = (sql: string): Promise<unknown> =>
-      this.#line.run(() => this.#runNow({ plan: this.#client.plans.of(sql), parameters: [] }, {}, undefined));
+      this.#queue.run(() => this.#runNow({ plan: this.#client.plans.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
@@ -356,10 +358,10 @@ export class Transaction extends Executor {
       await inner.settled();
     } catch (error) {
       inner.close(error);
-      if (inner.#line.abandon()) await inner.#drained(inner.idle());
+      if (inner.#queue.abandon()) await inner.#waitForDrain(inner.idle());
       else await inner.idle();
-      this.#closed ??= inner.endedBy;
-      if (this.#refusal === undefined) {
+      this.#closed ??= inner.abortCause;
+      if (this.#closedError === undefined) {
         await run(`ROLLBACK TO ${name}`);
         await run(`RELEASE ${name}`);
       }
@@ -371,7 +373,7 @@ export class Transaction extends Executor {
   }
 
   /** The error that ended the transaction, if the server or the connection caused it. @internal */
-  get endedBy(): DqliteError | undefined {
+  get abortCause(): DqliteError | undefined {
     return this.#closed instanceof DqliteError ? this.#closed : undefined;
   }
 
@@ -383,9 +385,9 @@ export class Transaction extends Executor {
     const settle = async (): Promise<void> => {
       while (this.#running.size > 0) await Promise.all(this.#running);
     };
-    await (this.#line.abandon() ? this.#drained(settle()) : settle());
-    const error = this.#refusal;
-    if (error !== undefined) throw withEffect(error, { committed: false });
+    await (this.#queue.abandon() ? this.#waitForDrain(settle()) : settle());
+    const error = this.#closedError;
+    if (error !== undefined) throw withOutcome(error, { committed: false });
   }
 
   /** Rejects all further statements. @internal */
@@ -393,11 +395,11 @@ export class Transaction extends Executor {
     this.#closed ??= { cause };
   }
 
-  /** Waits up to `DRAIN_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
-  async #drained(over: Promise<void>): Promise<void> {
-    const timer = this.session.closeLater(DRAIN_MS);
+  /** Waits up to `DRAIN_TIMEOUT_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
+  async #waitForDrain(finished: Promise<void>): Promise<void> {
+    const timer = this.session.closeLater(DRAIN_TIMEOUT_MS);
     try {
-      await over;
+      await finished;
     } finally {
       timer.cancel();
     }
@@ -406,14 +408,14 @@ export class Transaction extends Executor {
   /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
-    const timer = this.#line.abandon() ? this.session.closeLater() : undefined;
+    const timer = this.#queue.abandon() ? this.session.closeLater() : undefined;
     await this.idle();
     timer?.cancel();
   }
 
   /** Resolves when no statement is running. @internal */
   idle(): Promise<void> {
-    return this.#line.idle();
+    return this.#queue.idle();
   }
 
   /** @internal */
@@ -433,14 +435,14 @@ export class Transaction extends Executor {
 }
 
 /** The caller broke out of a loop. Nothing failed, but the INTERRUPT may have rolled back the transaction. */
-const LEFT = new DqliteError('ABORTED', 'a row stream was not read to the end');
+const ABANDONED = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {
   readonly #release: () => Promise<void>;
   #isOpen = true;
 
   /** @internal */
-  constructor(client: ClientParts, session: PooledSession, release: () => Promise<void>) {
+  constructor(client: ClientContext, session: PooledSession, release: () => Promise<void>) {
     super(client, session, undefined);
     this.#release = release;
   }

@@ -7,7 +7,7 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, encodeRequest, responseType, type WireFailure, type Frame } from '../../protocol/wire/index.ts';
-import type { Receiver, ServerConnection } from './connection.ts';
+import type { Receiver, WireConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { lazyResult, withJson } from '../values/result.ts';
@@ -26,10 +26,10 @@ export type CallEnd =
   /** The connection broke. */
   | { readonly kind: 'broken'; readonly error: DqliteError };
 
-const OVERTAKEN: CallEnd = { kind: 'overtaken' };
+const BYPASSED: CallEnd = { kind: 'overtaken' };
 const DONE: CallEnd = { kind: 'done' };
 const STOPPED: CallEnd = { kind: 'stopped', tookEffect: false };
-const DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
+const ROWS_DROPPED: CallEnd = { kind: 'stopped', tookEffect: true };
 
 const NO_ROWIDS: readonly bigint[] = [];
 
@@ -49,11 +49,11 @@ export abstract class Call implements Receiver {
   /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
   #end: CallEnd | undefined = undefined;
   /** The connection on which INTERRUPT was sent, if any. */
-  #interrupted: ServerConnection | undefined = undefined;
+  #interrupted: WireConnection | undefined = undefined;
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
   #hasDropped = false;
   /** Called when the session can send the next statement. */
-  onOver: ((call: Call, end: CallEnd) => void) | undefined = undefined;
+  onEnd: ((call: Call, end: CallEnd) => void) | undefined = undefined;
   #resolve!: (end: CallEnd) => void;
   /** Resolves when the connection is ready for the next statement. */
   readonly ended: Promise<CallEnd> = new Promise<CallEnd>(resolve => {
@@ -70,7 +70,7 @@ export abstract class Call implements Receiver {
   protected abstract rowsArrived(frame: Frame): void;
 
   /** Called when the call ends. No more rows will arrive. */
-  protected over(end: CallEnd): void {
+  protected finished(end: CallEnd): void {
     this.#resolve(end);
   }
 
@@ -102,7 +102,7 @@ export abstract class Call implements Receiver {
   }
 
   /** Pipelines an INTERRUPT after the statement. */
-  interrupt(connection: ServerConnection): void {
+  interrupt(connection: WireConnection): void {
     if (this.#interrupted || this.#end !== undefined) return;
     this.#interrupted = connection;
     encodeRequest(connection.writer, { kind: 'interrupt', database: 0 });
@@ -120,8 +120,8 @@ export abstract class Call implements Receiver {
   /** Ends the call so that the caller can retry on another connection. The response will be discarded. */
   abandon(): void {
     if (this.#end !== undefined) return;
-    this.#end = OVERTAKEN;
-    this.over(OVERTAKEN);
+    this.#end = BYPASSED;
+    this.finished(BYPASSED);
   }
 
   message(frame: Frame): boolean {
@@ -132,11 +132,11 @@ export abstract class Call implements Receiver {
         const { isLast } = this.decoder;
         if (this.#end === undefined) {
           if (this.#interrupted && this.dropsWhenInterrupted) this.#hasDropped = true;
-          else this.#takeRows(frame);
+          else this.#handleRows(frame);
         }
         if (!isLast) return false;
         this.plan.shape = this.decoder.shape;
-        this.#takeAnswer(this.#end ?? (this.#hasDropped ? DROPPED : DONE));
+        this.#handleResponse(this.#end ?? (this.#hasDropped ? ROWS_DROPPED : DONE));
         return true;
       }
       case responseType.result: {
@@ -150,16 +150,16 @@ export abstract class Call implements Receiver {
         if (body.length > 16) {
           this.newRowids = Array.from({ length: body.length / 8 - 2 }, (_, i) => view.getBigInt64(16 + 8 * i, true));
         }
-        this.#takeAnswer(DONE);
+        this.#handleResponse(DONE);
         return true;
       }
       case responseType.failure:
-        this.#takeAnswer({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
+        this.#handleResponse({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
         return true;
       case responseType.empty:
         if (!this.#interrupted) break;
         // One EMPTY answers both the statement and the INTERRUPT.
-        this.#interrupted.withdrawLast();
+        this.#interrupted.removeLastReceiver();
         this.#finish(STOPPED);
         return true;
     }
@@ -171,7 +171,7 @@ export abstract class Call implements Receiver {
     else this.#finish({ kind: 'broken', error });
   }
 
-  #takeRows(frame: Frame): void {
+  #handleRows(frame: Frame): void {
     try {
       this.rowsArrived(frame);
     } catch (error) {
@@ -181,17 +181,17 @@ export abstract class Call implements Receiver {
     }
   }
 
-  #takeAnswer(end: CallEnd): void {
+  #handleResponse(end: CallEnd): void {
     if (this.#interrupted) this.#end = end;
     else this.#finish(end);
   }
 
   #finish(end: CallEnd): void {
     this.#end = end;
-    const onOver = this.onOver;
-    this.onOver = undefined;
-    onOver?.(this, end);
-    this.over(end);
+    const onEnd = this.onEnd;
+    this.onEnd = undefined;
+    onEnd?.(this, end);
+    this.finished(end);
   }
 }
 

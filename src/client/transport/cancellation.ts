@@ -2,7 +2,7 @@
 
 import type { Clock, Timer } from '../../base/host/types.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
-import { withEffect } from './failure.ts';
+import { withOutcome } from './failure.ts';
 
 export class Cancellation {
   readonly #signal: AbortSignal | undefined;
@@ -23,9 +23,9 @@ export class Cancellation {
       this.#timer = undefined;
       return;
     }
-    signal?.addEventListener('abort', this.#aborted, { once: true });
-    const late = (): void => this.#cancel(new DqliteError('TIMEOUT', `timed out after ${timeoutMs} ms`));
-    this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, late, true);
+    signal?.addEventListener('abort', this.#onAbort, { once: true });
+    const onTimeout = (): void => this.#cancel(new DqliteError('TIMEOUT', `timed out after ${timeoutMs} ms`));
+    this.#timer = timeoutMs === 0 ? undefined : clock.setTimer(timeoutMs, onTimeout, true);
   }
 
   /** The cancellation error, once the call is canceled. */
@@ -45,7 +45,7 @@ export class Cancellation {
   }
 
   /** Registers a second callback, which is independent of `handler`. */
-  onceCancelled(action: (error: DqliteError) => void): void {
+  onCancel(action: (error: DqliteError) => void): void {
     if (this.#error !== undefined) action(this.#error);
     else this.#action = action;
   }
@@ -54,10 +54,10 @@ export class Cancellation {
   end(): void {
     this.#handler = undefined;
     this.#timer?.cancel();
-    this.#signal?.removeEventListener('abort', this.#aborted);
+    this.#signal?.removeEventListener('abort', this.#onAbort);
   }
 
-  readonly #aborted = (): void => this.#cancel(abortError(this.#signal!));
+  readonly #onAbort = (): void => this.#cancel(abortError(this.#signal!));
 
   #cancel(error: DqliteError): void {
     if (this.#error !== undefined) return;
@@ -71,14 +71,14 @@ export class Cancellation {
  * Settles like the work, or rejects with the cancellation's error, whichever comes first. The work itself continues.
  * `committed` is copied to that error.
  */
-export function orCancelled<T>(
+export function raceCancellation<T>(
   work: Promise<T>,
   cancellation: Cancellation | undefined,
   committed?: false,
 ): Promise<T> {
   if (cancellation === undefined) return work;
   const cancelled = new Promise<never>((_resolve, reject) => {
-    cancellation.onceCancelled(error => reject(withEffect(error, { committed })));
+    cancellation.onCancel(error => reject(withOutcome(error, { committed })));
   });
   return Promise.race([work, cancelled]);
 }

@@ -21,13 +21,13 @@ import {
 } from '../../protocol/wire/index.ts';
 import { failureError } from './failure.ts';
 
-export type Answer = Exclude<WireResponse, { kind: 'failure' }>;
-export type AnswerOf<Kind> = Extract<Answer, { kind: Kind }>;
+export type WireReply = Exclude<WireResponse, { kind: 'failure' }>;
+export type ReplyOf<Kind> = Extract<WireReply, { kind: Kind }>;
 
 /** Returns the response if it has the expected kind. Otherwise throws DqliteError PROTOCOL. */
-export function ofKind<Kind extends Answer['kind']>(kind: Kind, answer: Answer): AnswerOf<Kind> {
-  if (answer.kind === kind) return answer as AnswerOf<Kind>;
-  throw new DqliteError('PROTOCOL', `the server sent a response of type "${answer.kind}" instead of "${kind}"`);
+export function expectKind<Kind extends WireReply['kind']>(kind: Kind, reply: WireReply): ReplyOf<Kind> {
+  if (reply.kind === kind) return reply as ReplyOf<Kind>;
+  throw new DqliteError('PROTOCOL', `the server sent a response of type "${reply.kind}" instead of "${kind}"`);
 }
 
 /** Receives the messages of one response. */
@@ -48,7 +48,7 @@ export interface RawReceiver {
 /** The maximum message size. It is large because a dump is a single message. */
 const MAX_RESPONSE_BYTES = 2 ** 32;
 
-export class ServerConnection implements ConnectionHandlers {
+export class WireConnection implements ConnectionHandlers {
   /** The address that was dialed. */
   readonly address: string;
   /** The server's address in its cluster. It differs from `address` behind a published port or a tunnel. */
@@ -60,7 +60,7 @@ export class ServerConnection implements ConnectionHandlers {
   /** Whether the server accepts change feeds and live queries on channels. */
   streamsOnChannels = false;
   /** The connection that owns the socket: this one, unless it is a channel. */
-  readonly socket: ServerConnection;
+  readonly socket: WireConnection;
   #multiplexer: Multiplexer | undefined = undefined;
   /** The buffer for the next request, which `submit` sends. */
   readonly writer: Writer = new Writer();
@@ -75,15 +75,15 @@ export class ServerConnection implements ConnectionHandlers {
   /** Called once, when the connection breaks or is closed. */
   onBroken: (() => void) | undefined = undefined;
 
-  private constructor(address: string, socket?: ServerConnection) {
+  private constructor(address: string, socket?: WireConnection) {
     this.address = this.memberAddress = address;
     this.socket = socket ?? this;
   }
 
   /** Connects and sends the protocol version. Rejects with DqliteError CONNECTION. */
-  static async open(net: Net, address: string, timeoutMs: number): Promise<ServerConnection> {
+  static async open(net: Net, address: string, timeoutMs: number): Promise<WireConnection> {
     const attach = await net.connect(address, timeoutMs);
-    return new ServerConnection(address).#start(attach);
+    return new WireConnection(address).#start(attach);
   }
 
   #start(attach: (handlers: ConnectionHandlers) => Connection): this {
@@ -97,7 +97,7 @@ export class ServerConnection implements ConnectionHandlers {
    * Turns this connection into a socket for channels, and returns the first channel without waiting for the server. The
    * connection must not be broken, and must send no further requests. It closes with its last channel.
    */
-  multiplex(clock: Clock): ServerConnection {
+  multiplex(clock: Clock): WireConnection {
     const multiplexer = new Multiplexer(this.#connection!, clock);
     const frames: RawReceiver = {
       received: bytes => multiplexer.received(bytes),
@@ -109,7 +109,7 @@ export class ServerConnection implements ConnectionHandlers {
     this.submit({
       message: frame => {
         if (frame.type === responseType.empty) this.#rawReceiver = frames;
-        else this.#refused(frame);
+        else this.#handleUnsolicited(frame);
         return true;
       },
       broken: frames.broken,
@@ -118,17 +118,17 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Returns a new channel, or undefined if this is not an open multiplexed socket. */
-  openChannel(): ServerConnection | undefined {
+  openChannel(): WireConnection | undefined {
     const multiplexer = this.#multiplexer;
     if (multiplexer?.canOpen !== true) return undefined;
-    const channel = new ServerConnection(this.address, this);
+    const channel = new WireConnection(this.address, this);
     channel.memberAddress = this.memberAddress;
     channel.clusterId = this.clusterId;
     return channel.#start(handlers => multiplexer.open(handlers));
   }
 
   /** Whether a response is pending and the connection is not paused. */
-  get awaitsAnswer(): boolean {
+  get awaitsResponse(): boolean {
     return this.#receivers.length > 0 && !this.#isPaused && this.#error === undefined;
   }
 
@@ -143,7 +143,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose response is one message. Rejects with DqliteError for a FAILURE or a broken connection. */
-  call(request: WireRequest): Promise<Answer> {
+  call(request: WireRequest): Promise<WireReply> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) throw this.#error;
       try {
@@ -165,7 +165,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Like `call`, but closes the connection if there is no response within `limitMs`. */
-  async callWithin(clock: Clock, limitMs: number, request: WireRequest): Promise<Answer> {
+  async callWithin(clock: Clock, limitMs: number, request: WireRequest): Promise<WireReply> {
     const timer = this.closeAfter(clock, limitMs);
     try {
       return await this.call(request);
@@ -186,7 +186,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Sends a request whose response may not fit in memory. No other request may be pending. */
-  divert(request: WireRequest, receiver: RawReceiver): void {
+  streamResponse(request: WireRequest, receiver: RawReceiver): void {
     assert(this.#receivers.length === 0, 'no other request waits for its answer');
     if (this.#error !== undefined) throw this.#error;
     encodeRequest(this.writer, request);
@@ -201,7 +201,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** Removes the most recently submitted receiver, because its request gets no separate response. */
-  withdrawLast(): void {
+  removeLastReceiver(): void {
     this.#receivers.pop();
   }
 
@@ -220,7 +220,7 @@ export class ServerConnection implements ConnectionHandlers {
 
   close(error?: DqliteError): void {
     if (this.#error === undefined) {
-      this.#break(error ?? new DqliteError('CLOSED', `the connection to ${this.address} was closed`));
+      this.#markBroken(error ?? new DqliteError('CLOSED', `the connection to ${this.address} was closed`));
     }
     this.#connection!.destroy();
   }
@@ -235,18 +235,18 @@ export class ServerConnection implements ConnectionHandlers {
     if (this.#error !== undefined) return;
     if (this.#rawReceiver !== undefined) return this.#rawReceiver.received(bytes);
     this.#parser.push(bytes);
-    this.#takeMessages(bytes);
+    this.#dispatchMessages(bytes);
     // The response to MULTIPLEX may be followed by frames.
     if (this.#multiplexer !== undefined && this.#receivers.length === 0)
       this.#multiplexer.received(this.#parser.rest());
   }
 
   /** `bytes` are the ones that have just arrived. */
-  #takeMessages(bytes: Uint8Array): void {
+  #dispatchMessages(bytes: Uint8Array): void {
     try {
       for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
         const receiver = this.#receivers.peek();
-        if (receiver === undefined) return this.#refused(frame);
+        if (receiver === undefined) return this.#handleUnsolicited(frame);
         if (receiver.message(frame)) this.#receivers.shift();
         if (this.#multiplexer !== undefined && this.#receivers.length === 0) return;
       }
@@ -259,7 +259,7 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   /** A server that is shutting down sends an unsolicited FAILURE and closes the connection. */
-  #refused({ type, schema, body }: Frame): void {
+  #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);
     this.close(failureError(response, undefined));
@@ -274,10 +274,10 @@ export class ServerConnection implements ConnectionHandlers {
   }
 
   closed(error: Error | undefined): void {
-    this.#break(new DqliteError('CONNECTION', `the connection to ${this.address} was lost`, { cause: error }));
+    this.#markBroken(new DqliteError('CONNECTION', `the connection to ${this.address} was lost`, { cause: error }));
   }
 
-  #break(error: DqliteError): void {
+  #markBroken(error: DqliteError): void {
     if (this.#error !== undefined) return;
     this.#error = error;
     for (const receiver of this.#receivers.drain()) receiver.broken(error);
@@ -290,14 +290,14 @@ export class ServerConnection implements ConnectionHandlers {
  * Resolves with whether the server grants a feature. Ask before sending the feature's requests, because C dqlite 1.11.1
  * never responds to an unknown request (wire spec section 1.5).
  */
-export async function hasFeature(connection: ServerConnection, wanted: number): Promise<boolean> {
+export async function hasFeature(connection: WireConnection, wanted: number): Promise<boolean> {
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted });
   return welcome.kind === 'welcome' && ((welcome.features ?? 0) & wanted) !== 0;
 }
 
 /** Like `hasFeature`, but also requests optional features and records the server's cluster id. */
-export async function grants(connection: ServerConnection, wanted: number, wishes = 0): Promise<boolean> {
-  const features = wanted | wishes | feature.clusterId;
+export async function grants(connection: WireConnection, wanted: number, extras = 0): Promise<boolean> {
+  const features = wanted | extras | feature.clusterId;
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });
   if (welcome.kind !== 'welcome') return false;
   connection.clusterId = welcome.cluster;
@@ -305,4 +305,4 @@ export async function grants(connection: ServerConnection, wanted: number, wishe
 }
 
 /** Resolves with whether the server has change feeds. */
-export const hasFeeds = (connection: ServerConnection): Promise<boolean> => grants(connection, feature.watch);
+export const hasFeeds = (connection: WireConnection): Promise<boolean> => grants(connection, feature.watch);

@@ -28,7 +28,7 @@ import {
 import type { WireFailure } from '../../protocol/wire/index.ts';
 
 /** The statement that failed. */
-export interface Sent {
+export interface SentStatement {
   readonly sql: string;
   /** The statement changes nothing. */
   readonly isRead: boolean;
@@ -37,7 +37,7 @@ export interface Sent {
   /** A later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
-  readonly statesKeptRows: boolean;
+  readonly reportsKeptRows: boolean;
 }
 
 function errorCode({ code, message }: WireFailure): ErrorCode {
@@ -68,7 +68,7 @@ const FROZEN_HINT =
   'if it has moved, connect to its new cluster. Otherwise an administrator can run: dqlite-node cluster unfreeze DATABASE';
 
 /** The `admin` permission is cluster-wide, so it is granted without a database name. */
-function noRightHint(message: string): string {
+function missingPermissionHint(message: string): string {
   const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
 }
@@ -112,11 +112,11 @@ function requestHint({ code, message }: WireFailure): string | undefined {
 }
 
 /** Codes that servers also send when they do not know whether a write was committed. */
-const UNCLEAR = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
+const AMBIGUOUS_CODES = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
 
 /**
  * With OR FAIL, SQLite keeps the changes that a statement made before it violated a constraint. Servers without
- * `statesKeptRows` do not report this, so the client inspects the SQL. This misses FAIL clauses in the schema.
+ * `reportsKeptRows` do not report this, so the client inspects the SQL. This misses FAIL clauses in the schema.
  */
 const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
 
@@ -124,26 +124,26 @@ const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
  * Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined
  * for reads.
  */
-export function committedAfter(sent: Sent, failure: WireFailure | undefined): false | 'unknown' | undefined {
+export function committedAfter(sent: SentStatement, failure: WireFailure | undefined): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
   if (failure === undefined || !sent.isSingle) return 'unknown';
   const code = errorCode(failure);
   if (code === 'NOT_LEADER') return false;
   if (failure.keptRows === true) return 'unknown';
-  const mayKeepRows = !sent.statesKeptRows && (failure.code & 0xff) === SQLITE_CONSTRAINT;
+  const mayKeepRows = !sent.reportsKeptRows && (failure.code & 0xff) === SQLITE_CONSTRAINT;
   if (mayKeepRows && KEEPS_ROWS.test(sent.sql)) return 'unknown';
-  return code === 'LEADERSHIP_LOST' || UNCLEAR.has(failure.code & 0xff) ? 'unknown' : false;
+  return code === 'LEADERSHIP_LOST' || AMBIGUOUS_CODES.has(failure.code & 0xff) ? 'unknown' : false;
 }
 
 /** An upper bound on the client's own stack frames between the application and an error. */
-const OWN_FRAMES = 20;
+const CLIENT_STACK_FRAMES = 20;
 
 /** Returns an error whose stack trace reaches the application. By default, V8 records only ten frames. */
-function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorOptions): DqliteError {
+function errorWithDeepStack(code: ErrorCode, message: string, options: DqliteErrorOptions): DqliteError {
   const { stackTraceLimit } = Error;
   // Use `Reflect.set`, because the application may have frozen `Error`.
-  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit + OWN_FRAMES);
+  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit + CLIENT_STACK_FRAMES);
   try {
     return new DqliteError(code, message, options);
   } finally {
@@ -151,9 +151,9 @@ function errorForProgram(code: ErrorCode, message: string, options: DqliteErrorO
   }
 }
 
-function hintFor(failure: WireFailure, code: ErrorCode, sent: Sent | undefined): string | undefined {
+function hintFor(failure: WireFailure, code: ErrorCode, sent: SentStatement | undefined): string | undefined {
   if (failure.keptRows === true) return KEPT_ROWS_HINT;
-  if (failure.code === SQLITE_PERM) return noRightHint(failure.message);
+  if (failure.code === SQLITE_PERM) return missingPermissionHint(failure.message);
   if (failure.code === SQLITE_READONLY_FROZEN) return FROZEN_HINT;
   if (failure.message === TOO_SLOW) return TOO_SLOW_HINT;
   if (failure.code === SQLITE_BUSY && failure.message.includes(' in a queue')) return QUEUE_HINT;
@@ -162,9 +162,9 @@ function hintFor(failure: WireFailure, code: ErrorCode, sent: Sent | undefined):
 }
 
 /** Returns a FAILURE as an error. `sent` is undefined for requests without SQL. */
-export function failureError(failure: WireFailure, sent: Sent | undefined): DqliteError {
+export function failureError(failure: WireFailure, sent: SentStatement | undefined): DqliteError {
   const code = errorCode(failure);
-  return errorForProgram(code, failure.message, {
+  return errorWithDeepStack(code, failure.message, {
     sqliteCode: failure.code,
     hint: hintFor(failure, code, sent),
     committed: sent === undefined ? undefined : committedAfter(sent, failure),
@@ -189,17 +189,17 @@ export function isBusy(error: DqliteError): boolean {
  * Whether a statement can be retried on another server: it had no effect, because its server was not the leader or the
  * connection broke.
  */
-export function mayRunElsewhere(error: DqliteError): boolean {
+export function canRetryOnAnotherServer(error: DqliteError): boolean {
   return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
 }
 
 /** Returns a copy of the error with the given `sql` and `committed`. */
-export function withEffect(
+export function withOutcome(
   { code, message, sqliteCode, hint, cause }: DqliteError,
-  effect: { readonly sql?: string; readonly committed: boolean | 'unknown' | undefined },
+  outcome: { readonly sql?: string; readonly committed: boolean | 'unknown' | undefined },
 ): DqliteError {
-  const { sql, committed } = effect;
-  return errorForProgram(code, message, {
+  const { sql, committed } = outcome;
+  return errorWithDeepStack(code, message, {
     hint:
       committed === 'unknown' ? 'the write may or may not have been committed: read the data back to find out' : hint,
     committed,
@@ -210,6 +210,6 @@ export function withEffect(
 }
 
 /** Returns the error for a statement that was not sent. */
-export function notRun(error: DqliteError, { sql, isRead }: Pick<Sent, 'sql' | 'isRead'>): DqliteError {
-  return withEffect(error, { sql, committed: isRead ? undefined : false });
+export function notSent(error: DqliteError, { sql, isRead }: Pick<SentStatement, 'sql' | 'isRead'>): DqliteError {
+  return withOutcome(error, { sql, committed: isRead ? undefined : false });
 }

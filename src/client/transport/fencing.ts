@@ -6,7 +6,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
 import { feature } from '../../protocol/wire/index.ts';
 import type { ConnectOptions } from '../types.ts';
-import { hasFeature, type ServerConnection } from './connection.ts';
+import { hasFeature, type WireConnection } from './connection.ts';
 
 export type Fencing = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 
@@ -18,7 +18,7 @@ export function fencingOptions(env: Environment): Fencing {
 }
 
 /** Rejects with DqliteError UNSUPPORTED unless the server answers EPOCH and LEASE. */
-export async function requireFencing(connection: ServerConnection): Promise<void> {
+export async function requireFencing(connection: WireConnection): Promise<void> {
   if (await hasFeature(connection, feature.fencing)) return;
   throw new DqliteError(
     'UNSUPPORTED',
@@ -28,11 +28,11 @@ export async function requireFencing(connection: ServerConnection): Promise<void
 }
 
 /** Must be called before the connection negotiates its features and opens a database. */
-export async function stateEpoch(connection: ServerConnection, epoch: string): Promise<void> {
+export async function sendEpoch(connection: WireConnection, epoch: string): Promise<void> {
   await requireFencing(connection);
   await connection.call({ kind: 'epoch', epoch });
 }
 
-export function noteFenced({ onFenced }: Fencing, error: unknown): void {
+export function notifyIfFenced({ onFenced }: Fencing, error: unknown): void {
   if (error instanceof DqliteError && error.sqliteCode === SQLITE_PERM_FENCED) onFenced?.(error);
 }

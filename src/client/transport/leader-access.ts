@@ -3,7 +3,7 @@
 import type { ClientHost } from '../host.ts';
 import { Cluster, type ClusterSettings } from '../admin/cluster.ts';
 import { NodeSockets } from '../databases/node-sockets.ts';
-import type { ServerConnection } from './connection.ts';
+import type { WireConnection } from './connection.ts';
 import { clientChannels } from '../tracing/events.ts';
 import { LeaderFinder } from './leader.ts';
 import { checkServers } from '../options.ts';
@@ -11,7 +11,7 @@ import { LeaderSession } from './session.ts';
 
 const CONNECT_MS = 5000;
 /** A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
-const WAIT = { acquireTimeoutMs: 10_000, endsInSilence: true };
+const WAIT = { acquireTimeoutMs: 10_000, failsIfAllUnreachable: true };
 
 export class LeaderAccess {
   readonly cluster: Cluster;
@@ -56,12 +56,12 @@ export class LeaderAccess {
   }
 
   /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
-  connect(): Promise<ServerConnection> {
+  connect(): Promise<WireConnection> {
     return this.#finder.retry(WAIT, () => this.#finder.connect());
   }
 
   /** Like `connect`, but connections that are open at the same time share a socket. */
-  openChannel(): Promise<ServerConnection> {
+  openChannel(): Promise<WireConnection> {
     const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, CONNECT_MS));
     return this.#finder.retry(WAIT, () => sockets.connect());
   }

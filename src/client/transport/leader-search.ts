@@ -5,21 +5,21 @@ import type { Clock } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
-import type { ServerConnection } from './connection.ts';
+import type { WireConnection } from './connection.ts';
 
 /** A server's response. `leader` is empty if it knows of no leader. `connection` is set if it is the leader. */
-export interface LeaderAnswer {
+export interface LeaderReply {
   readonly leader: string;
   /** Whether the server has not joined a cluster yet. */
   readonly isNew?: boolean;
   /** The other servers to ask, if this one names no leader. */
   readonly members?: readonly string[] | undefined;
   readonly clusterId?: string | undefined;
-  readonly connection?: ServerConnection;
+  readonly connection?: WireConnection;
 }
 
 /** The latest response from each address, or undefined while the first is pending. */
-type Answers = ReadonlyMap<string, LeaderAnswer | Error | undefined>;
+type Replies = ReadonlyMap<string, LeaderReply | Error | undefined>;
 
 const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
 /**
@@ -39,49 +39,49 @@ const MAX_SERVERS = 50;
 export function searchLeader(
   clock: Clock,
   servers: Iterable<string>,
-  ask: (address: string) => Promise<LeaderAnswer>,
+  ask: (address: string) => Promise<LeaderReply>,
   serversAt: ClientHost['serversAt'] = () => undefined,
-): Promise<ServerConnection> {
+): Promise<WireConnection> {
   return new Promise((resolve, reject) => {
-    const answers = new Map<string, LeaderAnswer | Error | undefined>();
-    const silent = new Set<string>();
+    const replies = new Map<string, LeaderReply | Error | undefined>();
+    const pending = new Set<string>();
     let named = 0;
-    let isOver = false;
+    let isDone = false;
 
     /** `listedBy` is the cluster whose member list has the address. Another cluster may have taken it over. */
     const poll = async (address: string, listedBy?: string): Promise<void> => {
-      answers.set(address, undefined);
-      silent.add(address);
-      for (let attempt = 0; !isOver; attempt++) {
-        const answer = await ask(address)
-          .then(found => ofCluster(found, listedBy))
+      replies.set(address, undefined);
+      pending.add(address);
+      for (let attempt = 0; !isDone; attempt++) {
+        const reply = await ask(address)
+          .then(found => checkClusterId(found, listedBy))
           .catch((error: unknown) => (error instanceof Error ? error : new Error(String(error))));
-        answers.set(address, answer);
-        if (!(answer instanceof Error)) {
-          const { leader, connection, clusterId, members = [] } = answer;
+        replies.set(address, reply);
+        if (!(reply instanceof Error)) {
+          const { leader, connection, clusterId, members = [] } = reply;
           if (connection !== undefined) {
-            if (isOver) return connection.close();
-            isOver = true;
+            if (isDone) return connection.close();
+            isDone = true;
             return resolve(connection);
           }
-          if (leader !== '' && !answers.has(leader) && ++named <= MAX_NAMED) void poll(leader);
+          if (leader !== '' && !replies.has(leader) && ++named <= MAX_NAMED) void poll(leader);
           for (const member of members)
-            if (!isOver && !answers.has(member) && answers.size < MAX_SERVERS) void poll(member, clusterId);
+            if (!isDone && !replies.has(member) && replies.size < MAX_SERVERS) void poll(member, clusterId);
         }
-        silent.delete(address);
-        if (silent.size === 0 && !isOver) {
-          isOver = true;
-          reject(noLeader(answers));
+        pending.delete(address);
+        if (pending.size === 0 && !isDone) {
+          isDone = true;
+          reject(noLeaderError(replies));
         }
-        if (!isOver) await sleep(clock, delayOf(BACKOFF, attempt), true);
+        if (!isDone) await sleep(clock, delayOf(BACKOFF, attempt), true);
       }
     };
 
     /** Polls every address of a DNS name. The search cannot fail while the name is being resolved. */
     const pollAll = async (name: string, resolving: Promise<readonly string[]>): Promise<void> => {
-      silent.add(name);
-      for (const address of await resolving) if (!answers.has(address)) void poll(address);
-      if (!answers.has(name)) silent.delete(name);
+      pending.add(name);
+      for (const address of await resolving) if (!replies.has(address)) void poll(address);
+      if (!replies.has(name)) pending.delete(name);
     };
 
     for (const address of servers) {
@@ -92,18 +92,18 @@ export function searchLeader(
   });
 }
 
-function ofCluster(answer: LeaderAnswer, expected: string | undefined): LeaderAnswer {
-  const { clusterId, connection } = answer;
-  if (expected === undefined || clusterId === undefined || clusterId === expected) return answer;
+function checkClusterId(reply: LeaderReply, expected: string | undefined): LeaderReply {
+  const { clusterId, connection } = reply;
+  if (expected === undefined || clusterId === undefined || clusterId === expected) return reply;
   connection?.close();
   throw new DqliteError('CONFIGURATION', `belongs to cluster ${clusterId}, but is listed as a member of ${expected}`);
 }
 
-function noLeader(answers: Answers): DqliteError {
-  const list = [...answers].map(([address, answer]) => describe(address, answer)).join('; ');
-  for (const [address, answer] of answers) {
-    if (answer === undefined || answer instanceof Error || !(answers.get(answer.leader) instanceof Error)) continue;
-    const { leader } = answer;
+function noLeaderError(replies: Replies): DqliteError {
+  const list = [...replies].map(([address, reply]) => describe(address, reply)).join('; ');
+  for (const [address, reply] of replies) {
+    if (reply === undefined || reply instanceof Error || !(replies.get(reply.leader) instanceof Error)) continue;
+    const { leader } = reply;
     return new DqliteError('NO_LEADER', `the leader, ${leader}, cannot be reached: ${list}`, {
       hint:
         `${address} reports ${leader} as the leader's address. If the leader is running, add a reachable address for it ` +
@@ -111,27 +111,25 @@ function noLeader(answers: Answers): DqliteError {
       committed: false,
     });
   }
-  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: hintOf(answers), committed: false });
+  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: hintOf(replies), committed: false });
 }
 
-function hintOf(answers: Answers): string {
-  const reached = [...answers].filter(([, answer]) => answer !== undefined && !(answer instanceof Error));
+function hintOf(replies: Replies): string {
+  const reached = [...replies].filter(([, reply]) => reply !== undefined && !(reply instanceof Error));
   // Ignore connection errors if other servers responded.
-  const explained = [...answers.values()].find(
-    answer =>
-      answer instanceof DqliteError &&
-      answer.hint !== undefined &&
-      (answer.code !== 'CONNECTION' || reached.length === 0),
+  const withHint = [...replies.values()].find(
+    reply =>
+      reply instanceof DqliteError && reply.hint !== undefined && (reply.code !== 'CONNECTION' || reached.length === 0),
   );
-  if (explained !== undefined) return (explained as DqliteError).hint!;
-  const isNew = reached.length > 0 && reached.every(([, answer]) => (answer as LeaderAnswer).isNew === true);
+  if (withHint !== undefined) return (withHint as DqliteError).hint!;
+  const isNew = reached.length > 0 && reached.every(([, reply]) => (reply as LeaderReply).isNew === true);
   if (!isNew) return 'check that a majority of the servers are running';
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 
-function describe(address: string, answer: LeaderAnswer | Error | undefined): string {
-  if (answer === undefined) return `${address} did not respond`;
-  if (answer instanceof Error) return `${address}: ${messageOf(answer)}`;
-  if (answer.isNew === true) return `${address} does not belong to a cluster yet`;
-  return answer.leader === '' ? `${address} reports no leader` : `${address} redirects to ${answer.leader}`;
+function describe(address: string, reply: LeaderReply | Error | undefined): string {
+  if (reply === undefined) return `${address} did not respond`;
+  if (reply instanceof Error) return `${address}: ${messageOf(reply)}`;
+  if (reply.isNew === true) return `${address} does not belong to a cluster yet`;
+  return reply.leader === '' ? `${address} reports no leader` : `${address} redirects to ${reply.leader}`;
 }

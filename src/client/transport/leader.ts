@@ -14,14 +14,14 @@ import type { Server, ServerRole } from '../../protocol/report.ts';
 import { EXTENSION_ID, feature, ParameterTuple } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { Channels } from '../tracing/events.ts';
-import { ServerConnection } from './connection.ts';
-import { searchLeader, type LeaderAnswer } from './leader-search.ts';
+import { WireConnection } from './connection.ts';
+import { searchLeader, type LeaderReply } from './leader-search.ts';
 
 /** How long to wait for the last known leader before also asking the other servers. */
 export const HEAD_START_MS = 250;
 
 /** The maximum number of member addresses that the client remembers. */
-const MAX_LEARNED = 100;
+const MAX_KNOWN_MEMBERS = 100;
 
 /** Delays between attempts. A planned leadership transfer takes tens of milliseconds, so the first ones are short. */
 const BACKOFF = { firstMs: 5, maxMs: 100 };
@@ -30,7 +30,7 @@ export interface LeaderWait {
   /** How long to look for a leader. */
   readonly acquireTimeoutMs: number;
   /** Whether to give up immediately if no server responds. */
-  readonly endsInSilence?: boolean;
+  readonly failsIfAllUnreachable?: boolean;
 }
 
 /** Finds the server that a pool connects to. */
@@ -38,18 +38,18 @@ export interface Finder {
   /** The server's address, if known. */
   readonly leader: string | undefined;
   /** Rejects with DqliteError. */
-  connect(): Promise<ServerConnection>;
+  connect(): Promise<WireConnection>;
   /** Like `connect`, but asks all servers for the leader even if it is already known. */
-  search(): Promise<ServerConnection>;
-  isLeader(connection: ServerConnection): boolean;
+  search(): Promise<WireConnection>;
+  isLeader(connection: WireConnection): boolean;
   /** Whether the server is still usable, given the leader that it reports. */
-  leadsStill(connection: ServerConnection, leader: string): boolean;
+  isStillLeader(connection: WireConnection, leader: string): boolean;
   /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
   unreachableMs(address: string): number;
   /** Must be called when a server has lost leadership or is down. */
-  forget(connection: ServerConnection): void;
+  forget(connection: WireConnection): void;
   /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
-  learn(connection: ServerConnection, maxAgeMs: number): void;
+  learn(connection: WireConnection, maxAgeMs: number): void;
 }
 
 interface Leader {
@@ -65,17 +65,17 @@ export class LeaderFinder implements Finder {
   readonly #timeoutMs: number;
   readonly #channels: Channels;
   /** The addresses of the members, as the leader returned them. */
-  #learned: readonly string[] = [];
-  /** When `#learned` was last requested. */
-  #learnedMs = -Infinity;
+  #knownMembers: readonly string[] = [];
+  /** When `#knownMembers` was last requested. */
+  #membersRequestedMs = -Infinity;
   #leader: Leader | undefined = undefined;
   /** The id of the cluster that the client has been using. Leaders of other clusters are rejected. */
   #clusterId: string | undefined = undefined;
   /** The leader that was found last, even after `forget`. */
   #previous: Leader | undefined = undefined;
-  #search: Promise<ServerConnection> | undefined = undefined;
+  #search: Promise<WireConnection> | undefined = undefined;
   /** Whether any server responded to the last search, in which case an election may be in progress. */
-  #isAnswered = false;
+  #hasResponse = false;
   /** The time of the last failed connection attempt for each address. */
   readonly #unreachableMs = new Map<string, number>();
 
@@ -95,7 +95,7 @@ export class LeaderFinder implements Finder {
 
   /** The addresses of the members that the client has learned of. */
   get members(): readonly string[] {
-    return this.#leader === undefined ? this.#learned : [...this.#learned, this.#leader.address];
+    return this.#leader === undefined ? this.#knownMembers : [...this.#knownMembers, this.#leader.address];
   }
 
   /** Returns whether this is the last known leader. */
@@ -104,7 +104,7 @@ export class LeaderFinder implements Finder {
   }
 
   /** Returns whether the server still reports itself as the leader. */
-  leadsStill({ memberAddress }: Leader, leader: string): boolean {
+  isStillLeader({ memberAddress }: Leader, leader: string): boolean {
     return leader === memberAddress;
   }
 
@@ -121,61 +121,61 @@ export class LeaderFinder implements Finder {
    * Refreshes the member list, so that the client can find a server even if all configured ones are down. Does nothing
    * if the list is less than `maxAgeMs` old. The caller can keep using the connection in the meantime.
    */
-  learn(connection: ServerConnection, maxAgeMs = 0): void {
+  learn(connection: WireConnection, maxAgeMs = 0): void {
     const nowMs = this.#host.clock.monotonicMs();
-    if (nowMs - this.#learnedMs < maxAgeMs || !this.isLeader(connection)) return;
-    this.#learnedMs = nowMs;
+    if (nowMs - this.#membersRequestedMs < maxAgeMs || !this.isLeader(connection)) return;
+    this.#membersRequestedMs = nowMs;
     connection.call({ kind: 'cluster', format: 1 }).then(
-      answer => {
-        if (answer.kind !== 'servers') return;
-        this.#learned = answer.servers.slice(0, MAX_LEARNED).map(server => server.address);
+      reply => {
+        if (reply.kind !== 'servers') return;
+        this.#knownMembers = reply.servers.slice(0, MAX_KNOWN_MEMBERS).map(server => server.address);
       },
-      () => (this.#learnedMs = -Infinity),
+      () => (this.#membersRequestedMs = -Infinity),
     );
   }
 
   /** Returns a connection to the leader. Rejects with DqliteError NO_LEADER, which lists each server's response. */
-  async connect(): Promise<ServerConnection> {
+  async connect(): Promise<WireConnection> {
     const leader = this.#leader;
-    let late: Promise<LeaderAnswer> | undefined;
+    let pending: Promise<LeaderReply> | undefined;
     if (leader !== undefined) {
-      const asked = this.#ask(leader.address);
+      const request = this.#ask(leader.address);
       // After an error, the search that follows asks this server again and reports its response.
-      const answer = await within(this.#host.clock, HEAD_START_MS, asked, false).catch(() => null);
-      if (answer === undefined) late = asked;
-      else if (answer?.connection !== undefined) {
+      const reply = await within(this.#host.clock, HEAD_START_MS, request, false).catch(() => null);
+      if (reply === undefined) pending = request;
+      else if (reply?.connection !== undefined) {
         // A C dqlite cluster has no id until all its servers are upgraded.
-        this.#clusterId ??= answer.connection.clusterId;
-        return answer.connection;
+        this.#clusterId ??= reply.connection.clusterId;
+        return reply.connection;
       }
       this.forget(leader);
     }
     if (this.#search !== undefined) {
       // All callers share one search. Its connection belongs to the caller that started it, so the others open their
       // own. After an error, such as the server's connection limit, the search below reports it as NO_LEADER.
-      abandon(late);
-      late = undefined;
+      discardResponse(pending);
+      pending = undefined;
       const found = await this.#search;
-      const answer = await this.#ask(found.address).catch(() => undefined);
-      if (answer?.connection !== undefined) return answer.connection;
+      const reply = await this.#ask(found.address).catch(() => undefined);
+      if (reply?.connection !== undefined) return reply.connection;
       this.forget(found);
     }
     try {
       return await this.search(address => {
         // Reuse the pending request to the last known leader instead of asking it again.
-        const asked = address === leader?.address ? late : undefined;
-        if (asked === undefined) return this.#ask(address);
-        late = undefined;
-        return asked;
+        const request = address === leader?.address ? pending : undefined;
+        if (request === undefined) return this.#ask(address);
+        pending = undefined;
+        return request;
       });
     } finally {
-      abandon(late); // the search did not need this answer
+      discardResponse(pending); // the search did not need this answer
     }
   }
 
   /** Retries `attempt` for up to `acquireTimeoutMs` while there is no leader. Rejects with the last error. */
   async retry<T>(
-    { acquireTimeoutMs, endsInSilence = false }: LeaderWait,
+    { acquireTimeoutMs, failsIfAllUnreachable = false }: LeaderWait,
     attempt: () => Promise<T>,
     isCancelled?: () => boolean,
   ): Promise<T> {
@@ -186,25 +186,25 @@ export class LeaderFinder implements Finder {
         return await attempt();
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;
-        const isWorthRetrying =
-          error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#isAnswered || !endsInSilence));
-        if (!isWorthRetrying || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
+        const isRetryable =
+          error.code === 'NOT_LEADER' || (error.code === 'NO_LEADER' && (this.#hasResponse || !failsIfAllUnreachable));
+        if (!isRetryable || clock.monotonicMs() > endMs || isCancelled?.() === true) throw error;
         await sleep(clock, delayOf(BACKOFF, retries), true);
       }
     }
   }
 
   /** Asks all servers for the leader, and resolves with a connection to it. Rejects like `connect`. */
-  async search(ask = (address: string): Promise<LeaderAnswer> => this.#ask(address)): Promise<ServerConnection> {
-    this.#isAnswered = false;
+  async search(ask = (address: string): Promise<LeaderReply> => this.#ask(address)): Promise<WireConnection> {
+    this.#hasResponse = false;
     const { clock, serversAt } = this.#host;
-    const search = searchLeader(clock, new Set([...this.servers, ...this.#learned]), ask, serversAt);
+    const search = searchLeader(clock, new Set([...this.servers, ...this.#knownMembers]), ask, serversAt);
     this.#search = search;
     try {
       const connection = await search;
       // A concurrent search may have found the leader of another cluster.
       this.checkCluster(connection);
-      this.#found(connection);
+      this.#setLeader(connection);
       return connection;
     } finally {
       if (this.#search === search) this.#search = undefined;
@@ -215,9 +215,9 @@ export class LeaderFinder implements Finder {
     return this.#unreachableMs.get(address) ?? -Infinity;
   }
 
-  async #dial(address: string): Promise<ServerConnection> {
+  async #dial(address: string): Promise<WireConnection> {
     try {
-      return await ServerConnection.open(this.#host.net, address, this.#timeoutMs);
+      return await WireConnection.open(this.#host.net, address, this.#timeoutMs);
     } catch (error) {
       this.#unreachableMs.set(address, this.#host.clock.monotonicMs());
       throw error;
@@ -225,7 +225,7 @@ export class LeaderFinder implements Finder {
   }
 
   /** Connects to a server and asks for the leader. The connection stays open only if this server is the leader. */
-  async #ask(address: string): Promise<LeaderAnswer> {
+  async #ask(address: string): Promise<LeaderReply> {
     const connection = await this.#dial(address);
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
@@ -233,9 +233,9 @@ export class LeaderFinder implements Finder {
       connection.clusterId = clusterId;
       this.checkCluster(connection);
       let leader = named;
-      this.#isAnswered = true;
+      this.#hasResponse = true;
       let isLeader = leader === address;
-      if (!isLeader && leader !== '' && (await leads(connection))) {
+      if (!isLeader && leader !== '' && (await probeLeadership(connection))) {
         // Ask again: if this server was only just elected, its first response named the previous leader.
         leader = await leaderNamedBy(connection);
         isLeader = leader !== '';
@@ -247,7 +247,7 @@ export class LeaderFinder implements Finder {
       // Standbys and spares never name a leader, as in C dqlite.
       const members = leader === '' ? await listedMembers(connection) : undefined;
       connection.close();
-      return { leader, clusterId, isNew: members?.length === 0, members: members && worthAsking(connection, members) };
+      return { leader, clusterId, isNew: members?.length === 0, members: members && seedsOf(connection, members) };
     } catch (error) {
       connection.close();
       throw error;
@@ -262,7 +262,7 @@ export class LeaderFinder implements Finder {
   }
 
   /** Closes the connection and throws DqliteError CONFIGURATION if the server belongs to a different cluster. */
-  checkCluster(connection: ServerConnection): void {
+  checkCluster(connection: WireConnection): void {
     const { clusterId } = connection;
     const known = this.#clusterId;
     if (clusterId === undefined || known === undefined || clusterId === known) return;
@@ -276,7 +276,7 @@ export class LeaderFinder implements Finder {
     );
   }
 
-  #found(connection: ServerConnection): void {
+  #setLeader(connection: WireConnection): void {
     const { address, memberAddress } = connection;
     this.#clusterId ??= connection.clusterId;
     const previous = this.#previous;
@@ -289,47 +289,47 @@ export class LeaderFinder implements Finder {
 }
 
 /** Returns the server's cluster id, if it reports one, and records whether the server can multiplex. */
-export async function clusterOf(connection: ServerConnection): Promise<string | undefined> {
-  const answer = await connection.call({
+export async function clusterOf(connection: WireConnection): Promise<string | undefined> {
+  const reply = await connection.call({
     kind: 'client',
     id: EXTENSION_ID,
     features: feature.clusterId | feature.multiplex | feature.manyDatabases,
   });
-  if (answer.kind !== 'welcome') return undefined;
-  connection.canMultiplex = ((answer.features ?? 0) & feature.multiplex) !== 0;
-  connection.streamsOnChannels = ((answer.features ?? 0) & feature.manyDatabases) !== 0;
-  return answer.cluster;
+  if (reply.kind !== 'welcome') return undefined;
+  connection.canMultiplex = ((reply.features ?? 0) & feature.multiplex) !== 0;
+  connection.streamsOnChannels = ((reply.features ?? 0) & feature.manyDatabases) !== 0;
+  return reply.cluster;
 }
 
 /** Returns the leader's address in the cluster, or an empty string if the server knows of no leader. */
-export async function leaderNamedBy(connection: ServerConnection): Promise<string> {
-  const answer = await connection.call({ kind: 'leader' });
-  return answer.kind === 'server' ? answer.address : '';
+export async function leaderNamedBy(connection: WireConnection): Promise<string> {
+  const reply = await connection.call({ kind: 'leader' });
+  return reply.kind === 'server' ? reply.address : '';
 }
 
 export const ROLES: readonly ServerRole[] = ['voter', 'standby', 'spare'];
 
 /** Returns the server's member list. */
-export async function membersOf(connection: ServerConnection): Promise<Server[] | undefined> {
-  const answer = await connection.call({ kind: 'cluster', format: 1 });
-  if (answer.kind !== 'servers') return undefined;
-  return answer.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
+export async function requestMembers(connection: WireConnection): Promise<Server[] | undefined> {
+  const reply = await connection.call({ kind: 'cluster', format: 1 });
+  if (reply.kind !== 'servers') return undefined;
+  return reply.servers.map(({ id, address, role }) => ({ id, address, role: ROLES[role] ?? 'spare' }));
 }
 
 /**
  * Returns the addresses of a server's members, voters first. Without a cluster id, a member cannot be told from another
  * cluster's server at its address, so the client waits for a voter to name the leader itself.
  */
-function worthAsking({ address: own, clusterId }: ServerConnection, members: readonly Server[]): string[] {
+function seedsOf({ address: own, clusterId }: WireConnection, members: readonly Server[]): string[] {
   const self = members.find(({ address }) => isSameAddress(address, own));
   if (clusterId === undefined && (self ? [self] : members).every(({ role }) => role === 'voter')) return [];
   return members.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
 }
 
 /** The list is empty while it waits to join a cluster. */
-async function listedMembers(connection: ServerConnection): Promise<Server[] | undefined> {
+async function listedMembers(connection: WireConnection): Promise<Server[] | undefined> {
   try {
-    return await membersOf(connection);
+    return await requestMembers(connection);
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode !== undefined) return undefined;
     throw error;
@@ -340,7 +340,7 @@ async function listedMembers(connection: ServerConnection): Promise<Server[] | u
  * Returns whether a server is the leader, by sending a statement without opening a database. The leader reports that no
  * database is open, and any other server responds with "not leader".
  */
-export async function leads(connection: ServerConnection): Promise<boolean> {
+export async function probeLeadership(connection: WireConnection): Promise<boolean> {
   const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;
   try {
     await connection.call(statement);
@@ -352,8 +352,8 @@ export async function leads(connection: ServerConnection): Promise<boolean> {
 }
 
 /** Closes the connection of a response that is no longer needed. */
-function abandon(asked: Promise<LeaderAnswer> | undefined): void {
-  asked?.then(
+function discardResponse(request: Promise<LeaderReply> | undefined): void {
+  request?.then(
     ({ connection }) => connection?.close(),
     () => {},
   );

@@ -8,28 +8,28 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { Frame } from '../../protocol/wire/index.ts';
 import { Call, type CallEnd } from './call.ts';
-import type { ServerConnection } from './connection.ts';
+import type { WireConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder.ts';
 
 /** The client stops reading when this many bytes are buffered. */
 const HIGH_WATER_BYTES = 256 * 1024;
 /** The buffer limit for the remaining rows when another statement needs the connection. */
-export const MAX_SPOOLED_BYTES: number = 64 * 1024 * 1024;
+export const MAX_BUFFERED_BYTES: number = 64 * 1024 * 1024;
 
 export class RowStream extends Call {
-  readonly #connection: ServerConnection;
+  readonly #connection: WireConnection;
   readonly #reader: RowDecoder;
   readonly #messages = new Queue<Frame>();
-  #waitingBytes = 0;
+  #bufferedBytes = 0;
   #hasMessage = false;
   #end: CallEnd | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
-  #isSpooling = false;
+  #isBuffering = false;
   #isStopped = false;
-  #tooMuch: DqliteError | undefined = undefined;
+  #overflow: DqliteError | undefined = undefined;
 
-  constructor(plan: Plan, format: RowFormat, connection: ServerConnection) {
+  constructor(plan: Plan, format: RowFormat, connection: WireConnection) {
     super(plan, format);
     this.#connection = connection;
     this.#reader = new RowDecoder(format, plan.shape);
@@ -41,10 +41,10 @@ export class RowStream extends Call {
 
   protected override rowsArrived(message: Frame): void {
     this.#messages.push(message);
-    this.#waitingBytes += message.body.length;
-    if (this.#isSpooling) {
-      if (this.#waitingBytes > MAX_SPOOLED_BYTES) this.#giveUp();
-    } else if (this.#waitingBytes > HIGH_WATER_BYTES) {
+    this.#bufferedBytes += message.body.length;
+    if (this.#isBuffering) {
+      if (this.#bufferedBytes > MAX_BUFFERED_BYTES) this.#failOverflow();
+    } else if (this.#bufferedBytes > HIGH_WATER_BYTES) {
       this.#connection.pause();
     }
     this.#wake?.();
@@ -55,17 +55,17 @@ export class RowStream extends Call {
     return true;
   }
 
-  protected override over(end: CallEnd): void {
+  protected override finished(end: CallEnd): void {
     this.#end = end;
     this.#connection.resume();
     this.#wake?.();
-    super.over(end);
+    super.finished(end);
   }
 
-  #giveUp(): void {
-    this.#tooMuch = new DqliteError(
+  #failOverflow(): void {
+    this.#overflow = new DqliteError(
       'LIMIT',
-      `cannot run another statement in this transaction: an open query has more than ${MAX_SPOOLED_BYTES} bytes of unread rows`,
+      `cannot run another statement in this transaction: an open query has more than ${MAX_BUFFERED_BYTES} bytes of unread rows`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
     );
     this.#drop();
@@ -74,13 +74,13 @@ export class RowStream extends Call {
 
   #drop(): void {
     this.#messages.drain();
-    this.#waitingBytes = 0;
+    this.#bufferedBytes = 0;
     this.#hasMessage = false;
   }
 
   /** Buffers the remaining rows, because another statement is waiting for the connection. */
-  spool(): void {
-    this.#isSpooling = true;
+  bufferRemainingRows(): void {
+    this.#isBuffering = true;
     this.#connection.resume();
   }
 
@@ -97,8 +97,8 @@ export class RowStream extends Call {
       }
       const message = this.#messages.shift();
       if (message === undefined) return undefined;
-      this.#waitingBytes -= message.body.length;
-      if (this.#waitingBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
+      this.#bufferedBytes -= message.body.length;
+      if (this.#bufferedBytes <= HIGH_WATER_BYTES / 2) this.#connection.resume();
       this.#reader.begin(message);
       this.#hasMessage = true;
     }
@@ -110,8 +110,8 @@ export class RowStream extends Call {
   }
 
   /** Set if the remaining rows exceeded the buffer limit and were dropped. */
-  get tooMuch(): DqliteError | undefined {
-    return this.#tooMuch;
+  get overflow(): DqliteError | undefined {
+    return this.#overflow;
   }
 
   /** Resolves when `take` has more rows, or the stream has ended. */
@@ -142,7 +142,7 @@ export class RowStream extends Call {
     this.interrupt(this.#connection);
   }
 
-  override interrupt(connection: ServerConnection): void {
+  override interrupt(connection: WireConnection): void {
     super.interrupt(connection);
     connection.resume();
   }

@@ -22,14 +22,14 @@ import {
 import type { ClientHost } from '../host.ts';
 import { Plan, type Bound } from '../query/plan.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
-import { MAX_SCHEMA_0_PARAMETERS, refuseNul, writeParameters } from '../values/parameters.ts';
+import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
-import { ofKind, type ServerConnection } from './connection.ts';
-import { committedAfter, failureError, notRun, RetryElsewhere, withEffect, type Sent } from './failure.ts';
-import { noteFenced, stateEpoch, type Fencing } from './fencing.ts';
+import { expectKind, type WireConnection } from './connection.ts';
+import { committedAfter, failureError, notSent, RetryElsewhere, withOutcome, type SentStatement } from './failure.ts';
+import { notifyIfFenced, sendEpoch, type Fencing } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
 import { impliedStatus } from '../query/plan.ts';
 
@@ -42,7 +42,7 @@ export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: fa
 /** Sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
 const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
-export interface SessionOptions extends Fencing {
+export interface SessionConfig extends Fencing {
   readonly host: ClientHost;
   readonly connectTimeoutMs: number;
   /** How long a canceled call waits for the server before the connection is closed. May be Infinity. */
@@ -62,8 +62,8 @@ export interface SessionOptions extends Fencing {
 type Mode = Exclude<TransactionOptions['mode'], 'lazy' | undefined>;
 
 export class LeaderSession {
-  readonly connection: ServerConnection;
-  readonly #options: SessionOptions;
+  readonly connection: WireConnection;
+  readonly #options: SessionConfig;
   /** The features that the server has granted. */
   readonly #features: number;
   /** The statements that await a response, in the order they were sent. */
@@ -78,23 +78,23 @@ export class LeaderSession {
   /** Whether statements run in a transaction, so that a later COMMIT decides whether they take effect. */
   #inTransaction = false;
   /** The response to the last BEGIN CONCURRENT. */
-  #begun: Promise<unknown> = Promise.resolve();
+  #beginResponse: Promise<unknown> = Promise.resolve();
   /** The rowids of the open transaction, if it is optimistic. */
   #provisionalIds: ProvisionalIds | undefined = undefined;
   #counters: Call['counters'] = undefined;
   #onSent: ((plan: Plan) => void) | undefined = undefined;
 
   /** Use `open` instead. */
-  constructor(connection: ServerConnection, options: SessionOptions, features: number) {
+  constructor(connection: WireConnection, options: SessionConfig, features: number) {
     this.connection = connection;
     this.#features = features;
     this.#options = options;
   }
 
   /** Opens the database; closes the connection if that fails. */
-  static async open<Session, Options extends SessionOptions>(
-    this: new (connection: ServerConnection, options: Options, features: number) => Session,
-    connection: ServerConnection,
+  static async open<Session, Options extends SessionConfig>(
+    this: new (connection: WireConnection, options: Options, features: number) => Session,
+    connection: WireConnection,
     database: string,
     options: Options,
   ): Promise<Session> {
@@ -105,7 +105,7 @@ export class LeaderSession {
     const message = `${connection.address} did not open the database in time`;
     const timer = connection.closeAfter(options.host.clock, options.connectTimeoutMs, message);
     try {
-      if (options.epoch !== undefined && options.readsLocally !== true) await stateEpoch(connection, options.epoch);
+      if (options.epoch !== undefined && options.readsLocally !== true) await sendEpoch(connection, options.epoch);
       const features =
         feature.storedValues |
         feature.keptRows |
@@ -120,9 +120,9 @@ export class LeaderSession {
         (lockTimeoutMs === undefined ? 0 : feature.lockTimeout) |
         (options.create === false ? feature.mustExist : 0) |
         (options.readsLocally === true ? feature.localReads : 0);
-      const greeting = { kind: 'client', id: EXTENSION_ID, features } as const;
-      const [welcome, answer] = await Promise.all([connection.call(greeting), connection.call(open)]);
-      ofKind('db', answer);
+      const hello = { kind: 'client', id: EXTENSION_ID, features } as const;
+      const [welcome, reply] = await Promise.all([connection.call(hello), connection.call(open)]);
+      expectKind('db', reply);
       if (welcome.kind === 'welcome') granted = welcome.features ?? 0;
       if (options.create === false && (granted & feature.mustExist) === 0) {
         throw new DqliteError('UNSUPPORTED', `${connection.address} cannot check whether a database exists`, {
@@ -131,7 +131,7 @@ export class LeaderSession {
       }
     } catch (error) {
       connection.close();
-      noteFenced(options, error);
+      notifyIfFenced(options, error);
       throw error;
     } finally {
       timer.cancel();
@@ -168,7 +168,7 @@ export class LeaderSession {
   }
 
   /** Whether several reads may be in flight at once. */
-  get mayBeShared(): boolean {
+  get canShareReads(): boolean {
     return this.supports(feature.readsAhead);
   }
 
@@ -178,7 +178,7 @@ export class LeaderSession {
   }
 
   /** Makes all calls that are queued behind `slow` retry on another connection. */
-  overtake(slow: Call): void {
+  retryCallsBehind(slow: Call): void {
     for (const call of this.#running) if (call !== slow) call.abandon();
   }
 
@@ -196,13 +196,13 @@ export class LeaderSession {
    */
   async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
-    if (this.#needsCare(bound)) {
-      const collected = await this.#withCare(bound, format, cancellation);
+    if (this.#needsPreparation(bound)) {
+      const collected = await this.#prepareToSend(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
     let call = new Collected(plan, format);
     let end = await this.#run(call, bound, plan.givesRows, cancellation);
-    if (plan.first.verb === 'PRAGMA' && isIgnored(end)) {
+    if (plan.first.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
       call = new Collected(plan, format);
       end = await this.#run(call, bound, false, cancellation);
     }
@@ -212,14 +212,14 @@ export class LeaderSession {
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
   async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    if (this.#needsCare(bound)) await this.#withCare(bound, format, cancellation);
+    if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.first.verb !== 'PRAGMA') return stream;
     // Some PRAGMAs return no rows, and the SQL alone does not reveal which.
     const unwatch = cancellation === undefined ? undefined : this.watch(stream, cancellation);
     await stream.begun();
     unwatch?.();
-    return stream.end !== undefined && isIgnored(stream.end) ? this.#startStream(bound, format, false) : stream;
+    return stream.end !== undefined && isRejectedAsQuery(stream.end) ? this.#startStream(bound, format, false) : stream;
   }
 
   /** Runs `work`. Calls `onSent` when `work` has sent the statement `sql`, so that a request can be pipelined behind it. */
@@ -241,7 +241,7 @@ export class LeaderSession {
   /**
    * Compiles SQL without running it, and returns the server's error message, if any. Rejects if the connection breaks.
    */
-  async complaintAbout(sql: string): Promise<string | undefined> {
+  async compileError(sql: string): Promise<string | undefined> {
     try {
       const statement = await this.#compile(encodeUtf8(sql));
       await this.connection.call({ kind: 'finalize', database: 0, statement });
@@ -256,25 +256,25 @@ export class LeaderSession {
   errorOf(plan: Plan, end: Exclude<CallEnd, { kind: 'done' }>, cancellation: Cancellation | undefined): Error {
     if (end.kind === 'unreadable') return end.error;
     if (end.kind === 'overtaken') return new RetryElsewhere();
-    const sent: Sent = {
+    const sent: SentStatement = {
       sql: plan.sql,
       isRead: plan.isRead,
       isSingle: plan.isSingle,
       // A COMMIT whose response was lost may have taken effect.
       inTransaction: this.#inTransaction && plan.first.kind !== 'commit',
-      statesKeptRows: this.supports(feature.keptRows),
+      reportsKeptRows: this.supports(feature.keptRows),
     };
     const cause = cancellation?.error;
     const { sql } = plan;
     if (end.kind === 'failed') {
       if (cause === undefined) return failureError(end.failure, sent);
-      return withEffect(cause, { sql, committed: committedAfter(sent, end.failure) });
+      return withOutcome(cause, { sql, committed: committedAfter(sent, end.failure) });
     }
     if (end.kind === 'stopped') {
       const committed = committedWhenStopped(sent, end.tookEffect);
-      return withEffect(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
+      return withOutcome(cause ?? new DqliteError('ABORTED', 'the statement was stopped'), { sql, committed });
     }
-    return withEffect(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
+    return withOutcome(cause ?? end.error, { sql, committed: committedAfter(sent, undefined) });
   }
 
   /** Whether the server has the features of dqlite 1.18.2: script parameters, RETURNING, and over 255 parameters. */
@@ -282,11 +282,11 @@ export class LeaderSession {
     // The embedded node is modern, and would reject the probe on a read-only session. In an optimistic transaction, the
     // server would count the probe as a result.
     const isKnown = this.#options.readsLocally === true || this.supports(feature.provisionalIds);
-    this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probe();
+    this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probeModern();
     return this.#isModern;
   }
 
-  async #probe(): Promise<boolean> {
+  async #probeModern(): Promise<boolean> {
     const parameters = ParameterTuple.of([
       { type: valueType.integer, value: 7n },
       { type: valueType.integer, value: 8n },
@@ -306,7 +306,7 @@ export class LeaderSession {
   // --- Single requests ------------------------------------------------------------------------------------------
 
   #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
-    if (cancellation?.error !== undefined) throw notRun(cancellation.error, bound.plan);
+    if (cancellation?.error !== undefined) throw notSent(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
     return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
   }
@@ -337,8 +337,8 @@ export class LeaderSession {
   #start(call: Call, { plan, parameters, trace, begins }: Bound, wantsRows: boolean): void {
     const { connection } = this;
     trace?.sentTo(connection.address);
-    if (connection.error !== undefined) throw notRun(connection.error, plan);
-    if (!this.supports(feature.storedValues)) refuseNul(parameters, plan);
+    if (connection.error !== undefined) throw notSent(connection.error, plan);
+    if (!this.supports(feature.storedValues)) rejectNul(parameters, plan);
     const { writer } = connection;
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
     const statement = plan.prepared ? this.#prepared.get(plan) : undefined;
@@ -356,12 +356,12 @@ export class LeaderSession {
     endMessage(writer, start);
     if (begins === true) setTransactionStatus(writer, 'open', start);
     this.#running.push(call);
-    call.onOver = this.#over;
+    call.onEnd = this.#onCallEnd;
     connection.submit(call);
     this.#onSent?.(plan);
   }
 
-  readonly #over = (call: Call, end: CallEnd): void => {
+  readonly #onCallEnd = (call: Call, end: CallEnd): void => {
     const { counters, plan } = call;
     const isReported = this.supports(feature.transactionStatus);
     const reported = isReported ? this.connection.transactionStatus : undefined;
@@ -370,7 +370,7 @@ export class LeaderSession {
     const ids = this.#provisionalIds;
     if (ids !== undefined && plan !== BEGIN_CONCURRENT.plan) {
       if (counters !== undefined) call.provisionalId = ids.add(counters.lastInsertId);
-      else ids.isExposed ||= plan.insertsRows && plan.first.returning;
+      else ids.wasRead ||= plan.insertsRows && plan.first.returning;
     }
     this.#running.shift();
     this.#finalizeAll();
@@ -378,7 +378,7 @@ export class LeaderSession {
 
   // --- Statements that need several requests --------------------------------------------------------------------
 
-  #needsCare({ plan, parameters }: Bound): boolean {
+  #needsPreparation({ plan, parameters }: Bound): boolean {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
@@ -390,9 +390,9 @@ export class LeaderSession {
    * Prepares the statement if necessary, and checks that the server supports it. If an old server needs a transaction
    * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
    */
-  async #withCare(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected | undefined> {
+  async #prepareToSend(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected | undefined> {
     const { plan, parameters } = bound;
-    if (cancellation?.error !== undefined) throw notRun(cancellation.error, plan);
+    if (cancellation?.error !== undefined) throw notSent(cancellation.error, plan);
     let timer: Timer | undefined;
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
     try {
@@ -400,10 +400,10 @@ export class LeaderSession {
         // Only the schema under the lock can reject a transaction's first statement, which is then sent as SQL.
         await (bound.begins === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
-      const isLong = parameters.length > MAX_SCHEMA_0_PARAMETERS;
+      const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
       const isReturning = plan.first.returning && !this.#inTransaction;
-      if ((!isLong && !isReturning) || (await this.isModern())) return undefined;
-      if (isLong) {
+      if ((!hasManyParameters && !isReturning) || (await this.isModern())) return undefined;
+      if (hasManyParameters) {
         throw new DqliteError(
           'UNSUPPORTED',
           `the statement has ${parameters.length} parameters, but this server accepts at most 255`,
@@ -418,19 +418,19 @@ export class LeaderSession {
       // The statement has not been sent yet.
       const cause = cancellation?.error ?? error;
       if (!(cause instanceof DqliteError)) throw cause;
-      throw notRun(cause, plan);
+      throw notSent(cause, plan);
     } finally {
       timer?.cancel();
       if (cancellation !== undefined) cancellation.handler = undefined;
     }
-    return this.#returning(bound, format, cancellation);
+    return this.#runReturningInTransaction(bound, format, cancellation);
   }
 
   /**
    * Runs a write with RETURNING in a transaction. Without BEGIN and COMMIT, old servers lose the write, and crash at
    * the next one (wire spec section 3.6).
    */
-  async #returning(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  async #runReturningInTransaction(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     await this.execute(BEGIN_IMMEDIATE, STORED, cancellation);
     this.#inTransaction = true;
     let collected: Collected;
@@ -461,7 +461,7 @@ export class LeaderSession {
 
   /** Sends PREPARE and returns the statement's id. */
   async #compile(sql: Uint8Array): Promise<number> {
-    return ofKind('stmt', await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql })).statement;
+    return expectKind('stmt', await this.connection.call({ kind: 'prepare', schema: 0, database: 0, sql })).statement;
   }
 
   finalize(plan: Plan): void {
@@ -490,8 +490,8 @@ export class LeaderSession {
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
-      this.#begun = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
-      this.#begun.catch(() => {});
+      this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
+      this.#beginResponse.catch(() => {});
       this.#provisionalIds = new ProvisionalIds();
     } else {
       await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
@@ -510,7 +510,7 @@ export class LeaderSession {
   /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */
   async causeOf(error: unknown): Promise<unknown> {
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_ABORT_ROLLBACK) return error;
-    return this.#begun.then(
+    return this.#beginResponse.then(
       () => error,
       (cause: unknown) => cause,
     );
@@ -548,8 +548,8 @@ export class LeaderSession {
     try {
       await this.execute(ROLLBACK, STORED);
     } catch (error) {
-      const isOver = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
-      if (!isOver) this.close();
+      const hasNoTransaction = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
+      if (!hasNoTransaction) this.close();
     } finally {
       timer.cancel();
     }
@@ -573,7 +573,7 @@ export class LeaderSession {
    */
   async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
     // BEGIN CONCURRENT is the one statement that callers do not await.
-    await this.#begun.catch(() => {});
+    await this.#beginResponse.catch(() => {});
     if (this.isBroken && !this.isIdle) return 'aborted';
     return this.#status ?? (await this.#probeTransaction(cancellation));
   }
@@ -591,17 +591,17 @@ export class LeaderSession {
   }
 }
 
-export function bare(sql: string): Bound {
+export function plainSql(sql: string): Bound {
   return { plan: new Plan(sql), parameters: [] };
 }
 
-export const BEGIN: Bound = bare('BEGIN');
-export const BEGIN_IMMEDIATE: Bound = bare('BEGIN IMMEDIATE');
-const BEGIN_CONCURRENT: Bound = bare('BEGIN CONCURRENT');
-export const COMMIT: Bound = bare('COMMIT');
-export const ROLLBACK: Bound = bare('ROLLBACK');
+export const BEGIN: Bound = plainSql('BEGIN');
+export const BEGIN_IMMEDIATE: Bound = plainSql('BEGIN IMMEDIATE');
+const BEGIN_CONCURRENT: Bound = plainSql('BEGIN CONCURRENT');
+export const COMMIT: Bound = plainSql('COMMIT');
+export const ROLLBACK: Bound = plainSql('ROLLBACK');
 
-function committedWhenStopped(sent: Sent, tookEffect: boolean): boolean | 'unknown' | undefined {
+function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
   return tookEffect || sent.isSingle ? tookEffect : 'unknown';
@@ -610,6 +610,6 @@ function committedWhenStopped(sent: Sent, tookEffect: boolean): boolean | 'unkno
 const NO_TIMER = { cancel(): void {} };
 
 /** Returns whether an old server has refused to run a statement as a query because it has no columns. */
-function isIgnored(end: CallEnd): boolean {
+function isRejectedAsQuery(end: CallEnd): boolean {
   return end.kind === 'failed' && end.failure.code === SQLITE_ERROR && end.failure.message === 'not an error';
 }

@@ -1,11 +1,11 @@
 /** Converts Date parameters and the values of date columns (wire spec section 7.6). */
 
-const TYPE =
+const DATE_TYPE =
   /^(?:date|datetime2?|timestamp(?:tz)?)(?:\s*\(\s*\d+\s*\))?(?:\s+with(?:out)?(?:\s+local)?\s+time\s+zone)?$/i;
 
 /** Returns whether a column with this declared type holds dates: DATE, DATETIME or TIMESTAMP, also as `DATETIME(6)`. */
 export function isDateType(type: string | undefined): boolean {
-  return type !== undefined && TYPE.test(type);
+  return type !== undefined && DATE_TYPE.test(type);
 }
 
 /**
@@ -44,7 +44,7 @@ export function parseDate(text: string): number {
 }
 
 /** Matches 20240305, 20240305120000, 202403 and 2024, for the years 1900 to 2199. */
-const DIGITS = /^((?:19|20|21)\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(\d\d)(\d\d))?)?)?$/;
+const DATE_DIGITS = /^((?:19|20|21)\d\d)(?:(\d\d)(?:(\d\d)(?:(\d\d)(\d\d)(\d\d))?)?)?$/;
 
 /** The range of `julianday()` for the years 1 to 9999. */
 const FIRST_JULIAN_DAY = 1_721_425.5;
@@ -53,7 +53,7 @@ const JULIAN_DAY_OF_1970 = 2_440_587.5;
 const DAY_MS = 86_400_000;
 
 /** Timestamps in seconds stay below this until 2286. Timestamps in milliseconds exceed it from May 1970. */
-const LARGE = 1e10;
+const MAX_TIMESTAMP_SECONDS = 1e10;
 const END_OF_9999 = 253_402_300_800;
 const HALF_HOUR_MS = 1_800_000;
 
@@ -66,13 +66,13 @@ export function timeOfNumber(value: number): number {
   if (!Number.isInteger(value) && value >= FIRST_JULIAN_DAY && value < LAST_JULIAN_DAY) {
     return Math.round((value - JULIAN_DAY_OF_1970) * DAY_MS);
   }
-  const digits = DIGITS.exec(String(value));
+  const digits = DATE_DIGITS.exec(String(value));
   if (digits !== null) {
     const [, year, month = '01', day = '01', hour = '00', minute = '00', second = '00'] = digits;
     const time = parseDate(`${year}-${month}-${day} ${hour}:${minute}:${second}`);
     if (!Number.isNaN(time)) return time;
   }
-  if (Math.abs(value) < LARGE || isNever(value)) return value * 1000;
+  if (Math.abs(value) < MAX_TIMESTAMP_SECONDS || isFarFutureSentinel(value)) return value * 1000;
   let time = value;
   while (Math.abs(time) >= END_OF_9999 * 1000) time /= 1000;
   return time;
@@ -83,8 +83,8 @@ export function timeOfNumber(value: number): number {
  * as milliseconds, it could be a date of birth from 1970 to 1978, so values that would be midnight in some time zone
  * are excluded.
  */
-function isNever(value: number): boolean {
-  const isDistant = value >= LARGE && value < END_OF_9999;
+function isFarFutureSentinel(value: number): boolean {
+  const isDistant = value >= MAX_TIMESTAMP_SECONDS && value < END_OF_9999;
   return isDistant && value % HALF_HOUR_MS !== 0 && /-(?:12-31|01-01)T/.test(new Date(value * 1000).toISOString());
 }
 

@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Parameter } from '../types.ts';
-import { shareAcrossCopies } from './real.ts';
+import { shareAcrossCopies as brandClass } from './real.ts';
 
 /** A value or a SQL fragment that can appear in `${}`. */
 export type TemplateValue = Parameter | Fragment;
@@ -20,7 +20,7 @@ export class Fragment {
     this.parameters = parameters;
   }
 }
-shareAcrossCopies(Fragment, 'Fragment');
+brandClass(Fragment, 'Fragment');
 
 export interface SqlHelpers {
   /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */
@@ -45,12 +45,12 @@ export interface SqlBuilder extends SqlHelpers {
 export function buildFragment(strings: readonly string[], values: readonly TemplateValue[]): Fragment {
   let sql = strings[0]!;
   const parameters: Parameter[] = [];
-  for (let i = 0; i < values.length; i++) sql += placed(values[i]!, parameters, i) + strings[i + 1]!;
+  for (let i = 0; i < values.length; i++) sql += placeholderFor(values[i]!, parameters, i) + strings[i + 1]!;
   return new Fragment(sql, parameters);
 }
 
 /** Returns the SQL for one value, and appends its parameters to `parameters`. */
-function placed(value: TemplateValue, parameters: Parameter[], position: number): string {
+function placeholderFor(value: TemplateValue, parameters: Parameter[], position: number): string {
   if (value instanceof Fragment) {
     for (const parameter of value.parameters) parameters.push(parameter);
     return value.sql;
@@ -78,8 +78,8 @@ const helpers: SqlHelpers = {
     const parameters: Parameter[] = [];
     const texts = values.map((value, i) =>
       Array.isArray(value)
-        ? `(${value.map(inner => placed(inner, parameters, i)).join(', ')})`
-        : placed(value as TemplateValue, parameters, i),
+        ? `(${value.map(inner => placeholderFor(inner, parameters, i)).join(', ')})`
+        : placeholderFor(value as TemplateValue, parameters, i),
     );
     return new Fragment(texts.join(', '), parameters);
   },

@@ -36,8 +36,8 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
       throw new DqliteError('USAGE', `the parameter ${marked} has no value`, { hint: `pass { ${name}: ... }`, sql });
     }
     const value = values[name]!;
-    const defect = defectOf(value);
-    if (defect !== undefined) throw new DqliteError('USAGE', `parameter ${marked} ${defect}`, { sql });
+    const problem = valueError(value);
+    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${marked} ${problem}`, { sql });
     names.add(name);
     ordered.push(value);
   }
@@ -62,12 +62,12 @@ export function checkParameters(parameters: readonly Parameter[], dates: DatePar
   }
   for (let i = 0; i < parameters.length; i++) {
     const value = parameters[i];
-    const defect = defectOf(value) ?? (isDate(value) && dates === 'sqlite' ? defectOfDate(value) : undefined);
-    if (defect !== undefined) throw new DqliteError('USAGE', `parameter ${i + 1} ${defect}`);
+    const problem = valueError(value) ?? (isDate(value) && dates === 'sqlite' ? dateError(value) : undefined);
+    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${i + 1} ${problem}`);
   }
 }
 
-function defectOf(value: unknown): string | undefined {
+function valueError(value: unknown): string | undefined {
   switch (typeof value) {
     case 'number':
       return Number.isNaN(value) ? 'is NaN, which SQLite cannot store' : undefined;
@@ -80,7 +80,7 @@ function defectOf(value: unknown): string | undefined {
       return 'is undefined; pass null for NULL';
     case 'object':
       if (value === null || value instanceof Uint8Array) return undefined;
-      if (value instanceof Real) return defectOfReal(value.value);
+      if (value instanceof Real) return realError(value.value);
       if (isDate(value)) return Number.isNaN(value.getTime()) ? 'is an invalid Date' : undefined;
       return (
         `is ${Array.isArray(value) ? 'an array' : `an object (${value.constructor?.name ?? 'no prototype'})`}; ` +
@@ -92,15 +92,15 @@ function defectOf(value: unknown): string | undefined {
 }
 
 /** Years outside 0 to 9999 are formatted with a leading sign, so they would sort incorrectly. */
-function defectOfDate(date: Date): string | undefined {
+function dateError(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;
   return `is a Date in the year ${year}, but SQLite supports only years 0 to 9999: use null or 9999-12-31 for "never"`;
 }
 
-function defectOfReal(value: unknown): string | undefined {
+function realError(value: unknown): string | undefined {
   return typeof value === 'number'
-    ? defectOf(value)
+    ? valueError(value)
     : `is a ${typeof value} wrapped in real(), which requires a number`;
 }
 
@@ -125,7 +125,7 @@ export function writeParameters(
 const hasNul = (value: Parameter): boolean => typeof value === 'string' && value.includes('\0');
 
 /** Throws DqliteError USAGE for text with a NUL. Call this for C dqlite, which cannot receive it. */
-export function refuseNul(parameters: readonly Parameter[], { sql }: { readonly sql: string }): void {
+export function rejectNul(parameters: readonly Parameter[], { sql }: { readonly sql: string }): void {
   const position = parameters.findIndex(hasNul) + 1;
   if (position === 0) return;
   throw new DqliteError('USAGE', `parameter ${position} contains a NUL character, which this server does not support`, {

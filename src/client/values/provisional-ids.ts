@@ -15,7 +15,7 @@ export class ProvisionalIds {
   #seen = 0;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
   /** The application has seen a new rowid, so a retry without the lock would probably conflict again. */
-  isExposed = false;
+  wasRead = false;
 
   /** Adds the rowid of the next RESULT. Returns a getter for the application. */
   add(id: bigint): () => bigint {
@@ -24,7 +24,7 @@ export class ProvisionalIds {
   }
 
   /** Treats all rowids as read, including future ones. */
-  keepAll(): void {
+  pinAll(): void {
     this.#seen = Infinity;
   }
 
@@ -42,15 +42,15 @@ export class ProvisionalIds {
 
   #read(position: number): bigint {
     if (position >= this.#seen && this.#state !== 'final') {
-      if (this.#state !== 'open') throw unassigned(this.#state === 'unknown');
+      if (this.#state !== 'open') throw unassignedError(this.#state === 'unknown');
       this.#seen = position + 1;
-      this.isExposed = true;
+      this.wasRead = true;
     }
     return this.#ids[position]!;
   }
 }
 
-function unassigned(isUnknown: boolean): DqliteError {
+function unassignedError(isUnknown: boolean): DqliteError {
   const reason = isUnknown ? 'the outcome of its transaction is unknown' : 'its transaction is still committing';
   return new DqliteError('USAGE', `lastInsertId is not known: ${reason}`, {
     hint: 'read lastInsertId inside the transaction function, or after the transaction has committed',

@@ -3,15 +3,15 @@
 import type { ExecResult, Integers } from '../types.ts';
 
 /** A `toJSON` method for `JSON.stringify`. It is not enumerable, so other code does not see it. */
-const inJson = (isText: boolean): PropertyDescriptor => ({
+const toJsonDescriptor = (isText: boolean): PropertyDescriptor => ({
   value(this: ExecResult): object {
     const id = Number(this.lastInsertId);
     return { ...this, lastInsertId: isText || !Number.isSafeInteger(id) ? String(this.lastInsertId) : id };
   },
 });
 
-const AS_NUMBER = inJson(false);
-const AS_TEXT = inJson(true);
+const AS_NUMBER = toJsonDescriptor(false);
+const AS_TEXT = toJsonDescriptor(true);
 const AS_PLAIN: PropertyDescriptor = {
   value(this: ExecResult): object {
     return { ...this };
@@ -38,7 +38,7 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
 }
 
 /** Combines the results of several statements: the last one's row count, and the last inserted rowid. */
-export function resultOf(results: readonly ExecResult[], integers: Integers): ExecResult {
+export function combineResults(results: readonly ExecResult[], integers: Integers): ExecResult {
   const lastInsertId = results.findLast(one => one.lastInsertId !== 0n)?.lastInsertId ?? 0n;
   return withJson({ rowsAffected: results.at(-1)?.rowsAffected ?? 0, lastInsertId }, integers);
 }

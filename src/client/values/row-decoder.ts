@@ -138,40 +138,40 @@ export class RowDecoder {
     const bytes = this.#bytes;
     switch (type) {
       case valueType.integer:
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         return this.#integer(start, column);
       case valueType.float:
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         return bytes.readDoubleLE(start);
       case valueType.text:
         return this.#text(start);
       case valueType.countedText: {
-        const { from, length } = this.#counted(start);
+        const { from, length } = this.#readLengthPrefixed(start);
         const text = bytes.toString('utf8', from, from + length);
         const isDate = this.#format.dates && this.#shape!.kinds?.[column] === declaredKind.date;
         return isDate ? this.#date(NaN, column, JSON.stringify(text)) : text;
       }
       case valueType.blob: {
-        const { from, length } = this.#counted(start);
+        const { from, length } = this.#readLengthPrefixed(start);
         if (this.#format.blobs === 'base64') return bytes.toString('base64', from, from + length);
         // Copy the bytes: a view would keep the whole message in memory.
         return Uint8Array.prototype.slice.call(new Uint8Array(bytes.buffer, bytes.byteOffset + from, length));
       }
       case valueType.null:
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         return null;
       case valueType.boolean:
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         if (!this.#format.booleans) return this.#integer(start, column);
         return bytes.readUInt32LE(start) !== 0 || bytes.readUInt32LE(start + 4) !== 0;
       case valueType.unixtime: {
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         if (!this.#format.dates) return this.#integer(start, column);
         const value = bytes.readBigInt64LE(start);
         return this.#date(timeOfNumber(Number(value)), column, String(value));
       }
       case FLOAT_DATE: {
-        this.#take(start, WORD_SIZE);
+        this.#consume(start, WORD_SIZE);
         const value = bytes.readDoubleLE(start);
         return this.#date(timeOfNumber(value), column, String(value));
       }
@@ -186,16 +186,16 @@ export class RowDecoder {
   }
 
   /** Consumes a length-prefixed value. */
-  #counted(start: number): { from: number; length: number } {
+  #readLengthPrefixed(start: number): { from: number; length: number } {
     const bytes = this.#bytes;
-    this.#take(start, WORD_SIZE);
+    this.#consume(start, WORD_SIZE);
     const length = bytes.readUInt32LE(start) + bytes.readUInt32LE(start + 4) * TWO_32;
     const from = start + WORD_SIZE;
-    this.#take(from, pad8(length));
+    this.#consume(from, pad8(length));
     return { from, length };
   }
 
-  #take(start: number, size: number): void {
+  #consume(start: number, size: number): void {
     if (size > this.#end - start) throw new DecodeError('truncated value', start);
     this.#position = start + size;
   }
@@ -237,7 +237,7 @@ export class RowDecoder {
       stop = bytes.indexOf(0, stop);
       if (stop === -1 || stop >= this.#end) throw new DecodeError('unterminated string', start);
     }
-    this.#take(start, pad8(stop - start + 1));
+    this.#consume(start, pad8(stop - start + 1));
     return bytes.toString('utf8', start, stop);
   }
 }

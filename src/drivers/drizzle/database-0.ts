@@ -4,7 +4,7 @@ import type { DrizzleConfig, ExtractTablesWithRelations, RelationalSchemaConfig 
 import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
 import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
-import type { Executor, TransactionConfig } from './executor.ts';
+import type { DbClient, TransactionConfig } from './executor.ts';
 import { exportsOf, type Drizzle0 } from './installed.ts';
 import { Drizzle0Session } from './session-0.ts';
 
@@ -14,7 +14,7 @@ const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDat
 type Schema = Record<string, unknown>;
 
 /** `DqliteDatabase` with Drizzle 0.x. */
-export class Database0<S extends Schema, C extends Executor> extends BaseSQLiteDatabase<'async', ExecResult, S> {
+export class Database0<S extends Schema, C extends DbClient> extends BaseSQLiteDatabase<'async', ExecResult, S> {
   readonly $client: C;
   readonly #session: Drizzle0Session<S, ExtractTablesWithRelations<S>>;
 

@@ -1,7 +1,7 @@
 /** The database for Drizzle 1.0: Drizzle's proxy driver, with the client's transactions in place of BEGIN and COMMIT. */
 
 import type { Logger, Query } from 'drizzle-orm';
-import { queryOf, transact, type Executor, type RowForm, type TransactionConfig } from './executor.ts';
+import { queryOf, transact, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
 import { exportsOf } from './installed.ts';
 import type { LivePlan } from './live.ts';
 
@@ -80,28 +80,28 @@ interface BatchQuery {
   readonly rowMode?: RowForm;
 }
 
-async function answer(executor: Executor, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
+async function runQuery(executor: DbClient, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
   const result = await queryOf(executor, sql, params, rowMode).result();
   if (method === 'run') return result;
   return method === 'get' ? result.rows[0] : result.rows;
 }
 
 /** Returns the functions through which the proxy driver runs statements. */
-function callbacksOf(executor: Executor): object {
+function callbacksOf(executor: DbClient): object {
   const callback =
     (method: Method) =>
     (sql: string, params: unknown[], rowMode: RowForm = 'object'): Promise<unknown> =>
-      answer(executor, { sql, params, method, rowMode });
+      runQuery(executor, { sql, params, method, rowMode });
   const batch = (queries: readonly BatchQuery[]): Promise<unknown[]> =>
     executor.transaction(async transaction => {
       const results: unknown[] = [];
-      for (const query of queries) results.push(await answer(transaction, query));
+      for (const query of queries) results.push(await runQuery(transaction, query));
       return results;
     });
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
-function planOf(executor: Executor, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
+function planOf(executor: DbClient, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
   const map = (rows: unknown[]): unknown => {
     const mapped = mapper === undefined ? rows : mapper(rows);
     return executeMethod === 'get' ? mapped[0] : mapped;
@@ -110,10 +110,10 @@ function planOf(executor: Executor, { query, mode, executeMethod, logger, mapper
 }
 
 class Drizzle1Session extends drizzle.SQLiteRemoteSession {
-  readonly #executor: Executor;
+  readonly #executor: DbClient;
   readonly #shared: Shared;
 
-  constructor(executor: Executor, shared: Shared) {
+  constructor(executor: DbClient, shared: Shared) {
     super(callbacksOf(executor), shared.dialect, shared.relations, shared.options);
     this.#executor = executor;
     this.#shared = shared;
@@ -143,9 +143,9 @@ class Drizzle1Session extends drizzle.SQLiteRemoteSession {
 }
 
 export class Database1 extends SqliteRemoteDatabase {
-  readonly $client: Executor;
+  readonly $client: DbClient;
 
-  constructor(client: Executor, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
+  constructor(client: DbClient, { relations = {}, logger, jit, codecs = defaultCodecs(), ...rest }: Config) {
     const dialect = new drizzle.SQLiteDialect({ codecs, useJitMappers: drizzle.jitCompatCheck(jit) });
     const options = { ...rest, logger: logger === true ? new drizzle.DefaultLogger() : logger || undefined };
     super('async', dialect, new Drizzle1Session(client, { dialect, relations, options }), relations);

@@ -4,7 +4,7 @@ import type { SQLiteTransactionConfig } from 'drizzle-orm/sqlite-core';
 import type { Client, Parameter, Query, Transaction, TransactionOptions } from '../../client/index.ts';
 import { isError } from '../../base/lib/errors.ts';
 
-export interface Executor {
+export interface DbClient {
   readonly query: Client['query'];
   transaction<T>(work: (transaction: Transaction) => Promise<T>, options?: TransactionOptions): Promise<T>;
 }
@@ -16,7 +16,7 @@ export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOption
 
 const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
 
-export function queryOf(executor: Executor, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
+export function queryOf(executor: DbClient, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
   return form === 'array'
     ? executor.query(sql, parameters as Parameter[], { ...STORED, rows: 'array' })
     : executor.query(sql, parameters as Parameter[], STORED);
@@ -24,7 +24,7 @@ export function queryOf(executor: Executor, sql: string, parameters: unknown[], 
 
 /** On a transaction, runs `work` in a savepoint. */
 export async function transact<T>(
-  executor: Executor,
+  executor: DbClient,
   work: (transaction: Transaction) => Promise<T>,
   { behavior, mode = behavior === 'exclusive' ? 'immediate' : behavior, retries }: TransactionConfig = {},
 ): Promise<T> {

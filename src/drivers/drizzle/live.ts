@@ -3,7 +3,7 @@
 import { fillPlaceholders, type Logger, type Query } from 'drizzle-orm';
 import { DqliteError } from '../../client/index.ts';
 import { mapLive, type LiveOptions } from '../live.ts';
-import { queryOf, type Executor, type RowForm } from './executor.ts';
+import { queryOf, type DbClient, type RowForm } from './executor.ts';
 
 export interface DrizzleLiveOptions extends LiveOptions {
   /** The values of the query's placeholders. */
@@ -11,7 +11,7 @@ export interface DrizzleLiveOptions extends LiveOptions {
 }
 
 export interface LivePlan {
-  readonly executor: Executor;
+  readonly executor: DbClient;
   readonly query: Query;
   readonly form: RowForm;
   readonly logger: Logger | undefined;

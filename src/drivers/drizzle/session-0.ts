@@ -5,7 +5,7 @@ import type { BatchItem } from 'drizzle-orm/batch';
 import type * as core from 'drizzle-orm/sqlite-core';
 import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
-import { queryOf, transact, type TransactionConfig, type Executor, type RowForm } from './executor.ts';
+import { queryOf, transact, type TransactionConfig, type DbClient, type RowForm } from './executor.ts';
 import { exportsOf, type Drizzle0 } from './installed.ts';
 import type { LivePlan } from './live.ts';
 
@@ -31,10 +31,10 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
   F,
   S
 > {
-  readonly #executor: Executor;
+  readonly #executor: DbClient;
   readonly #shared: Shared<S>;
 
-  constructor(executor: Executor, shared: Shared<S>) {
+  constructor(executor: DbClient, shared: Shared<S>) {
     super(shared.dialect);
     this.#executor = executor;
     this.#shared = shared;
@@ -75,7 +75,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
       for (const one of prepared) {
         const query = one.getQuery();
         // Raw SQL (`db.all(sql...)`) is not a `Prepared`.
-        const result = await answer(transaction, one.rows ?? 'object', query, query.method);
+        const result = await runQuery(transaction, one.rows ?? 'object', query, query.method);
         results.push(one.mapResult(result, true));
       }
       return results;
@@ -83,15 +83,15 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
   }
 
   /** Drizzle calls this method and the next two for raw SQL in a batch. */
-  extractRawAllValueFromBatchResult({ rows }: Answer): unknown {
+  extractRawAllValueFromBatchResult({ rows }: QueryRows): unknown {
     return rows;
   }
 
-  extractRawGetValueFromBatchResult({ rows }: Answer): unknown {
+  extractRawGetValueFromBatchResult({ rows }: QueryRows): unknown {
     return rows;
   }
 
-  extractRawValuesValueFromBatchResult({ rows }: Answer): unknown {
+  extractRawValuesValueFromBatchResult({ rows }: QueryRows): unknown {
     return rows;
   }
 
@@ -121,11 +121,11 @@ type Rest = ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, 
 /** Drizzle's prepared query for proxy drivers, backed by the client. */
 class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
   readonly rows: RowForm;
-  readonly #executor: Executor;
+  readonly #executor: DbClient;
   readonly #logger: Logger;
 
-  constructor(executor: Executor, rows: RowForm, rest: Rest) {
-    super((sql, parameters, method) => answer(executor, rows, { sql, params: parameters }, method), ...rest);
+  constructor(executor: DbClient, rows: RowForm, rest: Rest) {
+    super((sql, parameters, method) => runQuery(executor, rows, { sql, params: parameters }, method), ...rest);
     this.rows = rows;
     this.#executor = executor;
     [, this.#logger] = rest;
@@ -138,12 +138,12 @@ class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async'
   }
 }
 
-interface Answer {
+interface QueryRows {
   /** For `get`, this is the first row instead. */
   readonly rows: unknown[];
 }
 
-async function answer(executor: Executor, form: RowForm, { sql, params }: Query, method: Method): Promise<Answer> {
+async function runQuery(executor: DbClient, form: RowForm, { sql, params }: Query, method: Method): Promise<QueryRows> {
   const result = await queryOf(executor, sql, params, method === 'values' ? 'array' : form).result();
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }

@@ -204,7 +204,7 @@ class KyselyConnection implements DatabaseConnection {
       if (this.#isReadOnly) checkRead(this.#plans.of(sql));
       return transaction;
     }
-    if (this.#reserved === undefined && needsOwnConnection(this.#plans.of(sql))) {
+    if (this.#reserved === undefined && needsDedicatedConnection(this.#plans.of(sql))) {
       this.#reserved = await this.#client.reserve();
     }
     return this.#reserved ?? this.#client;
@@ -275,7 +275,7 @@ class KyselyConnection implements DatabaseConnection {
   }
 }
 
-function needsOwnConnection({ altersConnection, statements }: Plan): boolean {
+function needsDedicatedConnection({ altersConnection, statements }: Plan): boolean {
   return altersConnection || statements.some(isTransactionControl);
 }
 

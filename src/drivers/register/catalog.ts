@@ -7,7 +7,7 @@ import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../../recover
 import { openSource } from '../../recovery/source/index.ts';
 import type { CallOptions, Client, DatabaseSummary } from '../../client/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { CREATE } from '../sync/cluster/pragmas.ts';
+import { CREATE } from '../sync/replicated/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 

@@ -3,7 +3,7 @@
 import type { DatabaseAddress } from '../../recovery/index.ts';
 import type { Client } from '../../client/index.ts';
 import { hostOfClient, nodeHost } from '../../base/host/index.ts';
-import type { ThreadNodeOptions } from '../sync/cluster/options.ts';
+import type { ThreadNodeOptions } from '../sync/replicated/options.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
 export interface FilesOptions {

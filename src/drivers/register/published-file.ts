@@ -10,7 +10,7 @@ import { exportDatabase, SourceDatabase } from '../../recovery/index.ts';
 import { openSource } from '../../recovery/source/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
-import { importCommandOf } from '../sync/cluster/options.ts';
+import { importCommandOf } from '../sync/replicated/options.ts';
 import type { Catalog } from './catalog.ts';
 import { CopyRecord, statOf, syncDirectory, TEMPORARY, WRITE_VERSION, type Copy } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';

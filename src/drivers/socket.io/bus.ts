@@ -40,7 +40,7 @@ interface Queued {
 
 type Receiver = (packet: Packet) => void;
 
-const mayPass = (error: unknown): boolean =>
+const isRetryable = (error: unknown): boolean =>
   error instanceof DqliteError && (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
 
 export class Bus {
@@ -140,7 +140,7 @@ export class Bus {
       try {
         return await this.#db.notify(this.#channel, batch, { signal });
       } catch (error) {
-        if (!mayPass(error)) throw error;
+        if (!isRetryable(error)) throw error;
         await sleep(realClock, RETRY_MS, true);
         signal.throwIfAborted();
       }
@@ -158,7 +158,7 @@ export class Bus {
         }
         return;
       } catch (error) {
-        if (!mayPass(error)) throw error;
+        if (!isRetryable(error)) throw error;
         await sleep(realClock, RETRY_MS, true);
         signal.throwIfAborted();
         subscription = this.#db.listen(this.#channel, { after: subscription.position, signal });

@@ -4,33 +4,33 @@ import { EventEmitter } from 'node:events';
 import type { MessagePort } from 'node:worker_threads';
 import type { Row, RowChange, Value } from '../../client/index.ts';
 import { feedOptionsDefect } from '../../protocol/feed-position.ts';
-import type { FeedMessage } from './cluster/messages.ts';
+import type { FeedMessage } from './replicated/messages.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
-import { SqlFailure, type SqlValue, type WatchFormat } from './connection.ts';
+import { SqlFailure, type RawValue, type WatchFormat } from './connection.ts';
 
 /** Throws TypeError. */
 export function checkWatchOptions(options: WatchOptions): void {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw new TypeError("changes() takes an options object, such as { tables: ['item'] }");
   const unknown = Object.keys(options).find(name => !['tables', 'after', 'initial'].includes(name));
-  const defect =
+  const problem =
     unknown === undefined
       ? feedOptionsDefect(options)
       : `unknown option "${unknown}": valid options are tables, after, initial`;
-  if (defect !== undefined) throw new TypeError(`changes(): ${defect}`);
+  if (problem !== undefined) throw new TypeError(`changes(): ${problem}`);
 }
 
 export class Watcher extends EventEmitter implements ChangeWatcher {
   readonly #port: MessagePort;
   readonly #format: WatchFormat;
-  readonly #closed: () => void;
+  readonly #onClosed: () => void;
   #isClosed = false;
 
   constructor(port: MessagePort, format: WatchFormat, closed: () => void) {
     super();
     this.#port = port;
     this.#format = format;
-    this.#closed = closed;
+    this.#onClosed = closed;
     port.on('message', (message: FeedMessage) => this.#received(message));
   }
 
@@ -48,7 +48,7 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
   }
 
   #converted({ table, kind, key, before, after }: RowChange): object {
-    const value = (stored: Value): unknown => this.#format.value(stored as SqlValue);
+    const value = (stored: Value): unknown => this.#format.value(stored as RawValue);
     const row = (stored: Row | undefined): object | undefined =>
       stored && Object.fromEntries(Object.entries(stored).map(([name, one]) => [name, value(one)]));
     return { table, kind, key: key.map(value), before: row(before), after: row(after) };
@@ -57,10 +57,10 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
   close(): void {
     this.#isClosed = true;
     this.#port.close();
-    this.#closed();
+    this.#onClosed();
   }
 }
 
 /** Returns a number if it represents the integer exactly. */
-export const narrowed = (value: SqlValue): SqlValue =>
+export const toNumberIfSafe = (value: RawValue): RawValue =>
   typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;

@@ -9,7 +9,7 @@ import { sqliteCodeName } from '../../base/lib/errors.ts';
 import type { LockSignal } from './lock-signal.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
 
-export type SqlValue = null | number | bigint | string | Uint8Array;
+export type RawValue = null | number | bigint | string | Uint8Array;
 
 /** The origin of a result column. */
 export interface ColumnOrigin {
@@ -31,12 +31,12 @@ export interface Compiled {
   /** Returns the columns according to the current schema. */
   columns(): readonly ColumnOrigin[];
   /** Returns the SQL with its parameters replaced by values. */
-  expanded(values: readonly SqlValue[]): string;
+  expanded(values: readonly RawValue[]): string;
 }
 
-export interface Rows {
+export interface RowSet {
   readonly names: readonly string[];
-  readonly rows: SqlValue[][];
+  readonly rows: RawValue[][];
 }
 
 /** An exception thrown by a user function. */
@@ -45,7 +45,7 @@ export interface Thrown {
 }
 
 /** The rows that a read produced before it finished or failed. */
-export interface PartialRows extends Rows {
+export interface PartialRows extends RowSet {
   readonly thrown?: Thrown | undefined;
 }
 
@@ -62,7 +62,7 @@ export interface Cursor {
   /** Available after the first call to `next`. */
   readonly names: readonly string[];
   /** Returns undefined after the last row. */
-  next(): SqlValue[] | undefined;
+  next(): RawValue[] | undefined;
   close(): void;
 }
 
@@ -75,29 +75,29 @@ export interface FunctionOptions {
   /** Whether integers arrive as bigints. */
   readonly bigints: boolean;
   /** The start of the error message for a result that SQLite cannot store. */
-  readonly returned: string;
+  readonly errorPrefix: string;
 }
 
 export interface UserFunction extends FunctionOptions {
-  readonly call: (...values: SqlValue[]) => unknown;
+  readonly call: (...values: RawValue[]) => unknown;
 }
 
 export interface UserAggregate extends FunctionOptions {
   start(): unknown;
-  step(state: unknown, ...values: SqlValue[]): unknown;
-  readonly inverse: ((state: unknown, ...values: SqlValue[]) => unknown) | undefined;
+  step(state: unknown, ...values: RawValue[]): unknown;
+  readonly inverse: ((state: unknown, ...values: RawValue[]) => unknown) | undefined;
   result(state: unknown): unknown;
 }
 
 /** A virtual table whose rows come from a generator. */
-export interface TableDefinition {
+export interface VirtualTable {
   readonly columns: readonly string[];
   /** Hidden columns, which receive the arguments of a call such as `table(1, 2)`. */
   readonly parameters: readonly string[];
   readonly isDirectOnly: boolean;
   readonly bigints: boolean;
   /** Each row contains the column values but not the parameters. */
-  rows(...values: SqlValue[]): Iterator<readonly unknown[]>;
+  rows(...values: RawValue[]): Iterator<readonly unknown[]>;
 }
 
 /** A virtual table module. */
@@ -105,7 +105,7 @@ export interface UserModule {
   readonly name: string;
   /** Whether the table exists implicitly and cannot be created with CREATE VIRTUAL TABLE. */
   readonly isEponymous: boolean;
-  make(...names: string[]): TableDefinition;
+  make(...names: string[]): VirtualTable;
 }
 
 export type Definition = UserFunction | UserAggregate | UserModule;
@@ -118,10 +118,10 @@ export interface SyncConnection {
   readonly inTransaction: boolean;
   /** Throws RangeError unless `sql` is exactly one statement. */
   compile(sql: string): Compiled;
-  run(statement: Compiled, values: readonly SqlValue[]): Changes;
+  run(statement: Compiled, values: readonly RawValue[]): Changes;
   /** Returns up to `limit` rows. */
-  rows(statement: Compiled, values: readonly SqlValue[], bigints: boolean, limit: number): Rows;
-  cursor(statement: Compiled, values: readonly SqlValue[], bigints: boolean): Cursor;
+  rows(statement: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
+  cursor(statement: Compiled, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
   define(definition: Definition): void;
@@ -138,7 +138,7 @@ export interface SyncConnection {
 
 /** How an API presents the values and errors of a change feed. */
 export interface WatchFormat {
-  readonly value: (value: SqlValue) => unknown;
+  readonly value: (value: RawValue) => unknown;
   readonly error: (failure: SqlFailure) => unknown;
 }
 

@@ -2,23 +2,23 @@
 
 import type { BackupProgress } from './better-sqlite3/backup.ts';
 import {
-  Database as OwnDatabase,
+  Database as DatabaseClass,
   type DatabaseOptions,
-  type PragmaOptions as OwnPragmaOptions,
+  type PragmaOptions as DatabasePragmaOptions,
   type StatementOf,
 } from './better-sqlite3/database.ts';
-import { SqliteError as OwnError } from './better-sqlite3/error.ts';
-import type { RunResult as OwnResult } from './better-sqlite3/statement.ts';
+import { SqliteError as ErrorClass } from './better-sqlite3/error.ts';
+import type { RunResult as StatementRunResult } from './better-sqlite3/statement.ts';
 import type { TransactionFunction } from './better-sqlite3/transaction.ts';
 import type { ColumnOrigin } from './connection.ts';
 import { backup, DatabaseSync } from './node-sqlite/database-sync.ts';
 import { StatementSync } from './node-sqlite/statement-sync.ts';
 
-const SqliteError: typeof OwnError = callable(OwnError);
-type SqliteError = OwnError;
+const SqliteError: typeof ErrorClass = callable(ErrorClass);
+type SqliteError = ErrorClass;
 
-const Driver: typeof OwnDatabase = callable(OwnDatabase);
-type Driver = OwnDatabase;
+const Driver: typeof DatabaseClass = callable(DatabaseClass);
+type Driver = DatabaseClass;
 // As with better-sqlite3, `require()` returns the class itself, so the other exports are its properties.
 Object.assign(Driver, {
   SqliteError,
@@ -33,18 +33,18 @@ type Work = (...values: never[]) => unknown;
 
 /** The same types as in `@types/better-sqlite3`. */
 declare namespace Driver {
-  export type Database = OwnDatabase;
+  export type Database = DatabaseClass;
   export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = StatementOf<
     Parameters,
     Result
   >;
-  export type Transaction<F extends Work = Work> = TransactionFunction<F, OwnDatabase>;
+  export type Transaction<F extends Work = Work> = TransactionFunction<F, DatabaseClass>;
   export type Options = DatabaseOptions;
-  export type RunResult = OwnResult;
+  export type RunResult = StatementRunResult;
   export type ColumnDefinition = ColumnOrigin;
-  export type SqliteError = OwnError;
+  export type SqliteError = ErrorClass;
   export type BackupMetadata = BackupProgress;
-  export type PragmaOptions = OwnPragmaOptions;
+  export type PragmaOptions = DatabasePragmaOptions;
 }
 
 export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = Driver.Statement<
@@ -58,7 +58,7 @@ export type { LockSignal } from './lock-signal.ts';
 export type { ChangeWatcher, WatchOptions } from './types.ts';
 /** node:sqlite's name for `DatabaseSync` since Node.js 26.11. The type of this name is that of the default export. */
 export const Database: typeof DatabaseSync = DatabaseSync;
-export type Database = OwnDatabase;
+export type Database = DatabaseClass;
 export declare namespace Database {
   export type Database = Driver.Database;
   export type Statement<Parameters extends unknown[] | {} = unknown[], Result = unknown> = Driver.Statement<

@@ -2,23 +2,23 @@
 
 import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
-import { ClusterConnection, type ClusterOpening } from './cluster/connection.ts';
-import { checkOwner } from './cluster/files.ts';
-import { createDatabase, hasData, reportUnusedFile } from './cluster/first-use.ts';
-import { databaseForFile, databaseForMemory } from './cluster/literal-uris.ts';
+import { ReplicatedConnection, type OpenSettings } from './replicated/connection.ts';
+import { checkOwner } from './replicated/files.ts';
+import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
+import { databaseForFile, databaseForMemory } from './replicated/literal-uris.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, locationOf } from './location.ts';
-import { PlainConnection, type PlainOptions } from './plain/connection.ts';
+import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
 
 /** `name`: a path, `:memory:`, or a `file:` URI. */
-export function openConnection(name: string, plain: PlainOptions, cluster: ClusterOpening): SyncConnection {
+export function openConnection(name: string, plain: MemoryOptions, cluster: OpenSettings): SyncConnection {
   // By default, better-sqlite3 treats a URI as a path, so it may have created a file with that name.
   const location = isUri(name) && hasData(name) ? { file: name } : locationOf(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {
     const database = isUri(name) ? databaseForMemory(name, cluster) : undefined;
-    if (database !== undefined) return new ClusterConnection(name, { ...cluster, database });
-    return new PlainConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
+    if (database !== undefined) return new ReplicatedConnection(name, { ...cluster, database });
+    return new MemoryConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
   }
   if (existsSync(file) && statSync(file).isDirectory()) {
     throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${file} is a directory`);
@@ -32,8 +32,8 @@ export function openConnection(name: string, plain: PlainOptions, cluster: Clust
   });
 }
 
-function openInCluster(file: string, options: ClusterOpening): SyncConnection {
-  const connection = new ClusterConnection(file, options);
+function openInCluster(file: string, options: OpenSettings): SyncConnection {
+  const connection = new ReplicatedConnection(file, options);
   try {
     const isNew = options.isMissing === true || !connection.exists;
     if (isNew) createDatabase(connection, file, options);

@@ -1,7 +1,7 @@
 /** Finds the parameters in a SQL string. SQLite can report them only for a statement that compiles. */
 
 import { tokensOf } from '../../base/sql/tokens.ts';
-import type { SqlValue } from './connection.ts';
+import type { RawValue } from './connection.ts';
 
 /** Parameter names, including their prefixes, in index order. Undefined for `?`. */
 type Names = readonly (string | undefined)[];
@@ -25,8 +25,8 @@ const MAX_PARAMETERS = 32_766;
 export function withValues(
   sql: string,
   names: Names,
-  values: readonly SqlValue[],
-  literal: (value: SqlValue) => string,
+  values: readonly RawValue[],
+  literal: (value: RawValue) => string,
 ): string {
   if (values.length === 0) return sql;
   let shown = '';

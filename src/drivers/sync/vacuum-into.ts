@@ -8,7 +8,7 @@ import { firstWords } from '../../base/sql/words.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from './connection.ts';
 import { locationOf } from './location.ts';
-import { PlainConnection } from './plain/connection.ts';
+import { MemoryConnection } from './memory/connection.ts';
 
 /** Compaction happens in memory, so a larger copy keeps its free pages. */
 const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
@@ -56,7 +56,7 @@ export class VacuumTarget {
 }
 
 function compact(file: string): void {
-  const connection = new PlainConnection({ content: readFileSync(file) });
+  const connection = new MemoryConnection({ content: readFileSync(file) });
   try {
     connection.exec('VACUUM');
     writeFileSync(file, connection.serialize('main'), { flush: true });

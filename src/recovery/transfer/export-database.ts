@@ -8,7 +8,7 @@ import {
   eachDatabase,
   LeaderAccess,
   listMatching,
-  type ServerConnection,
+  type WireConnection,
 } from '../../client/internal.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
@@ -101,7 +101,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
 
 /** Closes the connection. Returns the number of pages. */
 async function save(
-  connection: ServerConnection,
+  connection: WireConnection,
   { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,
   noDatabase: () => Promise<DqliteError>,
 ): Promise<number> {

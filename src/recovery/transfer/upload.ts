@@ -3,7 +3,7 @@
  * dqlite-node servers support this.
  */
 
-import { acceptsFiles, LeaderAccess, sendPiece, stateEpoch, type ServerConnection } from '../../client/internal.ts';
+import { acceptsFiles, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { headerError, PAGE_SIZE } from '../../core/pages/index.ts';
@@ -51,7 +51,7 @@ export async function upload(
   for (let attempt = 1; ; attempt++) {
     const connection = await access.connect();
     try {
-      if (epoch !== undefined) await stateEpoch(connection, epoch);
+      if (epoch !== undefined) await sendEpoch(connection, epoch);
       if (!(await acceptsFiles(connection))) return false;
       await send(connection, database, options);
       return true;
@@ -66,7 +66,7 @@ export async function upload(
 
 /** Rejects with DqliteError. `committed` is `'unknown'` if the upload may have taken effect. */
 async function send(
-  connection: ServerConnection,
+  connection: WireConnection,
   database: string,
   { source, replaces, isStopped, onProgress, checkSource }: PageUploadOptions,
 ): Promise<void> {
@@ -80,7 +80,7 @@ async function send(
     if (isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
     const isLast = offset + content.length === size;
     if (isLast) checkSource?.();
-    sent = sendPiece(connection, { database, content, isLast, replaces });
+    sent = uploadChunk(connection, { database, content, isLast, replaces });
     sent.catch(() => {}); // reported before the next chunk is sent
     onProgress?.(offset + content.length);
   }

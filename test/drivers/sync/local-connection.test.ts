@@ -3,15 +3,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
-import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/cluster/local-connection.ts';
-import type { NodeThread } from '../../../src/drivers/sync/cluster/node-thread.ts';
-import { register } from '../../../src/drivers/sync/plain/connection.ts';
+import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/replicated/local-connection.ts';
+import type { NodeThread } from '../../../src/drivers/sync/replicated/node-thread.ts';
+import { register } from '../../../src/drivers/sync/memory/connection.ts';
 import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
 const TOUCH = {
   ...{ name: 'touch', argumentCount: 1, isDeterministic: false, isDirectOnly: false, bigints: false },
-  returned: '',
+  errorPrefix: '',
 };
 
 /** Returns how many statements a connection has. */

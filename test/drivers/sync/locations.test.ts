@@ -5,9 +5,9 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { ClusterConnection } from '../../../src/drivers/sync/cluster/connection.ts';
-import { checkOwner } from '../../../src/drivers/sync/cluster/files.ts';
-import { completed, readsOf } from '../../../src/drivers/sync/cluster/options.ts';
+import { ReplicatedConnection } from '../../../src/drivers/sync/replicated/connection.ts';
+import { checkOwner } from '../../../src/drivers/sync/replicated/files.ts';
+import { withEnvironmentDefaults, readsOf } from '../../../src/drivers/sync/replicated/options.ts';
 import Database, { DatabaseSync } from '../../../src/drivers/sync/index.ts';
 import { Child } from '../../support/child.ts';
 import { ROOT } from '../../support/paths.ts';
@@ -60,7 +60,7 @@ test('a file with data must be imported first, even through a URI or read-only',
 /** Opens a name as version 0.3.0 did. */
 function openLiterally(name: string, sql: string): void {
   const opening = { ...options, isReadOnly: false, mustExist: false, timeoutMs: 5000 };
-  const connection = new ClusterConnection(name, opening);
+  const connection = new ReplicatedConnection(name, opening);
   connection.create();
   checkOwner(name, opening);
   connection.exec(sql);
@@ -132,24 +132,25 @@ test('environment variables are stripped of quotes and whitespace, and invalid o
     DQLITE_SECRET: '',
     DQLITE_SECRET_FILE: '"key" ',
   };
-  assert.deepEqual(completed({}, env), {
+  assert.deepEqual(withEnvironmentDefaults({}, env), {
     address: 'a:1',
     join: ['a:1', 'b:1'],
     directory: 'my data',
     secretFile: 'key',
   });
-  assert.deepEqual(completed({}, { ...env, DQLITE_JOIN: '"a:1,b:1"' }).join, ['a:1', 'b:1']);
+  assert.deepEqual(withEnvironmentDefaults({}, { ...env, DQLITE_JOIN: '"a:1,b:1"' }).join, ['a:1', 'b:1']);
   assert.equal(readsOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
   for (const name of ['DQLITE_ADDRESS', 'DQLITE_JOIN', 'DQLITE_DIRECTORY']) {
     for (const value of ['', '""', '"a', 'a # the node', '~/a', '${HOME}/a']) {
-      assert.throws(() => completed({}, { ...env, [name]: value }), new RegExp(name), value);
+      assert.throws(() => withEnvironmentDefaults({}, { ...env, [name]: value }), new RegExp(name), value);
     }
   }
 });
 
 test('a data directory with quotes or spaces in its name is used, or rejected if the stripped name also has data', t => {
   const warn = t.mock.method(console, 'error', () => {});
-  const used = (DQLITE_DIRECTORY: string): string => completed({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;
+  const used = (DQLITE_DIRECTORY: string): string =>
+    withEnvironmentDefaults({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;
   for (const name of ['"quoted"', 'blank ', 'plain', 'both', '"both"', '~']) {
     mkdirSync(name);
     writeFileSync(path.join(name, 'dqlite-node-id'), '');

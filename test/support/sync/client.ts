@@ -2,7 +2,7 @@
 
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import type { ClusterOptions } from '../../../src/drivers/sync/cluster/options.ts';
+import type { ClusterOptions } from '../../../src/drivers/sync/replicated/options.ts';
 import { Child } from '../child.ts';
 import { ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';

@@ -6,7 +6,7 @@ import { MessageChannel, receiveMessageOnPort, type MessagePort } from 'node:wor
 import type * as ClientApi from '../../../client/index.ts';
 import type * as ClientInternal from '../../../client/internal.ts';
 import type * as Host from '../../../base/host/index.ts';
-import type * as SyncOptions from '../../sync/cluster/options.ts';
+import type * as SyncOptions from '../../sync/replicated/options.ts';
 import type * as Catalog from '../catalog.ts';
 import type { Message, Reply, ServiceSettings } from '../files/service.ts';
 import { load } from './keeper.ts';
@@ -91,8 +91,8 @@ async function checkFence(): Promise<void> {
   try {
     const fencing = (load('../../../client/internal.js') as typeof ClientInternal).fencingOptions(process.env);
     if (fencing.epoch === undefined) return;
-    const { completed } = load('../../sync/cluster/options.js') as typeof SyncOptions;
-    const { address, join = [], secret, secretFile } = completed({}, process.env);
+    const { withEnvironmentDefaults } = load('../../sync/replicated/options.js') as typeof SyncOptions;
+    const { address, join = [], secret, secretFile } = withEnvironmentDefaults({}, process.env);
     const { connect } = load('../../../client/index.js') as typeof ClientApi;
     const { CATALOG: database } = load('../catalog.js') as typeof Catalog;
     const client = await connect({ servers: [...join, address], database, secret, secretFile, ...fencing });

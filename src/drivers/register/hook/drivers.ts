@@ -1,7 +1,7 @@
 /** The stand-ins for the SQLite drivers. Each opens replicated paths with our driver, and all others with the real one. */
 
 import path from 'node:path';
-import type { ClusterOptions } from '../../sync/cluster/options.ts';
+import type { ClusterOptions } from '../../sync/replicated/options.ts';
 import type * as Sync from '../../sync/index.ts';
 import type * as Libsql from '../../sync/libsql/index.ts';
 import { locationOf } from '../../sync/location.ts';

@@ -10,7 +10,7 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { optional } from '../../../base/lib/environment.ts';
-import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/cluster/options.ts';
+import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
 import { fileAgeOf, listOf, mayDelete, withHook } from '../environment.ts';
 import { Evidence } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';

@@ -5,8 +5,8 @@ import { createRequire } from 'node:module';
 import path from 'node:path';
 import { isMainThread } from 'node:worker_threads';
 import type * as Host from '../../../base/host/index.ts';
-import type * as SyncNode from '../../sync/cluster/node.ts';
-import type * as SyncOptions from '../../sync/cluster/options.ts';
+import type * as SyncNode from '../../sync/replicated/node.ts';
+import type * as SyncOptions from '../../sync/replicated/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { Evidence } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
@@ -226,8 +226,11 @@ export class Keeper {
 
   #start(): Host.Rpc<KeeperMethods> {
     const { files, maxAgeMs, isSupervised } = this.#options;
-    const node = (load('../../sync/cluster/options.js') as typeof SyncOptions).completed({}, process.env);
-    if (!isSupervised) (load('../../sync/cluster/node.js') as typeof SyncNode).nodeThread({});
+    const node = (load('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
+      {},
+      process.env,
+    );
+    if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).nodeThread({});
     const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
     const rpc = new Rpc<KeeperMethods>({ post: (...message) => thread.post(...message) });
     const thread: Host.Thread = new NodeThreads().start(

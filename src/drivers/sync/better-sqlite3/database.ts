@@ -2,11 +2,11 @@
 
 import { inspect } from 'node:util';
 import type { Row } from '../../../client/index.ts';
-import type { Definition, SqlValue } from '../connection.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
+import type { Definition, RawValue } from '../connection.ts';
+import type { ClusterOptions } from '../replicated/options.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../types.ts';
 import type { LockSignal } from '../lock-signal.ts';
-import { narrowed } from '../change-watcher.ts';
+import { toNumberIfSafe } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { openConnection } from '../open.ts';
 import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
@@ -71,12 +71,12 @@ export class Database {
   /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
     const content = name instanceof Uint8Array ? name : undefined;
-    const given = content === undefined ? (name ?? '') : ':memory:';
-    if (typeof given !== 'string') throw new TypeError('the first argument must be a database name');
+    const args = content === undefined ? (name ?? '') : ':memory:';
+    if (typeof args !== 'string') throw new TypeError('the first argument must be a database name');
     const checked = optionsOf(options);
     if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
     if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
-    const file = given.trim();
+    const file = args.trim();
     const memory = isMemory(file);
     const readonly = booleanOption(checked, 'readonly');
     const mustExist = booleanOption(checked, 'fileMustExist');
@@ -100,7 +100,7 @@ export class Database {
     this.#state = state;
     const read = (get: () => unknown): PropertyDescriptor => ({ get, enumerable: true });
     Object.defineProperties(this, {
-      name: read(() => given),
+      name: read(() => args),
       open: read(() => state.isOpen),
       inTransaction: read(() => state.isOpen && connection.inTransaction),
       readonly: read(() => readonly),
@@ -160,9 +160,9 @@ export class Database {
   changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
     const state = this.#state;
     checkReady(state);
-    const value = (stored: SqlValue): unknown => {
+    const value = (stored: RawValue): unknown => {
       if (stored instanceof Uint8Array) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
-      return state.bigints ? stored : narrowed(stored);
+      return state.bigints ? stored : toNumberIfSafe(stored);
     };
     return translated(() => state.connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
   }
@@ -182,9 +182,9 @@ export class Database {
 
   function(name: string, call: ProgramFunction): this;
   function(name: string, options: OwnDefinition, call: ProgramFunction): this;
-  function(name: string, ...given: unknown[]): this;
-  function(name: string, ...given: unknown[]): this {
-    return this.#define(functionOf(name, given, this.#state.bigints));
+  function(name: string, ...args: unknown[]): this;
+  function(name: string, ...args: unknown[]): this {
+    return this.#define(functionOf(name, args, this.#state.bigints));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): this {

@@ -2,13 +2,13 @@
 
 import type {
   FunctionOptions,
-  SqlValue,
-  TableDefinition,
+  RawValue,
+  VirtualTable,
   UserAggregate,
   UserFunction,
   UserModule,
 } from '../connection.ts';
-import { booleanOption, optionsOf, type Options } from './options.ts';
+import { booleanOption, optionsOf, type RawOptions } from './options.ts';
 
 const MAX_ARGUMENTS = 100;
 /** Each parameter takes one bit of a 32-bit mask. */
@@ -24,13 +24,13 @@ function lengthOf({ length }: { readonly length: unknown }): number {
   throw new TypeError("the function's length must be a valid argument count");
 }
 
-function functionOptions(name: string, options: Options, count: () => number, bigints: boolean): FunctionOptions {
+function functionOptions(name: string, options: RawOptions, count: () => number, bigints: boolean): FunctionOptions {
   const own = {
     name,
     bigints: 'safeIntegers' in options ? booleanOption(options, 'safeIntegers') : bigints,
     isDeterministic: booleanOption(options, 'deterministic'),
     isDirectOnly: booleanOption(options, 'directOnly'),
-    returned: `the function ${name}() returned`,
+    errorPrefix: `the function ${name}() returned`,
   };
   const argumentCount = booleanOption(options, 'varargs') ? -1 : count();
   if (argumentCount > MAX_ARGUMENTS) {
@@ -40,28 +40,28 @@ function functionOptions(name: string, options: Options, count: () => number, bi
 }
 
 /** Converts bigints to numbers, even at the cost of precision, unless the user function requested bigints. */
-const passed = (values: readonly SqlValue[], { bigints }: { readonly bigints: boolean }): SqlValue[] =>
+const convertArguments = (values: readonly RawValue[], { bigints }: { readonly bigints: boolean }): RawValue[] =>
   values.map(value => (typeof value === 'bigint' && !bigints ? Number(value) : value));
 
-export function functionOf(name: unknown, given: readonly unknown[], bigints: boolean): UserFunction {
-  const [options, call] = typeof given[0] === 'function' ? [{}, given[0]] : [given[0] ?? {}, given[1]];
+export function functionOf(name: unknown, input: readonly unknown[], bigints: boolean): UserFunction {
+  const [options, call] = typeof input[0] === 'function' ? [{}, input[0]] : [input[0] ?? {}, input[1]];
   checkName(name, 'function');
   if (typeof call !== 'function') throw new TypeError('the last argument of function() must be a function');
   const own = functionOptions(name, optionsOf(options), () => lengthOf(call), bigints);
-  return { ...own, call: (...values) => (call as UserFunction['call'])(...passed(values, own)) };
+  return { ...own, call: (...values) => (call as UserFunction['call'])(...convertArguments(values, own)) };
 }
 
-function method(options: Options, name: string): ((...values: unknown[]) => unknown) | undefined {
+function method(options: RawOptions, name: string): ((...values: unknown[]) => unknown) | undefined {
   const value = options[name];
   if (value === null || value === undefined) return undefined;
   if (typeof value !== 'function') throw new TypeError(`the "${name}" option must be a function`);
   return value as (...values: unknown[]) => unknown;
 }
 
-export function aggregateOf(name: unknown, given: unknown, bigints: boolean): UserAggregate {
+export function aggregateOf(name: unknown, input: unknown, bigints: boolean): UserAggregate {
   checkName(name, 'aggregate');
-  if (given === null || given === undefined) throw new TypeError('aggregate() requires an options object');
-  const options = optionsOf(given);
+  if (input === null || input === undefined) throw new TypeError('aggregate() requires an options object');
+  const options = optionsOf(input);
   const step = method(options, 'step');
   if (step === undefined) throw new TypeError('an aggregate requires the "step" option');
   const inverse = method(options, 'inverse');
@@ -73,15 +73,15 @@ export function aggregateOf(name: unknown, given: unknown, bigints: boolean): Us
   return {
     ...own,
     start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
-    step: (state, ...values) => step(state, ...passed(values, own)),
-    inverse: inverse && ((state, ...values) => inverse(state, ...passed(values, own))),
+    step: (state, ...values) => step(state, ...convertArguments(values, own)),
+    inverse: inverse && ((state, ...values) => inverse(state, ...convertArguments(values, own))),
     result: value => (result === undefined ? value : result(value)),
   };
 }
 
 const GENERATOR: unknown = Object.getPrototypeOf(function* () {});
 
-function namesIn(definition: Options, property: string, table: string): string[] {
+function namesIn(definition: RawOptions, property: string, table: string): string[] {
   const names = definition[property];
   if (!Array.isArray(names) || !Array.from(names).every(name => typeof name === 'string')) {
     throw new TypeError(`"${property}" of the virtual table "${table}" must be an array of strings`);
@@ -91,11 +91,11 @@ function namesIn(definition: Options, property: string, table: string): string[]
   return [...names] as string[];
 }
 
-function tableDefinition(definition: unknown, table: string, bigints: boolean): TableDefinition {
+function tableDefinition(definition: unknown, table: string, bigints: boolean): VirtualTable {
   if (typeof definition !== 'object' || definition === null) {
     throw new TypeError(`the factory of the virtual table "${table}" returned no definition`);
   }
-  const options = definition as Options;
+  const options = definition as RawOptions;
   for (const name of ['rows', 'columns']) {
     if (!Object.hasOwn(options, name))
       throw new TypeError(`the virtual table "${table}" is missing the property "${name}"`);
@@ -117,14 +117,14 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
   const both = parameters.find(name => columns.includes(name));
   if (both !== undefined)
     throw new TypeError(`"${both}" is both a column and a parameter of the virtual table "${table}"`);
-  const generate = rows as (...values: SqlValue[]) => Generator;
+  const generate = rows as (...values: RawValue[]) => Generator;
   const own = { bigints: Object.hasOwn(options, 'safeIntegers') ? booleanOption(options, 'safeIntegers') : bigints };
   return {
     ...own,
     columns,
     parameters,
     isDirectOnly: booleanOption(options, 'directOnly'),
-    rows: (...values) => checkedRows(generate(...passed(values, own)), columns, table),
+    rows: (...values) => checkedRows(generate(...convertArguments(values, own)), columns, table),
   };
 }
 
@@ -148,15 +148,15 @@ function* checkedRows(rows: Iterable<unknown>, columns: readonly string[], table
   }
 }
 
-export function tableOf(name: unknown, given: unknown, bigints: boolean): UserModule {
+export function tableOf(name: unknown, input: unknown, bigints: boolean): UserModule {
   checkName(name, 'virtual table');
-  if (typeof given === 'object' && given !== null) {
-    const definition = tableDefinition(given, name, bigints);
+  if (typeof input === 'object' && input !== null) {
+    const definition = tableDefinition(input, name, bigints);
     return { name, isEponymous: true, make: () => definition };
   }
-  if (typeof given !== 'function')
+  if (typeof input !== 'function')
     throw new TypeError('a virtual table needs a definition, or a function that returns one');
-  const make = (module: string, database: string, table: string, ...rest: string[]): TableDefinition =>
-    tableDefinition(Reflect.apply(given, { module, database, table }, rest), module, bigints);
+  const make = (module: string, database: string, table: string, ...rest: string[]): VirtualTable =>
+    tableDefinition(Reflect.apply(input, { module, database, table }, rest), module, bigints);
   return { name, isEponymous: false, make };
 }

@@ -1,22 +1,22 @@
 /** Validates options. */
 
-export type Options = Readonly<Record<string, unknown>>;
+export type RawOptions = Readonly<Record<string, unknown>>;
 
-export function optionsOf(given: unknown): Options {
-  if (given === null || given === undefined) return {};
-  if (typeof given !== 'object') throw new TypeError('options must be an object');
-  return given as Options;
+export function optionsOf(options: unknown): RawOptions {
+  if (options === null || options === undefined) return {};
+  if (typeof options !== 'object') throw new TypeError('options must be an object');
+  return options as RawOptions;
 }
 
 /** Returns the `attached` option, which names the database to copy. */
-export function attachedName(given: unknown): string {
-  const { attached = 'main' } = optionsOf(given);
+export function attachedName(options: unknown): string {
+  const { attached = 'main' } = optionsOf(options);
   if (typeof attached === 'string' && attached !== '') return attached;
   throw new TypeError('the "attached" option must be a database name');
 }
 
 /** Returns false if the option is omitted. */
-export function booleanOption(options: Options, name: string): boolean {
+export function booleanOption(options: RawOptions, name: string): boolean {
   if (!(name in options)) return false;
   const value = options[name];
   if (typeof value !== 'boolean') throw new TypeError(`the "${name}" option must be a boolean`);

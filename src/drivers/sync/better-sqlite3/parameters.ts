@@ -1,8 +1,8 @@
 /** Puts the arguments of `run`, `get`, `all`, `iterate` and `bind` into the order of the statement's parameters. */
 
-import type { SqlValue } from '../connection.ts';
+import type { RawValue } from '../connection.ts';
 
-function parameterValue(value: unknown): SqlValue {
+function parameterValue(value: unknown): RawValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint') {
@@ -26,11 +26,11 @@ function isPlain(value: object): boolean {
 }
 
 /** `names` holds each parameter's name with its prefix, or undefined for `?`. Throws TypeError or RangeError. */
-export function orderParameters(names: readonly (string | undefined)[], given: readonly unknown[]): SqlValue[] {
+export function orderParameters(names: readonly (string | undefined)[], args: readonly unknown[]): RawValue[] {
   const hasNames = names.some(name => name !== undefined);
-  const list: SqlValue[] = [];
+  const list: RawValue[] = [];
   let named: Readonly<Record<string, unknown>> | undefined;
-  for (const argument of given) {
+  for (const argument of args) {
     if (Array.isArray(argument)) {
       // `map` would skip the holes in a sparse array.
       for (let i = 0; i < argument.length; i++) list.push(parameterValue(argument[i]));

@@ -1,7 +1,7 @@
 /** A statement with better-sqlite3's interface. */
 
 import { quoteText } from '../../../base/sql/quote.ts';
-import type { ColumnOrigin, Compiled, Cursor, SqlValue } from '../connection.ts';
+import type { ColumnOrigin, Compiled, Cursor, RawValue } from '../connection.ts';
 import { withValues } from '../parameter-text.ts';
 import { translated } from './error.ts';
 import { orderParameters } from './parameters.ts';
@@ -21,13 +21,13 @@ export interface RunResult {
 /** Prevents applications from calling the constructors. */
 export const INTERNAL: unique symbol = Symbol('internal');
 
-const flag = (given: readonly unknown[]): boolean => {
-  if (given.length === 0) return true;
-  if (typeof given[0] !== 'boolean') throw new TypeError('the argument must be a boolean');
-  return given[0];
+const booleanArgument = (args: readonly unknown[]): boolean => {
+  if (args.length === 0) return true;
+  if (typeof args[0] !== 'boolean') throw new TypeError('the argument must be a boolean');
+  return args[0];
 };
 
-const fixed = (target: object, values: Readonly<Record<string, unknown>>): void => {
+const defineConstants = (target: object, values: Readonly<Record<string, unknown>>): void => {
   for (const [name, value] of Object.entries(values)) Object.defineProperty(target, name, { value, enumerable: true });
 };
 
@@ -43,53 +43,53 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   readonly #compiled: Compiled;
   #mode: Mode = 'flat';
   #bigints: boolean;
-  #bound: readonly SqlValue[] | undefined = undefined;
-  #isIterated = false;
+  #bound: readonly RawValue[] | undefined = undefined;
+  #isIterating = false;
   #columns: readonly ColumnOrigin[] | undefined = undefined;
 
   /** @internal */
-  constructor(key: unknown, state: State, database: Owner, source: string, use: Use) {
+  constructor(key: unknown, state: State, database: Owner, source: string, purpose: Use) {
     if (key !== INTERNAL) throw new TypeError('statements can be created only with prepare()');
     checkReady(state);
-    const isPragma = use === 'pragma';
+    const isPragma = purpose === 'pragma';
     if (isPragma) checkMayChange(state);
     this.#state = state;
     this.#compiled = translated(() => state.connection.compile(source));
     this.#bigints = state.bigints;
     const { isReadOnly, returnsRows, parameters } = this.#compiled;
-    if (use === 'explain') this.#bound = parameters.map(() => null);
-    fixed(this, { reader: returnsRows || isPragma, readonly: isReadOnly, source, database });
+    if (purpose === 'explain') this.#bound = parameters.map(() => null);
+    defineConstants(this, { reader: returnsRows || isPragma, readonly: isReadOnly, source, database });
   }
 
   /** Whether the statement has an open iterator. */
   get busy(): boolean {
-    return this.#state.isOpen && this.#isIterated;
+    return this.#state.isOpen && this.#isIterating;
   }
 
   #checkReader(method: string): void {
     if (!this.reader) throw new TypeError(`${method}() requires a statement that returns rows`);
   }
 
-  #checkFree(): void {
-    if (this.#isIterated) throw new TypeError('the statement is busy: it has an open iterator');
+  #checkNotIterating(): void {
+    if (this.#isIterating) throw new TypeError('the statement is busy: it has an open iterator');
   }
 
-  #values(given: readonly unknown[]): readonly SqlValue[] {
-    if (this.#bound === undefined) return orderParameters(this.#compiled.parameters, given);
-    if (given.length > 0) throw new TypeError("the statement's parameters were already set with bind()");
+  #values(args: readonly unknown[]): readonly RawValue[] {
+    if (this.#bound === undefined) return orderParameters(this.#compiled.parameters, args);
+    if (args.length > 0) throw new TypeError("the statement's parameters were already set with bind()");
     return this.#bound;
   }
 
-  #log(values: readonly SqlValue[]): void {
+  #log(values: readonly RawValue[]): void {
     const { log } = this.#state;
-    if (log !== undefined) log(withValues(this.source, this.#compiled.parameters, values, shownValue));
+    if (log !== undefined) log(withValues(this.source, this.#compiled.parameters, values, formatValue));
   }
 
-  run(...given: Parameters): RunResult {
+  run(...args: Parameters): RunResult {
     checkReady(this.#state);
-    this.#checkFree();
+    this.#checkNotIterating();
     checkMayChange(this.#state);
-    const values = this.#values(given);
+    const values = this.#values(args);
     const { changes, lastInsertRowid } = whileBusy(this.#state, () => {
       this.#log(values);
       return this.#state.connection.run(this.#compiled, values);
@@ -97,57 +97,57 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return { changes, lastInsertRowid: this.#bigints ? lastInsertRowid : Number(lastInsertRowid) };
   }
 
-  get(...given: Parameters): Result | undefined {
-    return this.#rows('get', given, 1)[0];
+  get(...args: Parameters): Result | undefined {
+    return this.#rows('get', args, 1)[0];
   }
 
-  all(...given: Parameters): Result[] {
-    return this.#rows('all', given, Infinity);
+  all(...args: Parameters): Result[] {
+    return this.#rows('all', args, Infinity);
   }
 
-  #rows(method: string, given: readonly unknown[], limit: number): Result[] {
+  #rows(method: string, args: readonly unknown[], limit: number): Result[] {
     this.#checkReader(method);
     checkReady(this.#state);
-    this.#checkFree();
-    const values = this.#values(given);
+    this.#checkNotIterating();
+    const values = this.#values(args);
     const { names, rows } = whileBusy(this.#state, () => {
       this.#log(values);
       return this.#state.connection.rows(this.#compiled, values, this.#bigints, limit);
     });
-    const make = this.#maker(names);
-    for (let i = 0; i < rows.length; i++) (rows as unknown[])[i] = make(rows[i]!);
+    const buildRow = this.#rowBuilder(names);
+    for (let i = 0; i < rows.length; i++) (rows as unknown[])[i] = buildRow(rows[i]!);
     return rows as Result[];
   }
 
-  iterate(...given: Parameters): IterableIterator<Result> {
+  iterate(...args: Parameters): IterableIterator<Result> {
     this.#checkReader('iterate');
     const state = this.#state;
     checkReady(state);
-    this.#checkFree();
-    const values = this.#values(given);
+    this.#checkNotIterating();
+    const values = this.#values(args);
     let cursor: Cursor | undefined;
     const end = (): { done: true; value: undefined } => {
-      if (!isOver) {
-        isOver = true;
-        this.#isIterated = false;
+      if (!isDone) {
+        isDone = true;
+        this.#isIterating = false;
         state.iterators--;
         translated(() => cursor?.close());
       }
       return { done: true, value: undefined };
     };
-    let isOver = false;
-    this.#isIterated = true;
+    let isDone = false;
+    this.#isIterating = true;
     state.iterators++;
     const next = (): IteratorResult<unknown> => {
       checkIdle(state);
-      if (isOver) return end();
+      if (isDone) return end();
       try {
         const row = whileBusy(this.#state, () => {
           if (cursor === undefined) this.#log(values);
           cursor ??= state.connection.cursor(this.#compiled, values, this.#bigints);
           return cursor.next();
         });
-        return row === undefined ? end() : { done: false, value: this.#maker(cursor!.names)(row) };
+        return row === undefined ? end() : { done: false, value: this.#rowBuilder(cursor!.names)(row) };
       } catch (error) {
         end();
         throw error;
@@ -160,39 +160,39 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return new StatementIterator(INTERNAL, this, next, stop) as IterableIterator<Result>;
   }
 
-  bind(...given: Parameters): this {
+  bind(...args: Parameters): this {
     if (this.#bound !== undefined) throw new TypeError('bind() can be called only once per statement');
     checkReady(this.#state);
-    this.#checkFree();
-    this.#bound = orderParameters(this.#compiled.parameters, given);
+    this.#checkNotIterating();
+    this.#bound = orderParameters(this.#compiled.parameters, args);
     return this;
   }
 
-  pluck(...given: [on?: boolean]): this {
-    return this.#choose('pluck', given);
+  pluck(...args: [on?: boolean]): this {
+    return this.#setMode('pluck', args);
   }
 
-  expand(...given: [on?: boolean]): this {
-    return this.#choose('expand', given);
+  expand(...args: [on?: boolean]): this {
+    return this.#setMode('expand', args);
   }
 
-  raw(...given: [on?: boolean]): this {
-    return this.#choose('raw', given);
+  raw(...args: [on?: boolean]): this {
+    return this.#setMode('raw', args);
   }
 
-  #choose(mode: Mode, given: readonly unknown[]): this {
+  #setMode(mode: Mode, args: readonly unknown[]): this {
     this.#checkReader(mode);
     checkIdle(this.#state);
-    this.#checkFree();
-    if (flag(given)) this.#mode = mode;
+    this.#checkNotIterating();
+    if (booleanArgument(args)) this.#mode = mode;
     else if (this.#mode === mode) this.#mode = 'flat';
     return this;
   }
 
-  safeIntegers(...given: [on?: boolean]): this {
+  safeIntegers(...args: [on?: boolean]): this {
     checkIdle(this.#state);
-    this.#checkFree();
-    this.#bigints = flag(given);
+    this.#checkNotIterating();
+    this.#bigints = booleanArgument(args);
     return this;
   }
 
@@ -205,19 +205,19 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   /** Returns the SQL, expanded with the values passed to `bind`. */
   toString(): string {
     if (!this.#state.isOpen || this.#bound === undefined) return this.source;
-    return withValues(this.source, this.#compiled.parameters, this.#bound, shownValue);
+    return withValues(this.source, this.#compiled.parameters, this.#bound, formatValue);
   }
 
   /** Returns a function that converts column values to a row in the current mode. */
-  #maker(names: readonly string[]): (row: SqlValue[]) => unknown {
+  #rowBuilder(names: readonly string[]): (row: RawValue[]) => unknown {
     const bigints = this.#bigints;
-    const own = (value: SqlValue): unknown => {
+    const own = (value: RawValue): unknown => {
       if (typeof value === 'bigint') return bigints ? value : Number(value);
       return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
     };
     if (this.#mode === 'pluck') return row => own(row[0]!);
     if (this.#mode === 'raw') return row => row.map(own);
-    if (this.#mode === 'expand') return this.#expander(names, own);
+    if (this.#mode === 'expand') return this.#expandedRowBuilder(names, own);
     const { length } = names;
     const set = names.includes('__proto__') ? define : assign;
     return row => {
@@ -228,7 +228,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   }
 
   /** Builds rows of the form `{ table: { column: value } }`. */
-  #expander(names: readonly string[], own: (value: SqlValue) => unknown): (row: SqlValue[]) => unknown {
+  #expandedRowBuilder(names: readonly string[], own: (value: RawValue) => unknown): (row: RawValue[]) => unknown {
     // The schema may have changed since the last call.
     if (this.#columns?.length !== names.length) this.#columns = this.#compiled.columns();
     const sources = this.#columns;
@@ -267,7 +267,7 @@ class StatementIterator implements IterableIterator<unknown> {
     stop: () => IteratorResult<unknown>,
   ) {
     if (key !== INTERNAL) throw new TypeError('iterators can be created only with iterate()');
-    fixed(this, { statement });
+    defineConstants(this, { statement });
     this.#next = next;
     this.#stop = stop;
   }
@@ -286,16 +286,16 @@ class StatementIterator implements IterableIterator<unknown> {
 }
 
 /** Strings and blobs are truncated to this length, as in better-sqlite3. */
-const LONGEST_BYTES = 32;
+const MAX_LOGGED_BYTES = 32;
 const REAL_DIGITS = 15;
 
 /** Formats a parameter for logs. SQLite's own expansion would fail after a schema change. */
-function shownValue(value: SqlValue): string {
+function formatValue(value: RawValue): string {
   if (value === null || Number.isNaN(value)) return 'NULL';
   if (typeof value === 'number') return formatReal(value);
   if (typeof value === 'bigint') return String(value);
   const bytes = Buffer.from(value as string);
-  let end = Math.min(LONGEST_BYTES, bytes.length);
+  let end = Math.min(MAX_LOGGED_BYTES, bytes.length);
   // Do not split a UTF-8 character.
   while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
   const short = bytes.subarray(0, end);

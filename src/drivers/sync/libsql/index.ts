@@ -8,7 +8,7 @@ import {
   translating,
   type ColumnOrigin,
   type Compiled,
-  type SqlValue,
+  type RawValue,
   type SyncConnection,
 } from '../connection.ts';
 import { openConnection } from '../open.ts';
@@ -21,7 +21,7 @@ const LIBSQL_ONLY =
   /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
 
 /** Runs `work`, which compiles `sql`. */
-function explained<T>(sql: string, work: () => T): T {
+function explainingLibsqlErrors<T>(sql: string, work: () => T): T {
   try {
     return work();
   } catch (error) {
@@ -36,7 +36,7 @@ function explained<T>(sql: string, work: () => T): T {
 
 export type ErrorClass = new (message: string, code: string, rawCode: number | undefined) => Error;
 
-export interface Options {
+export interface LibsqlOptions {
   readonly database: string;
   /** The package's own class, because its callers test for it. */
   readonly SqliteError: ErrorClass;
@@ -59,7 +59,7 @@ const unsupported = (feature: string): Error =>
     `${feature} is not supported for a database that dqlite-node replicates: declare the file as local to use it`,
   );
 
-function valueOf(value: unknown): SqlValue {
+function valueOf(value: unknown): RawValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint' && BigInt.asIntN(64, value) === value) return value;
@@ -79,7 +79,7 @@ class Statement {
     this.#state = state;
     this.#beginsReadOnly = BEGIN_READONLY.test(sql);
     this.#compiled = state.call(() =>
-      explained(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
+      explainingLibsqlErrors(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
     );
     this.#bigints = state.bigints;
   }
@@ -109,16 +109,16 @@ class Statement {
   }
 
   /** As in libSQL, a list also binds named parameters, and a parameter without a value is NULL. */
-  #execute<T>(given: readonly unknown[], work: (values: SqlValue[]) => T): T {
+  #execute<T>(args: readonly unknown[], work: (values: RawValue[]) => T): T {
     const state = this.#state;
-    const [first] = given;
+    const [first] = args;
     const isNamed =
-      given.length === 1 &&
+      args.length === 1 &&
       typeof first === 'object' &&
       first !== null &&
       !Array.isArray(first) &&
       !ArrayBuffer.isView(first);
-    const list = given.flat();
+    const list = args.flat();
     const values = this.#compiled.parameters.map((name, i) =>
       valueOf(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
     );
@@ -129,9 +129,9 @@ class Statement {
     });
   }
 
-  run(...given: unknown[]): { changes: number; lastInsertRowid: number | bigint } {
+  run(...args: unknown[]): { changes: number; lastInsertRowid: number | bigint } {
     const state = this.#state;
-    return this.#execute(given, values => {
+    return this.#execute(args, values => {
       if (this.#beginsReadOnly) {
         state.connection.exec('BEGIN CONCURRENT');
         state.isReadOnly = true;
@@ -142,29 +142,29 @@ class Statement {
     });
   }
 
-  get(...given: unknown[]): unknown {
-    return this.#rows(given, 1)[0];
+  get(...args: unknown[]): unknown {
+    return this.#rows(args, 1)[0];
   }
 
-  all(...given: unknown[]): unknown[] {
-    const rows = this.#rows(given, Infinity);
+  all(...args: unknown[]): unknown[] {
+    const rows = this.#rows(args, Infinity);
     return this.#isPlucked ? rows.map(row => Object.values(row)[0] as unknown) : rows;
   }
 
-  iterate(...given: unknown[]): IterableIterator<unknown> {
-    return this.#rows(given, Infinity).values();
+  iterate(...args: unknown[]): IterableIterator<unknown> {
+    return this.#rows(args, Infinity).values();
   }
 
-  #rows(given: readonly unknown[], limit: number): object[] {
+  #rows(args: readonly unknown[], limit: number): object[] {
     if (!this.reader) {
-      this.run(...given);
+      this.run(...args);
       return [];
     }
     const { connection } = this.#state;
-    const { names, rows } = this.#execute(given, values =>
+    const { names, rows } = this.#execute(args, values =>
       connection.rows(this.#compiled, values, this.#bigints, limit),
     );
-    const convert = (value: SqlValue): unknown => {
+    const convert = (value: RawValue): unknown => {
       if (typeof value === 'bigint' && !this.#bigints) return Number(value);
       // The client returns the whole ArrayBuffer, so each value needs its own.
       return value instanceof Uint8Array ? Buffer.from(new Uint8Array(value).buffer) : value;
@@ -182,7 +182,7 @@ export class Database {
   readonly name = '';
   readonly #state: State;
 
-  constructor(file: string, { database, SqliteError, timeout = 0, syncUrl, encryptionKey }: Options) {
+  constructor(file: string, { database, SqliteError, timeout = 0, syncUrl, encryptionKey }: LibsqlOptions) {
     if (syncUrl) throw unsupported('syncUrl');
     if (encryptionKey) throw unsupported('encryptionKey');
     const translate = (error: unknown): unknown =>
@@ -208,7 +208,7 @@ export class Database {
   exec(sql: string): void {
     const state = this.#state;
     if (BEGIN_READONLY.test(sql)) this.prepare(sql).run();
-    else state.call(() => explained(sql, () => state.connection.exec(sql)));
+    else state.call(() => explainingLibsqlErrors(sql, () => state.connection.exec(sql)));
   }
 
   pragma(source: string, options?: { readonly simple?: boolean }): unknown {

@@ -4,12 +4,12 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Row } from '../../../client/index.ts';
 import { nextTurn } from '../../../base/host/index.ts';
-import type { ClusterOptions } from '../cluster/options.ts';
-import { statementsOf } from '../cluster/script.ts';
-import { NO_STATEMENT, pageCountOf, writeBackup, type SqlValue, type SyncConnection } from '../connection.ts';
+import type { ClusterOptions } from '../replicated/options.ts';
+import { statementsOf } from '../replicated/script.ts';
+import { NO_STATEMENT, pageCountOf, writeBackup, type RawValue, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction } from '../types.ts';
 import { locationOf } from '../location.ts';
-import { narrowed } from '../change-watcher.ts';
+import { toNumberIfSafe } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { openConnection } from '../open.ts';
 import { aggregateOf, functionOf } from './definitions.ts';
@@ -127,7 +127,7 @@ export class DatabaseSync {
    */
   changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
     const connection = this.#opened();
-    const value = (stored: SqlValue): unknown => (this.#options.readBigInts === true ? stored : narrowed(stored));
+    const value = (stored: RawValue): unknown => (this.#options.readBigInts === true ? stored : toNumberIfSafe(stored));
     return translated(() => connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
   }
 
@@ -153,9 +153,9 @@ export class DatabaseSync {
 
   function(name: string, call: ProgramFunction): void;
   function(name: string, options: OwnDefinition, call: ProgramFunction): void;
-  function(name: string, ...given: unknown[]): void;
-  function(name: string, ...given: unknown[]): void {
-    translated(() => this.#opened().define(functionOf(name, given)));
+  function(name: string, ...args: unknown[]): void;
+  function(name: string, ...args: unknown[]): void {
+    translated(() => this.#opened().define(functionOf(name, args)));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): void {

@@ -4,7 +4,7 @@ import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import {
   sqliteFailure,
   type FunctionOptions,
-  type SqlValue,
+  type RawValue,
   type UserAggregate,
   type UserFunction,
 } from '../connection.ts';
@@ -29,7 +29,7 @@ function optionsFor(name: unknown, options: unknown, count: () => number): Funct
     isDeterministic: flag(checked, 'deterministic'),
     isDirectOnly: flag(checked, 'directOnly'),
     bigints: flag(checked, 'useBigIntArguments'),
-    returned: `the function ${name}() returned`,
+    errorPrefix: `the function ${name}() returned`,
   };
 }
 
@@ -41,15 +41,15 @@ function checkArguments(values: readonly unknown[], { bigints, name }: FunctionO
   throw codedError(RangeError, 'ERR_OUT_OF_RANGE', message);
 }
 
-function checkResult(value: unknown, { returned }: FunctionOptions): unknown {
+function checkResult(value: unknown, { errorPrefix }: FunctionOptions): unknown {
   if (value === null || ['undefined', 'number', 'string', 'bigint'].includes(typeof value)) return value;
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
   const what = value instanceof Promise ? 'a promise' : `a ${typeof value}`;
-  throw sqliteFailure(SQLITE_ERROR, `${returned} ${what}, which SQLite cannot store`);
+  throw sqliteFailure(SQLITE_ERROR, `${errorPrefix} ${what}, which SQLite cannot store`);
 }
 
-export function functionOf(name: unknown, given: readonly unknown[]): UserFunction {
-  const [options, call] = given.length > 1 ? given : [{}, given[0]];
+export function functionOf(name: unknown, input: readonly unknown[]): UserFunction {
+  const [options, call] = input.length > 1 ? input : [{}, input[0]];
   if (typeof call !== 'function') throw wrongType('the last argument of function() must be a function');
   const checked = optionsFor(name, options, () => call.length);
   return {
@@ -61,9 +61,9 @@ export function functionOf(name: unknown, given: readonly unknown[]): UserFuncti
   };
 }
 
-export function aggregateOf(name: unknown, given: unknown): UserAggregate {
-  if (typeof given !== 'object' || given === null) throw wrongType('options must be an object');
-  const { start, step, result, inverse } = given as Options;
+export function aggregateOf(name: unknown, input: unknown): UserAggregate {
+  if (typeof input !== 'object' || input === null) throw wrongType('options must be an object');
+  const { start, step, result, inverse } = input as Options;
   if (start === undefined) throw wrongType('an aggregate requires the "start" option');
   if (typeof step !== 'function') throw wrongType('the "step" option must be a function');
   for (const [option, value] of Object.entries({ result, inverse })) {
@@ -71,12 +71,12 @@ export function aggregateOf(name: unknown, given: unknown): UserAggregate {
       throw wrongType(`the "${option}" option must be a function`);
   }
   // The first argument is the accumulator.
-  const options = optionsFor(name, given, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
+  const options = optionsFor(name, input, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
   const call =
     (method: unknown) =>
-    (state: unknown, ...values: SqlValue[]) => {
+    (state: unknown, ...values: RawValue[]) => {
       checkArguments(values, options);
-      return (method as (state: unknown, ...values: SqlValue[]) => unknown)(state, ...values);
+      return (method as (state: unknown, ...values: RawValue[]) => unknown)(state, ...values);
     };
   return {
     ...options,

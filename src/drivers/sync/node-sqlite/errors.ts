@@ -1,7 +1,7 @@
 /** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
 import { SqlFailure, translating } from '../connection.ts';
-import { plainSqlite } from '../plain/connection.ts';
+import { memorySqlite } from '../memory/connection.ts';
 
 type Kind = new (message: string) => Error;
 
@@ -20,7 +20,7 @@ export function translatedError(error: unknown): unknown {
   const { message, code, sqliteCode, committed } = error;
   const effect = committed === undefined ? {} : { committed };
   if (sqliteCode === undefined) return Object.assign(codedError(Error, code, message), effect);
-  const { exports: c, heap } = plainSqlite();
+  const { exports: c, heap } = memorySqlite();
   const errstr = heap.string(c.sqlite3_errstr(sqliteCode));
   return Object.assign(codedError(Error, 'ERR_SQLITE_ERROR', message), { errcode: sqliteCode, errstr }, effect);
 }

@@ -2,7 +2,7 @@
 
 import { isAnyArrayBuffer } from 'node:util/types';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
-import { sqliteFailure, type SqlValue } from '../connection.ts';
+import { sqliteFailure, type RawValue } from '../connection.ts';
 import { codedError, wrongState, wrongType } from './errors.ts';
 
 interface NamingRules {
@@ -11,7 +11,7 @@ interface NamingRules {
   readonly allowUnknownNamedParameters?: boolean;
 }
 
-function parameterValue(value: unknown, position: string): SqlValue {
+function parameterValue(value: unknown, position: string): RawValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'boolean') return value ? 1n : 0n;
   if (typeof value === 'number' || typeof value === 'string') return value;
@@ -37,12 +37,12 @@ const isName = (name: string | undefined): boolean => name !== undefined && !nam
 /** Parameters without a value are NULL. */
 export function orderParameters(
   names: readonly (string | undefined)[],
-  given: readonly unknown[],
+  args: readonly unknown[],
   { allowBareNamedParameters: allowsBare = true, allowUnknownNamedParameters: allowsUnknown }: NamingRules,
-): SqlValue[] {
-  const values: SqlValue[] = names.map(() => null);
-  const [first] = given;
-  const rest = isNamed(first) ? given.slice(1) : given;
+): RawValue[] {
+  const values: RawValue[] = names.map(() => null);
+  const [first] = args;
+  const rest = isNamed(first) ? args.slice(1) : args;
   if (isNamed(first)) {
     if (allowsBare) checkBare(names);
     for (const [name, value] of Object.entries(first)) {
@@ -71,7 +71,7 @@ function positionsOf(names: readonly (string | undefined)[], name: string, allow
 /** Without their prefixes, `:a` and `@a` would be ambiguous. */
 function checkBare(names: readonly (string | undefined)[]): void {
   const marked = names.filter(name => name !== undefined);
-  const twin = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);
-  if (twin === undefined) return;
-  throw wrongState(`"${twin.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
+  const duplicate = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);
+  if (duplicate === undefined) return;
+  throw wrongState(`"${duplicate.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
 }

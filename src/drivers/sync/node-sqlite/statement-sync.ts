@@ -1,6 +1,6 @@
 /** A statement with node:sqlite's interface. */
 
-import type { ColumnOrigin, Compiled, Cursor, SqlValue, SyncConnection } from '../connection.ts';
+import type { ColumnOrigin, Compiled, Cursor, RawValue, SyncConnection } from '../connection.ts';
 import { codedError, translated, wrongState, wrongType } from './errors.ts';
 import { orderParameters } from './parameters.ts';
 
@@ -20,7 +20,7 @@ export interface StatementResult {
   readonly lastInsertRowid: number | bigint;
 }
 
-type Row = Record<string, SqlValue> | SqlValue[];
+type Row = Record<string, RawValue> | RawValue[];
 
 /** Prevents applications from calling the constructor. */
 export const INTERNAL: unique symbol = Symbol('internal');
@@ -38,7 +38,7 @@ export class StatementSync {
   readonly #connection: () => SyncConnection;
   readonly #compiled: Compiled;
   #options: StatementOptions;
-  #last: readonly SqlValue[];
+  #lastValues: readonly RawValue[];
   #isClosed = false;
   /** Counts executions, because running the statement again invalidates its iterator. */
   #runs = 0;
@@ -52,7 +52,7 @@ export class StatementSync {
     this.#connection = connection;
     this.#compiled = compiled;
     this.#options = options;
-    this.#last = compiled.parameters.map(() => null);
+    this.#lastValues = compiled.parameters.map(() => null);
   }
 
   get sourceSQL(): string {
@@ -63,7 +63,7 @@ export class StatementSync {
   /** The SQL, expanded with the values from its last run. */
   get expandedSQL(): string {
     this.#open();
-    return this.#compiled.expanded(this.#last);
+    return this.#compiled.expanded(this.#lastValues);
   }
 
   #open(): SyncConnection {
@@ -71,11 +71,11 @@ export class StatementSync {
     return this.#connection();
   }
 
-  #values(given: readonly unknown[]): readonly SqlValue[] {
-    this.#last = orderParameters(this.#compiled.parameters, given, this.#options);
+  #values(args: readonly unknown[]): readonly RawValue[] {
+    this.#lastValues = orderParameters(this.#compiled.parameters, args, this.#options);
     this.#runs++;
     this.#closeCursor();
-    return this.#last;
+    return this.#lastValues;
   }
 
   #closeCursor(): void {
@@ -84,58 +84,58 @@ export class StatementSync {
     cursor?.close();
   }
 
-  run(...given: unknown[]): StatementResult {
+  run(...args: unknown[]): StatementResult {
     const connection = this.#open();
     return translated(() => {
-      const { latestChanges: changes, lastInsertRowid } = connection.run(this.#compiled, this.#values(given));
-      const isBig = this.#options.readBigInts === true;
-      if (isBig) return { changes: BigInt(changes), lastInsertRowid };
+      const { latestChanges: changes, lastInsertRowid } = connection.run(this.#compiled, this.#values(args));
+      const usesBigInts = this.#options.readBigInts === true;
+      if (usesBigInts) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
       // The write has taken effect, so do not throw. A rounded id would refer to a different row.
       return { changes, lastInsertRowid: Number.isSafeInteger(rowid) ? rowid : lastInsertRowid };
     });
   }
 
-  get(...given: unknown[]): Row | undefined {
-    return this.#rows(given, 1)[0];
+  get(...args: unknown[]): Row | undefined {
+    return this.#rows(args, 1)[0];
   }
 
-  all(...given: unknown[]): Row[] {
-    return this.#rows(given, Infinity);
+  all(...args: unknown[]): Row[] {
+    return this.#rows(args, Infinity);
   }
 
-  #rows(given: readonly unknown[], limit: number): Row[] {
+  #rows(args: readonly unknown[], limit: number): Row[] {
     const connection = this.#open();
     return translated(() => {
-      const values = this.#values(given);
+      const values = this.#values(args);
       const { names, rows } = connection.rows(this.#compiled, values, this.#options.readBigInts === true, limit);
       return rows.map(row => this.#row(names, row));
     });
   }
 
-  #row(names: readonly string[], row: SqlValue[]): Row {
-    const isBig = this.#options.readBigInts === true;
-    const large = isBig ? undefined : row.find(value => typeof value === 'bigint');
+  #row(names: readonly string[], row: RawValue[]): Row {
+    const usesBigInts = this.#options.readBigInts === true;
+    const large = usesBigInts ? undefined : row.find(value => typeof value === 'bigint');
     if (large !== undefined) throw tooLarge(large);
     if (this.#options.returnArrays === true) return row;
-    const result = Object.create(null) as Record<string, SqlValue>;
+    const result = Object.create(null) as Record<string, RawValue>;
     for (let i = 0; i < names.length; i++) result[names[i]!] = row[i]!;
     return result;
   }
 
-  iterate(...given: unknown[]): IterableIterator<Row> {
+  iterate(...args: unknown[]): IterableIterator<Row> {
     const connection = this.#open();
-    const values = translated(() => this.#values(given));
+    const values = translated(() => this.#values(args));
     const run = this.#runs;
-    let isOver = false;
+    let isDone = false;
     const end = (): { done: true; value: undefined } => {
-      if (!isOver && run === this.#runs) this.#closeCursor();
-      isOver = true;
+      if (!isDone && run === this.#runs) this.#closeCursor();
+      isDone = true;
       return { done: true, value: undefined };
     };
     const next = (): IteratorResult<Row> => {
       this.#open();
-      if (isOver) return end();
+      if (isDone) return end();
       if (run !== this.#runs) throw wrongState('this iterator is invalid because the statement was run again');
       const row = translated(() => {
         this.#cursor ??= connection.cursor(this.#compiled, values, this.#options.readBigInts === true);

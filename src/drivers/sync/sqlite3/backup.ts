@@ -6,7 +6,7 @@ import { messageOf } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_LOCKED, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { sqliteFailure } from '../connection.ts';
-import { Reply, type Callback } from './callbacks.ts';
+import { CallbackReply, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { INTERNALS, type Owner } from './scheduler.ts';
 
@@ -42,7 +42,7 @@ export class Backup extends EventEmitter {
   }
 
   #enqueue(callback: unknown, work: (connection: AsyncConnection) => Promise<unknown[]>): this {
-    const reply = new Reply(this, callback, () => `Backup(${this.#file})`);
+    const reply = new CallbackReply(this, callback, () => `Backup(${this.#file})`);
     const { scheduler } = this.#database[INTERNALS];
     const fail = (error: unknown): void => {
       this.#running--;
@@ -57,7 +57,7 @@ export class Backup extends EventEmitter {
     scheduler.submit({
       isExclusive: true,
       start: connection => scheduler.track(work(connection).then(succeed, fail)),
-      refuse: fail,
+      reject: fail,
     });
     return this;
   }

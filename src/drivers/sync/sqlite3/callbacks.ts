@@ -19,7 +19,7 @@ export type Callback = (...values: never[]) => unknown;
 let isVerbose = false;
 
 /** From now on, the stack of an error includes the call that caused it. */
-export function beVerbose(): void {
+export function enableVerbose(): void {
   isVerbose = true;
 }
 
@@ -43,7 +43,7 @@ export function isolated(work: () => unknown): void {
 }
 
 /** Delivers the outcome of one call, in the asynchronous context of its caller. */
-export class Reply {
+export class CallbackReply {
   readonly #target: EventEmitter;
   readonly #callback: Callback | undefined;
   readonly #context = new AsyncResource('sqlite3');

@@ -5,21 +5,21 @@ import path from 'node:path';
 import { inspect } from 'node:util';
 import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
-import { ClusterConnection } from '../cluster/connection.ts';
-import type { Opening } from '../cluster/messages.ts';
-import { nodeThread } from '../cluster/node.ts';
-import { nodeOptionsOf, type ClusterOptions } from '../cluster/options.ts';
-import { statementsOf } from '../cluster/script.ts';
+import { ReplicatedConnection } from '../replicated/connection.ts';
+import type { OpenRequest } from '../replicated/messages.ts';
+import { nodeThread } from '../replicated/node.ts';
+import { nodeOptionsOf, type ClusterOptions } from '../replicated/options.ts';
+import { statementsOf } from '../replicated/script.ts';
 import { sqliteFailure } from '../connection.ts';
 import { isUri } from '../location.ts';
 import { openConnection } from '../open.ts';
-import type { PlainConnection } from '../plain/connection.ts';
+import type { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
-import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
+import { isolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE, OPEN_READONLY, OPEN_SHAREDCACHE } from './constants.ts';
-import { InMemoryConnection } from './in-memory.ts';
-import { ReplicatedConnection } from './replicated.ts';
+import { AsyncMemoryConnection } from './in-memory.ts';
+import { AsyncReplicatedConnection } from './replicated.ts';
 import { INTERNALS, CallScheduler, type Internals } from './scheduler.ts';
 import { Statement } from './statement.ts';
 
@@ -56,7 +56,7 @@ export class Database extends EventEmitter {
     const { mode = DEFAULT_MODE, ...options } = (given ?? {}) as DatabaseOptions;
     Object.defineProperties(this, { filename: { value: filename }, mode: { value: mode } });
     const callback = rest.find(value => typeof value === 'function');
-    const reply = new Reply(this, callback, () => `new Database(${inspect(filename)})`);
+    const reply = new CallbackReply(this, callback, () => `new Database(${inspect(filename)})`);
     const { scheduler } = this.#internals;
     const announce = (): void => {
       reply.call(null);
@@ -86,9 +86,9 @@ export class Database extends EventEmitter {
     call: string,
     callback: unknown,
     work: (connection: AsyncConnection) => Promise<void>,
-    succeed = (reply: Reply): void => reply.call(null),
+    succeed = (reply: CallbackReply): void => reply.call(null),
   ): this {
-    const reply = new Reply(this, callback, () => `Database#${call}`);
+    const reply = new CallbackReply(this, callback, () => `Database#${call}`);
     const { scheduler } = this.#internals;
     scheduler.submit({
       isExclusive: true,
@@ -99,7 +99,7 @@ export class Database extends EventEmitter {
             (error: unknown) => () => reply.fail(error),
           ),
         ),
-      refuse: error => reply.fail(error),
+      reject: error => reply.fail(error),
     });
     return this;
   }
@@ -166,7 +166,7 @@ export class Database extends EventEmitter {
 
   /** Statements that were not finalized do not keep the database open. */
   close(callback?: Done): this {
-    const succeed = (reply: Reply): void =>
+    const succeed = (reply: CallbackReply): void =>
       this.#internals.scheduler.setConnection('closed', () => {
         reply.call(null);
         isolated(() => this.emit('close'));
@@ -233,24 +233,24 @@ export class Database extends EventEmitter {
 const TIMEOUT_MS = 5000;
 
 /** The files that have been opened before. ORMs open a connection for each transaction, which must not block. */
-const known = new Map<string, Opening>();
+const openedFiles = new Map<string, OpenRequest>();
 
 const withCache = (name: string, mode: number): string =>
   isUri(name) && (mode & OPEN_SHAREDCACHE) !== 0 ? `${name}${name.includes('?') ? '&' : '?'}cache=shared` : name;
 
 async function connectionOf(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
   const key = JSON.stringify([path.resolve(name), mode, options.database]);
-  if (!known.has(key) || options.isMissing === true) {
+  if (!openedFiles.has(key) || options.isMissing === true) {
     const isReadOnly = (mode & OPEN_READONLY) !== 0;
     const common = { isReadOnly, timeoutMs: TIMEOUT_MS };
     const mustExist = (mode & OPEN_CREATE) === 0;
     // This blocks until the node has started and the database exists.
     const first = openConnection(name, { ...common, doubleQuotedStrings: true }, { ...options, ...common, mustExist });
-    if (!(first instanceof ClusterConnection)) return new InMemoryConnection(first as PlainConnection);
+    if (!(first instanceof ReplicatedConnection)) return new AsyncMemoryConnection(first as MemoryConnection);
     first.close();
-    known.set(key, first.opening);
+    openedFiles.set(key, first.opening);
   }
-  return ReplicatedConnection.open(nodeThread(nodeOptionsOf(options)), known.get(key)!);
+  return AsyncReplicatedConnection.open(nodeThread(nodeOptionsOf(options)), openedFiles.get(key)!);
 }
 
 /** Rejects with SqlFailure or TypeError. */

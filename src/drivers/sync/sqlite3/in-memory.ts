@@ -1,48 +1,48 @@
 /** An in-memory database, which runs in the application's thread. */
 
 import { nextTurn } from '../../../base/host/index.ts';
-import type { Piece } from '../cluster/script.ts';
-import type { Changes, Compiled, Rows, SqlValue } from '../connection.ts';
-import type { PlainConnection } from '../plain/connection.ts';
+import type { SqlPart } from '../replicated/script.ts';
+import type { Changes, Compiled, RowSet, RawValue } from '../connection.ts';
+import type { MemoryConnection } from '../memory/connection.ts';
 import type { AsyncConnection, AsyncCursor } from './connection.ts';
 
 /** A cursor lets the event loop run after this many rows. */
 const ROWS_PER_TURN = 1000;
 
-export class InMemoryConnection implements AsyncConnection {
-  readonly #plain: PlainConnection;
+export class AsyncMemoryConnection implements AsyncConnection {
+  readonly #connection: MemoryConnection;
 
-  constructor(plain: PlainConnection) {
-    this.#plain = plain;
+  constructor(connection: MemoryConnection) {
+    this.#connection = connection;
   }
 
-  #with<T>({ text }: Piece, work: (statement: Compiled) => T): Promise<T> {
+  #withStatement<T>({ text }: SqlPart, work: (statement: Compiled) => T): Promise<T> {
     return nextTurn().then(() => {
-      const statement = this.#plain.compile(text);
+      const statement = this.#connection.compile(text);
       try {
         return work(statement);
       } finally {
-        this.#plain.release(statement);
+        this.#connection.release(statement);
       }
     });
   }
 
-  check(statement: Piece): Promise<void> {
-    return this.#with(statement, () => {});
+  check(statement: SqlPart): Promise<void> {
+    return this.#withStatement(statement, () => {});
   }
 
-  run(statement: Piece, values: readonly SqlValue[]): Promise<Changes> {
-    return this.#with(statement, compiled => this.#plain.run(compiled, values));
+  run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
+    return this.#withStatement(statement, compiled => this.#connection.run(compiled, values));
   }
 
-  rows(statement: Piece, values: readonly SqlValue[]): Promise<Rows> {
-    return this.#with(statement, compiled => this.#plain.rows(compiled, values, false, Infinity));
+  rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
+    return this.#withStatement(statement, compiled => this.#connection.rows(compiled, values, false, Infinity));
   }
 
-  async cursor({ text }: Piece, values: readonly SqlValue[]): Promise<AsyncCursor> {
+  async cursor({ text }: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
     await nextTurn();
-    const statement = this.#plain.compile(text);
-    const cursor = this.#plain.cursor(statement, values, false);
+    const statement = this.#connection.compile(text);
+    const cursor = this.#connection.cursor(statement, values, false);
     let count = 0;
     return {
       get names() {
@@ -54,20 +54,20 @@ export class InMemoryConnection implements AsyncConnection {
       },
       close: () => {
         cursor.close();
-        this.#plain.release(statement);
+        this.#connection.release(statement);
       },
     };
   }
 
   exec(sql: string): Promise<void> {
-    return nextTurn().then(() => this.#plain.exec(sql));
+    return nextTurn().then(() => this.#connection.exec(sql));
   }
 
   serialize(): Promise<Uint8Array> {
-    return nextTurn().then(() => this.#plain.serialize('main'));
+    return nextTurn().then(() => this.#connection.serialize('main'));
   }
 
   close(): Promise<void> {
-    return nextTurn().then(() => this.#plain.close());
+    return nextTurn().then(() => this.#connection.close());
   }
 }

@@ -2,7 +2,7 @@
 
 import { Backup } from './backup.ts';
 import { cacheOf, type Cached } from './cached.ts';
-import { beVerbose } from './callbacks.ts';
+import { enableVerbose } from './callbacks.ts';
 import * as constants from './constants.ts';
 import { Database } from './database.ts';
 import { Statement } from './statement.ts';
@@ -19,7 +19,7 @@ export const cached: Cached = cacheOf(() => sqlite3.Database);
 
 /** Adds the call that caused an error to its stack. */
 export function verbose(): Sqlite3 {
-  beVerbose();
+  enableVerbose();
   return sqlite3;
 }
 

@@ -12,7 +12,7 @@ import { closed, type AsyncConnection } from './connection.ts';
 interface Call {
   readonly isExclusive: boolean;
   start(connection: AsyncConnection): void;
-  refuse(error: SqlFailure): void;
+  reject(error: SqlFailure): void;
 }
 
 export class CallScheduler {
@@ -44,7 +44,7 @@ export class CallScheduler {
     const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
     // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
-    if (connection === 'closed') nextTick(() => call.refuse(closed()));
+    if (connection === 'closed') nextTick(() => call.reject(closed()));
     else if (connection !== 'opening' && isNested) call.start(connection);
     else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
     else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
@@ -91,7 +91,7 @@ export class CallScheduler {
       const connection = this.#connection;
       if (connection === 'opening' || (connection !== 'closed' && this.#mustWait(call.isExclusive))) return;
       this.#waiting.shift();
-      if (connection === 'closed') call.refuse(closed('Database handle'));
+      if (connection === 'closed') call.reject(closed('Database handle'));
       else this.#start(call, connection);
     }
   }

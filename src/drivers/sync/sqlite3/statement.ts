@@ -5,17 +5,17 @@ import { inspect } from 'node:util';
 import { realClock } from '../../../base/host/index.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_INTERRUPT, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
-import { statementsOf, type Piece } from '../cluster/script.ts';
-import { sqliteFailure, type SqlValue } from '../connection.ts';
+import { statementsOf, type SqlPart } from '../replicated/script.ts';
+import { sqliteFailure, type RawValue } from '../connection.ts';
 import { parametersOf, withValues } from '../parameter-text.ts';
-import { isolated, Reply, splitCallback, type Callback } from './callbacks.ts';
+import { isolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
 import { INTERNALS, type Owner } from './scheduler.ts';
 import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
 
 type Row = Record<string, unknown>;
 /** Resolves with the callback's arguments, or with undefined if it has called the callback itself. */
-type Work = (connection: AsyncConnection, reply: Reply) => Promise<unknown[] | undefined>;
+type Work = (connection: AsyncConnection, reply: CallbackReply) => Promise<unknown[] | undefined>;
 
 const finalized = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
 
@@ -27,13 +27,13 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   readonly #database: Database;
   readonly #shortcut: string | undefined;
   /** The first statement of the SQL. The rest is ignored. */
-  readonly #piece: Piece | undefined;
+  readonly #statement: SqlPart | undefined;
   readonly #parameters: readonly (string | undefined)[];
-  readonly #calls = new Queue<readonly [Reply, Work]>();
+  readonly #calls = new Queue<readonly [CallbackReply, Work]>();
   #connection: AsyncConnection | undefined = undefined;
   #state: 'preparing' | 'idle' | 'busy' | 'failed' = 'preparing';
   #isFinalized = false;
-  #values: SqlValue[];
+  #values: RawValue[];
   /** The result that `get` is stepping through. */
   #cursor: AsyncCursor | 'done' | undefined = undefined;
 
@@ -45,24 +45,24 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     Object.defineProperty(this, 'sql', { value: sql, enumerable: true });
     this.#database = database;
     this.#shortcut = shortcut;
-    [this.#piece] = statementsOf(sql);
-    this.#parameters = parametersOf(this.#piece?.text ?? '');
+    [this.#statement] = statementsOf(sql);
+    this.#parameters = parametersOf(this.#statement?.text ?? '');
     this.#values = bind(this.#parameters, []);
     const reply = this.#reply(callback, () => `Database#prepare(${inspect(sql)})`);
     const { scheduler } = database[INTERNALS];
     scheduler.submit({
       isExclusive: false,
       start: connection => scheduler.track(this.#prepare(connection, reply)),
-      refuse: error => {
+      reject: error => {
         this.#state = 'failed';
-        (callback === undefined ? new Reply(database, undefined, () => sql) : reply).fail(error);
+        (callback === undefined ? new CallbackReply(database, undefined, () => sql) : reply).fail(error);
       },
     });
   }
 
-  async #prepare(connection: AsyncConnection, reply: Reply): Promise<void> {
+  async #prepare(connection: AsyncConnection, reply: CallbackReply): Promise<void> {
     try {
-      if (this.#shortcut === undefined) await (this.#piece && connection.check(this.#piece));
+      if (this.#shortcut === undefined) await (this.#statement && connection.check(this.#statement));
     } catch (error) {
       // The calls on a statement that does not compile never run.
       this.#state = 'failed';
@@ -74,8 +74,8 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#advance();
   }
 
-  #reply(callback: unknown, call: () => string): Reply {
-    return new Reply(this, this.#database[INTERNALS].scheduler.callbackOf(callback), call);
+  #reply(callback: unknown, call: () => string): CallbackReply {
+    return new CallbackReply(this, this.#database[INTERNALS].scheduler.callbackOf(callback), call);
   }
 
   #enqueue(method: string, callback: unknown, work: Work): this {
@@ -93,7 +93,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#database[INTERNALS].scheduler.track(this.#perform(...call));
   }
 
-  async #perform(reply: Reply, work: Work): Promise<void> {
+  async #perform(reply: CallbackReply, work: Work): Promise<void> {
     try {
       const values = await (this.#isFinalized ? Promise.reject(finalized()) : work(this.#connection!, reply));
       if (values !== undefined) reply.call(...values);
@@ -129,20 +129,20 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   }
 
   /** Runs the statement from its beginning. Resolves with undefined if the SQL has no statement. */
-  async #execute<T>(work: (piece: Piece, values: readonly SqlValue[]) => Promise<T>): Promise<T | undefined> {
+  async #execute<T>(work: (part: SqlPart, values: readonly RawValue[]) => Promise<T>): Promise<T | undefined> {
     this.#rewind();
-    const [database, piece] = [this.#database, this.#piece];
-    if (piece === undefined) return undefined;
+    const [database, part] = [this.#database, this.#statement];
+    if (part === undefined) return undefined;
     if (database.listenerCount('trace') > 0)
-      isolated(() => database.emit('trace', withValues(piece.text, this.#parameters, this.#values, literalOf)));
+      isolated(() => database.emit('trace', withValues(part.text, this.#parameters, this.#values, literalOf)));
     const startMs = realClock.monotonicMs();
-    const result = await work(piece, this.#values);
-    isolated(() => database.emit('profile', piece.text, Math.round(realClock.monotonicMs() - startMs)));
+    const result = await work(part, this.#values);
+    isolated(() => database.emit('profile', part.text, Math.round(realClock.monotonicMs() - startMs)));
     return result;
   }
 
   async #nextRow(connection: AsyncConnection): Promise<Row | undefined> {
-    this.#cursor ??= (await this.#execute((piece, values) => connection.cursor(piece, values))) ?? 'done';
+    this.#cursor ??= (await this.#execute((part, values) => connection.cursor(part, values))) ?? 'done';
     const cursor = this.#cursor;
     if (cursor === 'done') return undefined;
     const values = await cursor.next();
@@ -174,7 +174,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
 
   run(...values: unknown[]): this {
     return this.#withParameters('run', values, async connection => {
-      const result = await this.#execute((piece, bound) => connection.run(piece, bound));
+      const result = await this.#execute((part, bound) => connection.run(part, bound));
       this.lastID = Number(result?.lastInsertRowid ?? 0);
       this.changes = result?.latestChanges ?? 0;
       return [null];
@@ -191,7 +191,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
 
   all(...values: unknown[]): this {
     return this.#withParameters('all', values, async connection => {
-      const result = await this.#execute((piece, bound) => connection.rows(piece, bound));
+      const result = await this.#execute((part, bound) => connection.rows(part, bound));
       return [null, result?.rows.map(row => rowOf(result.names, row)) ?? []];
     });
   }

@@ -3,12 +3,12 @@
 import { types } from 'node:util';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
-import { sqliteFailure, type SqlValue } from '../connection.ts';
+import { sqliteFailure, type RawValue } from '../connection.ts';
 
 /** Parameters by position, from 1, or by name. An undefined value binds nothing. */
-export type Bindings = readonly (readonly [parameter: number | string, value: SqlValue | undefined])[];
+export type Bindings = readonly (readonly [parameter: number | string, value: RawValue | undefined])[];
 
-function storedValue(value: unknown): SqlValue | undefined {
+function storedValue(value: unknown): RawValue | undefined {
   if (value === null || typeof value === 'string' || typeof value === 'bigint') return value;
   if (typeof value === 'number') return value === (value | 0) ? BigInt(value) : value;
   if (typeof value === 'boolean') return BigInt(value);
@@ -39,8 +39,8 @@ export function bindingsOf(values: readonly unknown[]): Bindings {
 }
 
 /** Returns a value for each of the statement's parameters. Missing ones are NULL. Throws SqlFailure. */
-export function bind(names: readonly (string | undefined)[], bindings: Bindings): SqlValue[] {
-  const values = names.map((): SqlValue => null);
+export function bind(names: readonly (string | undefined)[], bindings: Bindings): RawValue[] {
+  const values = names.map((): RawValue => null);
   for (const [parameter, value] of bindings) {
     if (value === undefined) continue;
     const index = typeof parameter === 'number' ? parameter - 1 : names.indexOf(parameter);
@@ -52,7 +52,7 @@ export function bind(names: readonly (string | undefined)[], bindings: Bindings)
 
 const bufferOf = ({ buffer, byteOffset, length }: Uint8Array): Buffer => Buffer.from(buffer, byteOffset, length);
 
-export function rowOf(names: readonly string[], values: readonly SqlValue[]): Record<string, unknown> {
+export function rowOf(names: readonly string[], values: readonly RawValue[]): Record<string, unknown> {
   const row: Record<string, unknown> = {};
   for (const [i, value] of values.entries()) {
     row[names[i]!] = typeof value === 'bigint' ? Number(value) : value instanceof Uint8Array ? bufferOf(value) : value;
@@ -60,7 +60,7 @@ export function rowOf(names: readonly string[], values: readonly SqlValue[]): Re
   return row;
 }
 
-export function literalOf(value: SqlValue): string {
+export function literalOf(value: RawValue): string {
   if (value instanceof Uint8Array) return `x'${bufferOf(value).toString('hex')}'`;
   return typeof value === 'string' ? quoteText(value) : String(value ?? 'NULL');
 }

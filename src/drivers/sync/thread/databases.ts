@@ -7,28 +7,28 @@ import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
-import type { Answer, Begun, Failed, Opening, Calls } from '../cluster/messages.ts';
+import type { CallReply, BeginResult, CallError, OpenRequest, Calls } from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
-import { Copies, type CopiesAccess } from './copies.ts';
-import { failedOf } from './failures.ts';
+import { Replicas, type ReplicasAccess } from './replicas.ts';
+import { callErrorOf } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { LinkHost } from './leader-link.ts';
-import type { Held, OwnCopy } from './local-replica.ts';
+import type { Pin, DriverReplica } from './driver-replica.ts';
 import { DriverSession } from './session.ts';
-import { START_MS } from './start.ts';
+import { STARTUP_TIMEOUT_MS } from './start.ts';
 
 const PAUSE_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
-const LEADER_MS = 5000;
+const MIN_LEADER_WAIT_MS = 5000;
 /** An application with a shorter timeout expects lock errors and handles them itself. */
-const PATIENT_MS = 5000;
+const LONG_TIMEOUT_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const CATCH_UP_MS = 1000;
 /** A change feed that finds no node for this long emits an error, which may end the application. */
-const FEED_LEADER_MS = 30_000;
+const FEED_LEADER_WAIT_MS = 30_000;
 
 /** Access to this machine's node, from a primary or a secondary process. */
-export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cacheBytes'> {
+export interface NodeAccess extends LinkHost, Pick<ReplicasAccess, 'follow' | 'cacheBytes'> {
   /** Returns undefined if the node runs in another process or thread. */
   node(): Node | undefined;
   /** Starts the node in this thread unless it runs elsewhere. Resolves with true if it runs here. Never rejects. */
@@ -42,26 +42,26 @@ export interface NodeAccess extends LinkHost, Pick<CopiesAccess, 'follow' | 'cac
   report(text: string): void;
 }
 
-interface Opened {
+interface OpenDatabase {
   readonly session: DriverSession;
   readonly database: string;
   readonly isAsync: boolean;
   /** The version that is pinned for the application's transaction. */
-  held: Held | undefined;
+  pinned: Pin | undefined;
 }
 
-export class Databases {
+export class OpenDatabases {
   readonly #access: NodeAccess;
   readonly #clock: NodeAccess['clock'];
-  readonly #opened = new Map<number, Opened>();
-  readonly #copies: Copies;
+  readonly #opened = new Map<number, OpenDatabase>();
+  readonly #replicas: Replicas;
   #lastId = 0;
   #isStarting = true;
 
   constructor(access: NodeAccess) {
     this.#access = access;
     this.#clock = access.clock;
-    this.#copies = new Copies(access, () => void access.takeOver());
+    this.#replicas = new Replicas(access, () => void access.takeOver());
   }
 
   /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
@@ -74,60 +74,60 @@ export class Databases {
   keepAlive(id: number): void {
     const opened = this.#opened.get(id);
     // If this fails, the application gets an error at COMMIT.
-    if (opened?.held !== undefined) opened.session.keepAlive().catch(() => {});
+    if (opened?.pinned !== undefined) opened.session.keepAlive().catch(() => {});
   }
 
   /** Closes the port if this process has no replica. The application then sends its reads to the leader. */
   share(database: string, port: MessagePort): void {
-    const copy = this.#copyOf(database);
-    if (copy === undefined) port.close();
-    else copy.share(database, port);
+    const replica = this.#replicaOf(database);
+    if (replica === undefined) port.close();
+    else replica.share(database, port);
   }
 
   /** The node can start long after the databases were opened, if the process that ran it exits. */
-  #copyOf(database: string): OwnCopy | undefined {
+  #replicaOf(database: string): DriverReplica | undefined {
     const node = this.#access.node();
-    if (node !== undefined) this.#copies.nodeIsHere(node, database);
-    return this.#copies.of(database);
+    if (node !== undefined) this.#replicas.useNodeReplica(node, database);
+    return this.#replicas.of(database);
   }
 
   /** Never rejects. */
-  call(method: keyof Calls, values: readonly unknown[]): Promise<Answer> {
-    if (method === 'open') return this.answer(() => this.#open(values[0] as Opening));
+  call(method: keyof Calls, values: readonly unknown[]): Promise<CallReply> {
+    if (method === 'open') return this.respond(() => this.#open(values[0] as OpenRequest));
     const [id, ...rest] = values as [number, ...never[]];
     const opened = this.#opened.get(id)!;
     const { session, database } = opened;
     // No read follows, so the replica does not need to catch up.
-    if (method === 'close') return this.answer(() => this.#close(id, opened));
-    if (this.#access.node() === undefined && !opened.isAsync) this.#copies.used(database);
-    return this.answer(() => {
+    if (method === 'close') return this.respond(() => this.#close(id, opened));
+    if (this.#access.node() === undefined && !opened.isAsync) this.#replicas.used(database);
+    return this.respond(() => {
       if (method === 'begin') return this.#begin(opened, rest[0]!);
-      if (method === 'commit') return session.commit(rest[0]!, opened.held!.index);
+      if (method === 'commit') return session.commit(rest[0]!, opened.pinned!.index);
       if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
       if (method === 'ensureReplica') return this.#ensureReplica(opened);
       if (method === 'refresh') return this.#refresh(database);
       if (method === 'export') return this.#access.export!(database, rest[0]!);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
-      if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#copies.refresh(CATCH_UP_MS));
+      if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#replicas.refresh(CATCH_UP_MS));
       return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
     }, opened);
   }
 
   /** Runs `work` and wraps its result or error in a response. Never rejects. */
-  async answer(work: () => Promise<unknown>, opened?: Opened): Promise<Answer> {
+  async respond(work: () => Promise<unknown>, opened?: OpenDatabase): Promise<CallReply> {
     const access = this.#access;
     const startMs = this.#clock.monotonicMs();
     const session = opened?.session;
     const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
     let value: unknown;
-    let failed: Failed | undefined;
+    let failed: CallError | undefined;
     try {
       value = await work();
     } catch (error) {
-      failed = failedOf(error, session?.outcome);
+      failed = callErrorOf(error, session?.outcome);
       // The process that ran the node may have exited, and no other process may have taken over yet.
-      const isRepeatable = failed.code === 'SQLITE_BUSY' && failed.isWithoutLeader && access.node() === undefined;
-      if (isRepeatable && (await access.takeOver())) return this.answer(work, opened);
+      const isRetryable = failed.code === 'SQLITE_BUSY' && failed.hasNoLeader && access.node() === undefined;
+      if (isRetryable && (await access.takeOver())) return this.respond(work, opened);
     } finally {
       stop?.();
     }
@@ -135,93 +135,93 @@ export class Databases {
     const { inTransaction, isLeaderOld } = opened.session;
     const hasCommitted = opened.session.hasWritten && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
-    const copy = this.#copyOf(opened.database);
-    if (copy !== undefined && !inTransaction) await this.#catchUp(opened.session, copy, startMs);
+    const replica = this.#replicaOf(opened.database);
+    if (replica !== undefined && !inTransaction) await this.#catchUp(opened.session, replica, startMs);
     opened.session.index = undefined;
-    return { value, failed, inTransaction, isBehind: copy?.isBehind ?? true, isLeaderOld, hasCommitted };
+    return { value, failed, inTransaction, isBehind: replica?.isBehind ?? true, isLeaderOld, hasCommitted };
   }
 
   async #refresh(database: string): Promise<void> {
-    const copy = this.#copyOf(database);
-    const caughtUp = copy?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
+    const replica = this.#replicaOf(database);
+    const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
     // The leader serves reads while the replica is being transferred or is stalled.
-    if (copy?.member !== undefined && !(await copy.isStalled())) await caughtUp;
+    if (replica?.member !== undefined && !(await replica.isStalled())) await caughtUp;
   }
 
   /** Waits for the replica to apply the writes of the call that began at `startMs`. */
-  async #catchUp(session: DriverSession, copy: OwnCopy, startMs: number): Promise<void> {
+  async #catchUp(session: DriverSession, replica: DriverReplica, startMs: number): Promise<void> {
     const { hasWritten } = session;
     session.hasWritten = false;
-    if (!hasWritten && (!copy.isBehind || copy.isCatchingUp)) return;
+    if (!hasWritten && (!replica.isBehind || replica.isCatchingUp)) return;
     const isPrimary = this.#access.node() !== undefined;
     // The leader serves reads while the replica is behind, so a second timeout would only delay the application.
-    if (isPrimary && copy.isBehind && !session.isBlockingWriters && (await copy.isStalled())) return;
+    if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
-    const caughtUp = copy.catchUp(endMs, session.index);
+    const caughtUp = replica.catchUp(endMs, session.index);
     // A mirror catches up in the background. Meanwhile, reads go to the leader.
     if (isPrimary || session.isBlockingWriters) await caughtUp;
   }
 
-  #endOfWait({ timeoutMs }: DriverSession): number {
-    return this.#clock.monotonicMs() + Math.max(timeoutMs, LEADER_MS);
+  #deadlineOf({ timeoutMs }: DriverSession): number {
+    return this.#clock.monotonicMs() + Math.max(timeoutMs, MIN_LEADER_WAIT_MS);
   }
 
   /** Takes the write lock, waits for the replica to catch up, and pins its version for the transaction. */
-  async #begin(opened: Opened, needsReplica: boolean): Promise<Begun | undefined> {
+  async #begin(opened: OpenDatabase, needsReplica: boolean): Promise<BeginResult | undefined> {
     const { session, database } = opened;
-    const endMs = this.#endOfWait(session);
-    const copy = this.#copyOf(database);
-    const begun = await session.begin(copy?.member);
-    if (begun === undefined || copy === undefined) return undefined;
-    if (copy.isBehind && !needsReplica && (await copy.isStalled())) return undefined;
-    await copy.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
-    opened.held = copy.isBehind ? undefined : copy.hold(database);
-    return opened.held && { table: opened.held.table, version: opened.held.version, counters: begun.counters };
+    const endMs = this.#deadlineOf(session);
+    const replica = this.#replicaOf(database);
+    const begun = await session.begin(replica?.member);
+    if (begun === undefined || replica === undefined) return undefined;
+    if (replica.isBehind && !needsReplica && (await replica.isStalled())) return undefined;
+    await replica.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
+    opened.pinned = replica.isBehind ? undefined : replica.hold(database);
+    return opened.pinned && { table: opened.pinned.table, version: opened.pinned.version, counters: begun.counters };
   }
 
-  async #ensureReplica({ database, session }: Opened): Promise<void> {
+  async #ensureReplica({ database, session }: OpenDatabase): Promise<void> {
     if (this.#access.node() !== undefined) return;
-    const endMs = this.#endOfWait(session);
+    const endMs = this.#deadlineOf(session);
     const isDone = async (): Promise<boolean> =>
-      (await this.#copies.need(database, endMs)) || this.#copies.of(database) !== undefined;
+      (await this.#replicas.waitForMirror(database, endMs)) || this.#replicas.of(database) !== undefined;
     // The process that ran the node may have exited. If so, this process or another one takes over.
     while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
       await sleep(this.#clock, PAUSE_MS, true);
     }
     const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
-    await this.#copyOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
+    await this.#replicaOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
     session.hasWritten = false;
   }
 
   /** The feed has its own client, because `setLockTimeout` replaces that of the session. */
   async #watch(
-    { database, session }: Opened,
+    { database, session }: OpenDatabase,
     options: WatchOptions,
     port: Parameters<typeof startFeed>[2],
   ): Promise<void> {
-    const client = await this.#clientOf({ database, isAsync: false }, Math.max(session.timeoutMs, FEED_LEADER_MS));
-    const reach = async (index: number): Promise<unknown> => this.#copies.of(database)?.reach(index, CATCH_UP_MS);
+    const client = await this.#clientOf({ database, isAsync: false }, Math.max(session.timeoutMs, FEED_LEADER_WAIT_MS));
+    const reach = async (index: number): Promise<unknown> => this.#replicas.of(database)?.reach(index, CATCH_UP_MS);
     await startFeed(client, options, port, reach);
   }
 
-  #unpin(opened: Opened): void {
-    opened.held?.release();
-    opened.held = undefined;
+  #unpin(opened: OpenDatabase): void {
+    opened.pinned?.release();
+    opened.pinned = undefined;
   }
 
-  async #open({ database, timeoutMs, isReadOnly, isAsync = false }: Opening): Promise<number> {
+  async #open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
     const client = await this.#clientOf({ database, isAsync }, timeoutMs);
     // An asynchronous application can have several open transactions, and one may wait for another.
     const keepsBegin = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
-    session.leaderMs = LEADER_MS;
-    if (this.#isStarting && timeoutMs >= PATIENT_MS) session.minWaitMs = START_MS;
-    this.#opened.set(++this.#lastId, { session, database, isAsync, held: undefined });
+    session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
+    if (this.#isStarting && timeoutMs >= LONG_TIMEOUT_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
+    this.#opened.set(++this.#lastId, { session, database, isAsync, pinned: undefined });
     return this.#lastId;
   }
 
-  #clientOf({ database, isAsync }: Pick<Opened, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
-    const acquireTimeoutMs = Math.max(timeoutMs, LEADER_MS);
+  #clientOf({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
+    const acquireTimeoutMs = Math.max(timeoutMs, MIN_LEADER_WAIT_MS);
     return this.#access.connect(database, {
       acquireTimeoutMs,
       lockTimeoutMs: timeoutMs,
@@ -232,21 +232,21 @@ export class Databases {
     });
   }
 
-  async #setLockTimeout(opened: Opened, timeoutMs: number): Promise<void> {
+  async #setLockTimeout(opened: OpenDatabase, timeoutMs: number): Promise<void> {
     const { session } = opened;
-    if (timeoutMs < PATIENT_MS) session.minWaitMs = 0;
+    if (timeoutMs < LONG_TIMEOUT_MS) session.minWaitMs = 0;
     await session.use(await this.#clientOf(opened, timeoutMs), timeoutMs);
   }
 
-  async #close(id: number, opened: Opened): Promise<void> {
+  async #close(id: number, opened: OpenDatabase): Promise<void> {
     this.#opened.delete(id);
     this.#unpin(opened);
     const { database, session } = opened;
-    if (![...this.#opened.values()].some(other => other.database === database)) this.#copies.unused(database);
+    if (![...this.#opened.values()].some(other => other.database === database)) this.#replicas.unused(database);
     await session.close();
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#copies.close(), ...[...this.#opened.values()].map(({ session }) => session.close())]);
+    await Promise.all([this.#replicas.close(), ...[...this.#opened.values()].map(({ session }) => session.close())]);
   }
 }

@@ -4,11 +4,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
-import { failedOf } from './failures.ts';
+import { callErrorOf } from './failures.ts';
 
 test('the error for a transaction lost with its leader advises a retry', () => {
   const hint = 'reconnect: another server is or will become the leader';
-  const { code, committed, message } = failedOf(new DqliteError('NOT_LEADER', 'not leader', { hint }), 'rolled back');
+  const { code, committed, message } = callErrorOf(
+    new DqliteError('NOT_LEADER', 'not leader', { hint }),
+    'rolled back',
+  );
   assert.deepEqual([code, committed], ['SQLITE_ABORT_ROLLBACK', false]);
   assert.equal(message, 'not leader: the transaction was not committed. Retry it from the beginning');
 });
@@ -16,7 +19,7 @@ test('the error for a transaction lost with its leader advises a retry', () => {
 test('the error for a database that stays locked advises a longer timeout', () => {
   const hint = 'set a longer busyTimeoutMs';
   const locked = new DqliteError('SQLITE', 'database is locked', { hint, sqliteCode: SQLITE_BUSY, committed: false });
-  const { code, message } = failedOf(locked, undefined);
+  const { code, message } = callErrorOf(locked, undefined);
   assert.equal(code, 'SQLITE_BUSY');
   assert.equal(message, 'database is locked: run the statement again, or open the database with a longer timeout');
 });

@@ -8,23 +8,23 @@ import {
   SQLITE_ERROR,
   SQLITE_MISUSE,
 } from '../../../base/lib/sqlite-codes.ts';
-import type { Failed } from '../cluster/messages.ts';
+import type { CallError } from '../replicated/messages.ts';
 
 /** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
-export function failedOf(error: unknown, outcome: 'rolled back' | undefined): Failed {
+export function callErrorOf(error: unknown, outcome: 'rolled back' | undefined): CallError {
   if (!(error instanceof DqliteError)) {
     const message = messageOf(error);
-    return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, isWithoutLeader: false };
+    return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, hasNoLeader: false };
   }
-  const advice = adviceOf(error, outcome);
+  const hint = hintOf(error, outcome);
   const sqliteCode = sqliteCodeOf(error, outcome);
   const name = sqliteCode === undefined ? undefined : sqliteCodeName(sqliteCode);
   return {
-    message: advice === undefined ? error.message : `${error.message}: ${advice}`,
+    message: hint === undefined ? error.message : `${error.message}: ${hint}`,
     code: name ?? (error.code === 'SQLITE' ? 'SQLITE_ERROR' : 'DQLITE_OUTCOME_UNKNOWN'),
     sqliteCode,
     committed: outcome === 'rolled back' ? false : error.committed,
-    isWithoutLeader: error.code === 'NO_LEADER',
+    hasNoLeader: error.code === 'NO_LEADER',
   };
 }
 
@@ -45,7 +45,7 @@ function sqliteCodeOf(
 }
 
 /** The client's hints for SQL errors refer to its own API, so they are replaced. */
-function adviceOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
+function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';
   }

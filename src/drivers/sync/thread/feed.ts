@@ -4,9 +4,9 @@ import type { MessagePort } from 'node:worker_threads';
 import type { ChangeEvent, ChangesOptions, Client } from '../../../client/index.ts';
 import { AS_STORED } from '../../../client/internal.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
-import type { FeedMessage } from '../cluster/messages.ts';
+import type { FeedMessage } from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
-import { failedOf } from './failures.ts';
+import { callErrorOf } from './failures.ts';
 
 /** The feed pauses while this many events wait for the application's event loop. */
 const MAX_WAITING = 16;
@@ -39,5 +39,5 @@ export async function startFeed(
       if (++waiting >= MAX_WAITING) await new Promise<void>(resolve => (resume = resolve));
     }
   };
-  forward(await feed.next()).catch((error: unknown) => post({ failed: failedOf(error, undefined) }));
+  forward(await feed.next()).catch((error: unknown) => post({ failed: callErrorOf(error, undefined) }));
 }

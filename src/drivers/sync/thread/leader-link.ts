@@ -6,9 +6,9 @@
 import { sleep, type ThreadHost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
-import { withEffect, ofKind, isBusy } from '../../../client/internal.ts';
+import { withOutcome, expectKind, isBusy } from '../../../client/internal.ts';
 import { feature } from '../../../protocol/wire/index.ts';
-import { askOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
+import { requestOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
 
 /** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
 const MAX_TAG_AGE_MS = 1000;
@@ -18,7 +18,7 @@ export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 
 export interface LinkOwner {
   /** How long a call waits for a leader. */
-  patienceMs(): number;
+  maxWaitMs(): number;
   /** Restores the settings and counters of earlier connections on a new one. */
   prepare(connection: Reserved): Promise<void>;
   disconnected(): void;
@@ -33,13 +33,13 @@ interface CurrentTag extends Tag {
 }
 
 /** The response to a TAG request. */
-interface Tagged {
+interface TagResponse {
   readonly tag: CurrentTag;
   readonly progress: Progress;
 }
 
 /** Whether the error leaves the connection unusable. */
-export const isLoss = (error: unknown): boolean =>
+export const isConnectionLoss = (error: unknown): boolean =>
   !(error instanceof DqliteError) || !['SQLITE', 'USAGE', 'LIMIT'].includes(error.code);
 
 export class LeaderLink {
@@ -65,7 +65,7 @@ export class LeaderLink {
   /** Runs `work` on the connection, opening one if necessary. Rejects if the leader stops responding. */
   async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
     const connection = this.#connection ?? (await this.#connect());
-    return unlessSilent(this.client, this.#host.clock, connection, this.#owner.patienceMs(), () => work(connection));
+    return unlessSilent(this.client, this.#host.clock, connection, this.#owner.maxWaitMs(), () => work(connection));
   }
 
   async #connect(): Promise<Reserved> {
@@ -90,11 +90,11 @@ export class LeaderLink {
     await connection?.release().catch(() => {});
   }
 
-  async #sendTag(connection: Reserved): Promise<Tagged> {
+  async #sendTag(connection: Reserved): Promise<TagResponse> {
     const { clock, random } = this.#host;
     const { writer = (BigInt(random.uint32()) << 32n) | BigInt(random.uint32()), sequence = 0 } = this.#tag ?? {};
     const tag = { writer, sequence: sequence + 1 };
-    const progress = ofKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
+    const progress = expectKind('tagged', await connection.session.connection.call({ kind: 'tag', ...tag }));
     return { tag: { ...tag, since: progress.index, sinceMs: clock.monotonicMs() }, progress };
   }
 
@@ -118,7 +118,7 @@ export class LeaderLink {
     const tag = await this.#freshTag();
     if (tag === undefined) return this.call(work);
     let result: T;
-    let next: Promise<Tagged> | undefined;
+    let next: Promise<TagResponse> | undefined;
     // The leader serves requests in order, so the next tag can be pipelined behind the write. That saves a round trip.
     const sendNext = (connection: Reserved): void => {
       next = this.#sendTag(connection);
@@ -134,13 +134,13 @@ export class LeaderLink {
       );
     } catch (error) {
       if (error instanceof DqliteError && error.committed === 'unknown') {
-        if (isLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
+        if (isConnectionLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
         if (isBusy(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
       }
-      await (isLoss(error) ? this.disconnect() : this.#advance(next));
+      await (isConnectionLoss(error) ? this.disconnect() : this.#advanceTag(next));
       throw error;
     }
-    await this.#advance(next);
+    await this.#advanceTag(next);
     if (lacksCounters && this.#connection === undefined) {
       // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
@@ -154,14 +154,14 @@ export class LeaderLink {
     tag: CurrentTag,
     sql: string,
     locked: DqliteError,
-    next: Promise<Tagged> | undefined,
+    next: Promise<TagResponse> | undefined,
   ): Promise<Receipt> {
-    const outcome = await this.call(connection => askOutcome(connection.session, tag, sql)).catch(
+    const outcome = await this.call(connection => requestOutcome(connection.session, tag, sql)).catch(
       () => 'forgotten' as const,
     );
-    await this.#advance(next);
+    await this.#advanceTag(next);
     if (typeof outcome !== 'string') return outcome;
-    throw outcome === 'absent' ? withEffect(locked, { committed: false }) : locked;
+    throw outcome === 'absent' ? withOutcome(locked, { committed: false }) : locked;
   }
 
   async #freshTag(): Promise<CurrentTag | undefined> {
@@ -173,7 +173,7 @@ export class LeaderLink {
   }
 
   /** No two writes may share a tag, so the connection is closed if the next tag cannot be set. */
-  async #advance(sent: Promise<Tagged> | undefined): Promise<void> {
+  async #advanceTag(sent: Promise<TagResponse> | undefined): Promise<void> {
     try {
       this.#owner.progressed(await this.call(connection => this.#retag(connection, sent)));
     } catch {
@@ -185,13 +185,13 @@ export class LeaderLink {
   async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
     // Replacing a hung leader takes longer than the normal timeout.
-    const endMs = clock.monotonicMs() + 2 * this.#owner.patienceMs();
-    const ask = async (connection: Reserved): ReturnType<typeof askOutcome> =>
-      connection.session.supports(feature.receipts) ? askOutcome(connection.session, tag, sql) : 'forgotten';
+    const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
+    const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
+      connection.session.supports(feature.receipts) ? requestOutcome(connection.session, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.recoveries++;
     do {
-      if (this.#connection !== undefined) abandon(this.#connection, 'the response to a write was lost');
+      if (this.#connection !== undefined) abortConnection(this.#connection, 'the response to a write was lost');
       await this.disconnect();
       outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS, true).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);
@@ -207,7 +207,7 @@ export class LeaderLink {
 
 /** Sets `committed: false` on an error that occurred before the write was sent. */
 const unsent = (error: unknown): unknown =>
-  error instanceof DqliteError ? withEffect(error, { committed: false }) : error;
+  error instanceof DqliteError ? withOutcome(error, { committed: false }) : error;
 
 const unknown = (lost: DqliteError, reason: string): DqliteError =>
   new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });
@@ -217,39 +217,39 @@ const CHECK_INTERVAL_MS = 1000;
 const CHECK_TIMEOUT_MS = 3000;
 
 /** Closes a connection, which makes its running call fail. */
-function abandon({ session: { connection } }: Reserved, reason: string): void {
+function abortConnection({ session: { connection } }: Reserved, reason: string): void {
   connection.close(new DqliteError('CONNECTION', `${connection.address}: ${reason}`));
 }
 
 /**
- * Calls `work`. After `patienceMs`, closes the connection as soon as its server stops responding as the leader, for
+ * Calls `work`. After `maxWaitMs`, closes the connection as soon as its server stops responding as the leader, for
  * example because the network drops all packets. A slow call alone is no reason, because it can be legitimate.
  */
 async function unlessSilent<T>(
   client: Client,
   clock: ThreadHost['clock'],
   connection: Reserved,
-  patienceMs: number,
+  maxWaitMs: number,
   work: () => Promise<T>,
 ): Promise<T> {
-  let isOver = false;
-  const look = async (): Promise<void> => {
+  let isDone = false;
+  const checkLeader = async (): Promise<void> => {
     const leader = await client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
-    if (isOver) return;
-    if (leader === undefined) abandon(connection, 'the leader stopped responding');
+    if (isDone) return;
+    if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
     else if (leader.address !== connection.session.connection.memberAddress)
-      abandon(connection, `the server did not respond, and ${leader.address} is now the leader`);
+      abortConnection(connection, `the server did not respond, and ${leader.address} is now the leader`);
     else {
       // A server that has rebooted responds with a TCP reset. Without a request, the call would wait forever.
       connection.session.connection.call({ kind: 'leader' }).catch(() => {});
-      timer = clock.setTimer(CHECK_INTERVAL_MS, look);
+      timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
     }
   };
-  let timer = clock.setTimer(patienceMs, look);
+  let timer = clock.setTimer(maxWaitMs, checkLeader);
   try {
     return await work();
   } finally {
-    isOver = true;
+    isDone = true;
     timer.cancel();
   }
 }

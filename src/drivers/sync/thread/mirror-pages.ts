@@ -17,7 +17,7 @@ import {
   type TableNotice,
   type WriteSet,
 } from '../../../core/pages/index.ts';
-import type { CopiedPages } from './mirror-stream.ts';
+import type { MirrorUpdate } from './mirror-stream.ts';
 
 /** A node that takes this long to send a page may be frozen. */
 const FETCH_MS = 5000;
@@ -40,18 +40,18 @@ class WholeDatabase {
   readonly #changes = new ChangeHub(this.store);
   readonly table: SharedTable;
   /** The pages received so far for an update that is still incomplete. */
-  #arriving: WriteSet | undefined = undefined;
+  #pendingPages: WriteSet | undefined = undefined;
 
   constructor(post: (notice: TableNotice) => void) {
     this.table = new SharedTable(this.store, post);
     this.#changes.listen({ committed: ({ batch }) => this.table.committed(batch) });
   }
 
-  take({ size, isLast, hasNewSchema, pages }: CopiedPages): void {
-    const set = (this.#arriving ??= this.store.begin());
+  take({ size, isLast, hasNewSchema, pages }: MirrorUpdate): void {
+    const set = (this.#pendingPages ??= this.store.begin());
     unpackPages(pages, set);
     if (!isLast) return;
-    this.#arriving = undefined;
+    this.#pendingPages = undefined;
     if (hasNewSchema) this.table.forgetSchema();
     set.truncate(size);
     if (set.pageCount > 0) this.#changes.apply(set);
@@ -74,12 +74,12 @@ export class MirrorPages {
     this.#supplier = supplier;
   }
 
-  take(update: CopiedPages): void {
+  take(update: MirrorUpdate): void {
     if (update.changed === undefined) this.#whole!.take(update);
-    else this.#takePartial(update, update.changed);
+    else this.#applyPartial(update, update.changed);
   }
 
-  #takePartial({ size, hasNewSchema, pages }: CopiedPages, changed: readonly number[] | 'all'): void {
+  #applyPartial({ size, hasNewSchema, pages }: MirrorUpdate, changed: readonly number[] | 'all'): void {
     const old = this.#table;
     const table =
       old instanceof SparseTable ? old : new SparseTable(this.#post, this.#supplier.maxBytes, old.newest.table);
@@ -88,12 +88,12 @@ export class MirrorPages {
     this.#table = table;
     this.#whole = undefined;
     const missing = this.#missing;
-    let isAnswered = missing !== undefined && missing.page > size;
+    let hasArrived = missing !== undefined && missing.page > size;
     for (const [page, content] of packedPages(pages)) {
       table.fill(page, content);
-      isAnswered ||= page === missing?.page;
+      hasArrived ||= page === missing?.page;
     }
-    if (!isAnswered) return;
+    if (!hasArrived) return;
     missing!.timer.cancel();
     this.#missing = undefined;
     table.answered();
@@ -123,8 +123,8 @@ export class MirrorPages {
     if (this.#ports.size === 0) return undefined;
     // A partial mirror needs no pin, because readers copy from the cache and then verify the copy.
     const store = this.#whole?.store;
-    const mark = store?.pin(store.committed);
-    return { ...this.#table.newest, release: () => mark && store!.unpin(mark) };
+    const pin = store?.pin(store.committed);
+    return { ...this.#table.newest, release: () => pin && store!.unpin(pin) };
   }
 
   close(): void {

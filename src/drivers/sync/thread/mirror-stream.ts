@@ -2,7 +2,7 @@
 
 import type { Net } from '../../../base/host/types.ts';
 import { encodeUtf8, uint32At } from '../../../base/lib/bytes.ts';
-import { ServerConnection } from '../../../client/internal.ts';
+import { WireConnection } from '../../../client/internal.ts';
 import {
   mirrorOption,
   decodeResponse,
@@ -14,7 +14,7 @@ import {
 
 const CONNECT_MS = 2000;
 
-export type CopiedPages = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' | 'options'> & {
+export type MirrorUpdate = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' | 'options'> & {
   /** True if these pages complete a consistent version. */
   readonly isLast: boolean;
   /** If true, the schema may have changed even though the schema cookie has not. */
@@ -23,7 +23,7 @@ export type CopiedPages = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' |
   readonly changed?: readonly number[] | 'all';
 };
 
-export interface WantedCopy {
+export interface MirrorRequest {
   readonly database: string;
   /** The largest database that the node may send whole. A multiple of the page size. */
   readonly maxBytes: number;
@@ -32,23 +32,23 @@ export interface WantedCopy {
 }
 
 /** Splits the body of a partial update into the list of changed pages and the pages that follow it. */
-function partialUpdateOf(bytes: Uint8Array): Pick<CopiedPages, 'changed' | 'pages'> {
+function partialUpdateOf(bytes: Uint8Array): Pick<MirrorUpdate, 'changed' | 'pages'> {
   const numbers = Array.from({ length: uint32At(bytes, 0) }, (_, i) => uint32At(bytes, 8 + 8 * i));
   return { changed: numbers[0] === 0 ? 'all' : numbers, pages: bytes.subarray(8 + 8 * numbers.length) };
 }
 
-export interface CopyReceiver {
-  copied(pages: CopiedPages): void;
+export interface MirrorReceiver {
+  received(pages: MirrorUpdate): void;
   /** Called if the node refuses to send this database. */
   refused(): void;
   /** Called when the stream ends or fails to start. */
   ended(): void;
 }
 
-export class CopyStream {
-  readonly #connection: ServerConnection;
+export class MirrorStream {
+  readonly #connection: WireConnection;
 
-  private constructor(connection: ServerConnection) {
+  private constructor(connection: WireConnection) {
     this.#connection = connection;
   }
 
@@ -56,10 +56,10 @@ export class CopyStream {
   static async open(
     net: Net,
     address: string,
-    { database, maxBytes, acceptsPartial = false }: WantedCopy,
-    receiver: CopyReceiver,
-  ): Promise<CopyStream> {
-    const connection = await ServerConnection.open(net, address, CONNECT_MS);
+    { database, maxBytes, acceptsPartial = false }: MirrorRequest,
+    receiver: MirrorReceiver,
+  ): Promise<MirrorStream> {
+    const connection = await WireConnection.open(net, address, CONNECT_MS);
     encodeRequest(connection.writer, {
       kind: 'follow',
       name: encodeUtf8(database),
@@ -73,15 +73,15 @@ export class CopyStream {
           connection.close();
           return true;
         }
-        const { kind: _kind, options, ...copied } = response;
+        const { kind: _kind, options, ...update } = response;
         const isLast = (options & mirrorOption.last) !== 0;
-        const partial = (options & mirrorOption.partial) === 0 ? undefined : partialUpdateOf(copied.pages);
-        receiver.copied({ ...copied, ...partial, isLast, hasNewSchema: (options & mirrorOption.newSchema) !== 0 });
+        const partial = (options & mirrorOption.partial) === 0 ? undefined : partialUpdateOf(update.pages);
+        receiver.received({ ...update, ...partial, isLast, hasNewSchema: (options & mirrorOption.newSchema) !== 0 });
         return false;
       },
       broken: () => receiver.ended(),
     });
-    return new CopyStream(connection);
+    return new MirrorStream(connection);
   }
 
   /** Asks the node to send an update as soon as it has applied this log index. */

@@ -8,29 +8,29 @@ import type { MessagePort } from '../../../base/host/mailbox.ts';
 import { AppliedIndex } from '../../../base/lib/applied-index.ts';
 import type { Client } from '../../../client/index.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
-import type { OwnCopy } from './local-replica.ts';
+import type { DriverReplica } from './driver-replica.ts';
 import { MirrorPages } from './mirror-pages.ts';
-import type { CopiedPages, CopyReceiver, CopyStream, WantedCopy } from './mirror-stream.ts';
+import type { MirrorUpdate, MirrorReceiver, MirrorStream, MirrorRequest } from './mirror-stream.ts';
 
 /** A node that is silent for this long may be frozen. */
 const SILENCE_MS = 1000;
 
-export interface CopySource {
+export interface MirrorSource {
   readonly clock: ThreadHost['clock'];
   /** The memory for the pages of one mirror. A multiple of the page size. */
   readonly maxBytes: number;
   /** Subscribes to the database at the node on this machine. Rejects if that node is unreachable. */
-  follow(wanted: WantedCopy, receiver: CopyReceiver): Promise<CopyStream>;
+  follow(wanted: MirrorRequest, receiver: MirrorReceiver): Promise<MirrorStream>;
   /** Returns a client for requests to the leader. */
   client(): Promise<Client>;
 }
 
-export class Mirror implements OwnCopy {
+export class Mirror implements DriverReplica {
   isBehind = true;
   member: bigint | undefined = undefined;
   readonly #clock: ThreadHost['clock'];
-  readonly #source: CopySource;
-  #stream: CopyStream | undefined = undefined;
+  readonly #source: MirrorSource;
+  #stream: MirrorStream | undefined = undefined;
   readonly #pages: MirrorPages;
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
@@ -38,21 +38,21 @@ export class Mirror implements OwnCopy {
   /** Counts the messages received from the node. */
   #messages = 0;
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
-  #catchUps = 0;
+  #catchUpGeneration = 0;
   isCatchingUp = false;
   /** The index of a wait that timed out. It is kept until the mirror has applied it. */
   #missed = 0;
   /** The node refused to send the database: the client has no read permission, or an old node finds it too large. */
   isRefused = false;
-  readonly #ended: () => void;
+  readonly #onEnded: () => void;
   #isClosed = false;
 
   /** `ended` is called once, when the mirror fails to start or closes. */
-  constructor(source: CopySource, ended: () => void) {
+  constructor(source: MirrorSource, ended: () => void) {
     this.#clock = source.clock;
     this.#source = source;
     this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
-    this.#ended = ended;
+    this.#onEnded = ended;
     this.#pages = new MirrorPages({
       clock: source.clock,
       maxBytes: source.maxBytes,
@@ -64,7 +64,7 @@ export class Mirror implements OwnCopy {
   async follow(database: string): Promise<void> {
     const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
     const receiver = {
-      copied: (pages: CopiedPages) => this.#take(pages),
+      received: (pages: MirrorUpdate) => this.#applyUpdate(pages),
       refused: () => (this.isRefused = true),
       ended: () => void this.close(),
     };
@@ -79,7 +79,7 @@ export class Mirror implements OwnCopy {
     if (index > 0) this.#stream.want(index);
   }
 
-  #take(update: CopiedPages): void {
+  #applyUpdate(update: MirrorUpdate): void {
     if (this.#isClosed) return;
     this.#messages++;
     this.#pages.take(update);
@@ -93,7 +93,7 @@ export class Mirror implements OwnCopy {
    * Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped
    * sending.
    */
-  async arrival(endMs: number): Promise<void> {
+  async waitForTransfer(endMs: number): Promise<void> {
     let messages = -1;
     while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
       messages = this.#messages;
@@ -102,14 +102,14 @@ export class Mirror implements OwnCopy {
   }
 
   async catchUp(endMs: number, index: number | undefined): Promise<void> {
-    const number = ++this.#catchUps;
+    const generation = ++this.#catchUpGeneration;
     this.isBehind = true;
     this.isCatchingUp = true;
     const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     const needed = index ?? (await this.#committedIndex(leftMs()));
     const isReached = needed !== undefined && (await this.reach(needed, leftMs()));
     if (!isReached && this.#index >= this.#missed) this.#missed = needed ?? 0;
-    if (number !== this.#catchUps) return;
+    if (generation !== this.#catchUpGeneration) return;
     this.isBehind = !isReached;
     this.isCatchingUp = false;
   }
@@ -137,7 +137,7 @@ export class Mirror implements OwnCopy {
     this.#pages.share(port);
   }
 
-  hold(): ReturnType<OwnCopy['hold']> {
+  hold(): ReturnType<DriverReplica['hold']> {
     const held = this.#pages.hold();
     return held && { ...held, index: this.#index };
   }
@@ -149,6 +149,6 @@ export class Mirror implements OwnCopy {
     this.#pages.close();
     this.#applied.close();
     this.#stream?.close();
-    this.#ended();
+    this.#onEnded();
   }
 }

@@ -4,7 +4,7 @@
  */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
-import { STORED, ofKind, Collected, Plan, type LeaderSession } from '../../../client/internal.ts';
+import { STORED, expectKind, Collected, Plan, type LeaderSession } from '../../../client/internal.ts';
 import { FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 export interface Tag {
@@ -37,12 +37,12 @@ export interface Receipt extends Progress {
  * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
  * committed and never will be. `forgotten` means that this leader does not know.
  */
-export async function askOutcome(
+export async function requestOutcome(
   session: LeaderSession,
   tag: Tag & { readonly since: number },
   sql: string,
 ): Promise<Receipt | 'absent' | 'forgotten'> {
-  const { state, index, tail, response } = ofKind(
+  const { state, index, tail, response } = expectKind(
     'outcome',
     await session.connection.call({ kind: 'outcome', ...tag }),
   );
@@ -50,12 +50,12 @@ export async function askOutcome(
   const plan = new Plan(sql);
   const messages = new FrameParser(response.length);
   messages.push(response);
-  const counted = new Collected(plan, STORED);
-  counted.message(messages.next()!);
-  const collected = messages.bufferedBytes === 0 ? counted : new Collected(plan, STORED);
+  const withCounters = new Collected(plan, STORED);
+  withCounters.message(messages.next()!);
+  const collected = messages.bufferedBytes === 0 ? withCounters : new Collected(plan, STORED);
   for (let frame = messages.next(); frame !== undefined; frame = messages.next()) collected.message(frame);
   const end = await collected.ended;
   const error = end.kind === 'done' ? undefined : session.errorOf(plan, end, undefined);
   const rest = tail === 0 ? '' : decodeUtf8(plan.bytes.subarray(tail));
-  return { ...counted.counters!, index, collected, error, rest };
+  return { ...withCounters.counters!, index, collected, error, rest };
 }

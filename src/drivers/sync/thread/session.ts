@@ -13,23 +13,23 @@ import { pragmaOf } from '../../../base/sql/pragma.ts';
 import type { StatementText } from '../../../base/sql/statements.ts';
 import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
-import { holdLock, STORED_ROWS, withEffect, isBusy, type RowIterator } from '../../../client/internal.ts';
+import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
-import { SCHEMA, type Batch, type FirstBatch, type SchemaObject } from '../cluster/messages.ts';
-import { createsTemporary } from '../cluster/placement.ts';
-import { pieceOf, type Piece } from '../cluster/script.ts';
-import { changesConnection, withLatest } from '../cluster/settings.ts';
-import type { Changes, Rows, SqlValue } from '../connection.ts';
+import { SCHEMA, type Batch, type FirstBatch, type SchemaDefinition } from '../replicated/messages.ts';
+import { createsTemporary } from '../replicated/placement.ts';
+import { partOf, type SqlPart } from '../replicated/script.ts';
+import { changesConnection, withSetting } from '../replicated/settings.ts';
+import type { Changes, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
-import { isLoss, LeaderLink, type LinkHost } from './leader-link.ts';
+import { isConnectionLoss, LeaderLink, type LinkHost } from './leader-link.ts';
 import type { Counters, Receipt } from './receipts.ts';
 import {
-  beginOwn,
-  commitOwn,
-  recommitOwn,
-  leaveOwn,
-  type OwnTransaction,
+  beginShipped,
+  commitShipped,
+  recommitShipped,
+  abortShipped,
+  type ShippedStart,
   type ShippedPages,
 } from './shipped-transactions.ts';
 import { TransactionState } from './transaction-state.ts';
@@ -45,11 +45,11 @@ interface Result {
 const BACKOFF = { firstMs: 2, maxMs: 200 };
 const BATCH_ROWS = 1000;
 /** If a call blocks for longer than this, the driver prints the reason. */
-const REPORT_MS = 3000;
+const REPORT_AFTER_MS = 3000;
 /** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
-const BEGIN = pieceOf('BEGIN IMMEDIATE');
-const COUNTERS = pieceOf('SELECT last_insert_rowid(), changes()');
+const BEGIN = partOf('BEGIN IMMEDIATE');
+const COUNTERS = partOf('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
   readonly #link: LeaderLink;
@@ -61,13 +61,13 @@ export class DriverSession {
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
   /** The minimum time that a statement waits for a leader. */
-  leaderMs = 0;
+  minLeaderWaitMs = 0;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
   /** The last response had no counters, because it contained RETURNING rows or an error. */
-  #mayHaveCounted = false;
+  #areCountersStale = false;
   /** The connection is new, so its counters are zero. */
-  #isNew = true;
+  #isNewConnection = true;
   /** Results that the application reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
   #lastCursor = 0;
@@ -80,7 +80,7 @@ export class DriverSession {
   #settings: string[] = [];
   #isBlockingWriters = false;
   /** The connection has temporary tables. */
-  #isAltered = false;
+  #hasTemporaryTables = false;
   /** Whether the last call may have committed something. */
   hasWritten = false;
   /** The log index of the last call's write, if known. */
@@ -101,21 +101,21 @@ export class DriverSession {
     this.#report = report;
     this.#clock = host.clock;
     this.#link = new LeaderLink(client, host, {
-      patienceMs: () => this.#patienceMs,
+      maxWaitMs: () => this.#maxWaitMs,
       prepare: connection => this.#prepare(connection),
       // Otherwise, open cursors would appear to end normally even though rows are missing.
       disconnected: () => this.#cursors.clear(),
       progressed: progress => {
         this.index = progress.index;
-        this.#counted(progress);
+        this.#setCounters(progress);
       },
     });
     this.timeoutMs = timeoutMs;
     this.#keepsBegin = keepsBegin;
   }
 
-  get #patienceMs(): number {
-    return Math.max(this.timeoutMs, this.leaderMs);
+  get #maxWaitMs(): number {
+    return Math.max(this.timeoutMs, this.minLeaderWaitMs);
   }
 
   /** Whether other writers are blocked for a local read. */
@@ -127,51 +127,51 @@ export class DriverSession {
     return this.#transaction.isOpen && !this.#isBlockingWriters;
   }
 
-  async schema(): Promise<SchemaObject[]> {
+  async schema(): Promise<SchemaDefinition[]> {
     const { rows } = await this.rows(SCHEMA, [], Infinity);
     return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1n }));
   }
 
-  async run(sql: string, values: readonly SqlValue[]): Promise<Changes> {
-    const piece = pieceOf(sql);
-    const [statement] = piece.statements;
+  async run(sql: string, values: readonly RawValue[]): Promise<Changes> {
+    const part = partOf(sql);
+    const [statement] = part.statements;
     if (statement!.givesRows) {
-      const { rows } = await this.#query(piece, values);
-      if (this.#mayHaveCounted) await this.#askCounters(statement!, rows.length);
+      const { rows } = await this.#query(part, values);
+      if (this.#areCountersStale) await this.#fetchCounters(statement!, rows.length);
       return this.#changes(statement!.returning ? this.#latestChanges : 0);
     }
-    if (UNDOES.has(statement!.kind)) {
-      await this.#undo(piece);
+    if (ROLLBACK_KINDS.has(statement!.kind)) {
+      await this.#rollBackOrRelease(part);
       return this.#changes(0);
     }
-    const text = this.#withLock(sql, statement!);
-    const { rowsAffected } = await this.#execute(piece, connection => this.#exec(connection, text, values));
+    const text = this.#asImmediate(sql, statement!);
+    const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, text, values));
     return this.#changes(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
-  async #exec(connection: Reserved, sql: string, values: readonly SqlValue[] = []): Promise<Result> {
+  async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<Result> {
     const { rowsAffected } = await connection.exec(sql, values.map(parameterOf));
     const { counters } = connection.session;
-    if (counters !== undefined && !(this.#isNew && counters.lastInsertId === 0n)) this.#counted(counters);
+    if (counters !== undefined && !(this.#isNewConnection && counters.lastInsertId === 0n)) this.#setCounters(counters);
     return { columns: [], rows: [], rowsAffected };
   }
 
   /**
    * Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed.
    */
-  async #askCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
+  async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
-    const ask = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
+    const fetch = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
     let result: Result | void = undefined;
-    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, ask);
+    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
-    else if (link.connection !== undefined) result = await link.call(ask).catch(() => link.disconnect());
+    else if (link.connection !== undefined) result = await link.call(fetch).catch(() => link.disconnect());
     if (result !== undefined) {
       const [lastInsertId, changes] = result.rows[0] as [bigint, bigint];
-      return this.#counted({ lastInsertId, changes: Number(changes) });
+      return this.#setCounters({ lastInsertId, changes: Number(changes) });
     }
     if (!returning) return;
-    this.#counted({ lastInsertId: this.#lastInsertRowid, changes: rowCount });
+    this.#setCounters({ lastInsertId: this.#lastInsertRowid, changes: rowCount });
     if (rowCount === 0 || verb === 'UPDATE' || verb === 'DELETE') return;
     const message =
       'the statement was committed, but its lastInsertRowid was lost when the leader failed. Do not run it again';
@@ -182,21 +182,21 @@ export class DriverSession {
     return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
   }
 
-  async rows(sql: string, values: readonly SqlValue[], limit: number): Promise<Rows> {
-    const { columns, rows } = await this.#query(pieceOf(sql), values);
-    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as SqlValue[][] };
+  async rows(sql: string, values: readonly RawValue[], limit: number): Promise<RowSet> {
+    const { columns, rows } = await this.#query(partOf(sql), values);
+    return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as RawValue[][] };
   }
 
-  async #query(piece: Piece, values: readonly SqlValue[]): Promise<Result> {
-    const result = await this.#execute(piece, connection =>
-      connection.query(piece.text, values.map(parameterOf), STORED_ROWS).result(),
+  async #query(part: SqlPart, values: readonly RawValue[]): Promise<Result> {
+    const result = await this.#execute(part, connection =>
+      connection.query(part.text, values.map(parameterOf), STORED_ROWS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
-    this.#mayHaveCounted ||= this.index === undefined && piece.statements[0]!.returning;
+    this.#areCountersStale ||= this.index === undefined && part.statements[0]!.returning;
     return result;
   }
 
-  async iterate(sql: string, values: readonly SqlValue[]): Promise<FirstBatch> {
+  async iterate(sql: string, values: readonly RawValue[]): Promise<FirstBatch> {
     const cursor = ++this.#lastCursor;
     const open = async (connection: Reserved): Promise<FirstBatch> => {
       const rows = connection.query(sql, values.map(parameterOf), STORED_ROWS)[Symbol.asyncIterator]();
@@ -205,7 +205,7 @@ export class DriverSession {
       const batch = await this.#batch(cursor);
       return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
     };
-    return this.#attempt(pieceOf(sql), () => this.#link.call(open));
+    return this.#attempt(partOf(sql), () => this.#link.call(open));
   }
 
   async more(cursor: number): Promise<Batch> {
@@ -224,7 +224,7 @@ export class DriverSession {
     if (source === undefined) {
       throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Run the query again');
     }
-    const rows: SqlValue[][] = [];
+    const rows: RawValue[][] = [];
     try {
       while (rows.length < BATCH_ROWS) {
         const { done, value } = await source.next();
@@ -232,7 +232,7 @@ export class DriverSession {
           this.#cursors.delete(cursor);
           return { rows, isLast: true };
         }
-        rows.push(value as SqlValue[]);
+        rows.push(value as RawValue[]);
       }
     } catch (error) {
       this.#cursors.delete(cursor);
@@ -249,15 +249,15 @@ export class DriverSession {
 
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
-    const run = async (piece: Piece): Promise<Piece> =>
-      pieceOf((await this.#execute(piece, connection => this.#exec(connection, piece.text))).rest ?? '');
-    let rest = await run(pieceOf(sql));
+    const run = async (part: SqlPart): Promise<SqlPart> =>
+      partOf((await this.#execute(part, connection => this.#exec(connection, part.text))).rest ?? '');
+    let rest = await run(partOf(sql));
     try {
       while (rest.statements.length > 0) rest = await run(rest);
     } catch (error) {
       // The earlier statements have already committed.
       this.hasWritten = true;
-      throw error instanceof DqliteError ? withEffect(error, { committed: 'unknown' }) : error;
+      throw error instanceof DqliteError ? withOutcome(error, { committed: 'unknown' }) : error;
     }
   }
 
@@ -265,22 +265,22 @@ export class DriverSession {
    * Begins a transaction that runs in the application's thread. Resolves with undefined if the leader must run the
    * statements. `member` is the node whose replica the application reads.
    */
-  begin(member: bigint | undefined): Promise<OwnTransaction | undefined> {
-    return this.#attempt(BEGIN, () => this.#link.call(({ session }) => beginOwn(session, member)));
+  begin(member: bigint | undefined): Promise<ShippedStart | undefined> {
+    return this.#attempt(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
   /** Commits the pages of a local transaction that started from log index `base`. */
   async commit(shipped: ShippedPages, base: number): Promise<void> {
     this.#resetOutcome();
-    this.#counted(shipped);
+    this.#setCounters(shipped);
     try {
       await this.#ship(shipped, base);
       this.hasWritten = true;
       this.#transaction.ended();
     } catch (error) {
       if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
-      if (isLoss(error)) await this.#link.disconnect();
-      await this.#tidy(connection => connection.exec('ROLLBACK'));
+      if (isConnectionLoss(error)) await this.#link.disconnect();
+      await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
       // Applications may send ROLLBACK now.
       this.#transaction.failed();
       throw error;
@@ -293,7 +293,7 @@ export class DriverSession {
    */
   async #ship(shipped: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
-    const send = (commit: typeof commitOwn): Promise<void> =>
+    const send = (commit: typeof commitShipped): Promise<void> =>
       link.write(
         'COMMIT',
         ({ session }) => commit(session, shipped, base),
@@ -302,12 +302,12 @@ export class DriverSession {
     let lost: DqliteError | undefined;
     for (let attempt = 0; attempt <= MAX_RECOVERIES; attempt++) {
       try {
-        return await send(attempt === 0 && link.connection !== undefined ? commitOwn : recommitOwn);
+        return await send(attempt === 0 && link.connection !== undefined ? commitShipped : recommitShipped);
       } catch (error) {
         if (!(error instanceof DqliteError) || error.committed !== false) throw error;
         // Keep the first error: it reports the lost transaction, regardless of why later attempts fail.
         lost ??= error;
-        if (!isLoss(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT') break;
+        if (!isConnectionLoss(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT') break;
         await link.disconnect();
       }
     }
@@ -318,17 +318,17 @@ export class DriverSession {
    * Runs `work` to end the transaction on the current connection, if any. If `work` fails, disconnects, which also ends
    * the transaction.
    */
-  async #tidy(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
+  async #endOnLeader(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
     if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
   }
 
   /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
   async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
     this.#resetOutcome();
-    this.#counted(counters);
+    this.#setCounters(counters);
     if (isFailedCommit) this.#transaction.failed();
     else this.#transaction.ended();
-    await this.#tidy(({ session }) => leaveOwn(session, counters));
+    await this.#endOnLeader(({ session }) => abortShipped(session, counters));
   }
 
   #resetOutcome(): void {
@@ -336,9 +336,9 @@ export class DriverSession {
     this.hasWritten = false;
   }
 
-  #counted({ lastInsertId, changes }: Counters): void {
-    this.#isNew = false;
-    this.#mayHaveCounted = false;
+  #setCounters({ lastInsertId, changes }: Counters): void {
+    this.#isNewConnection = false;
+    this.#areCountersStale = false;
     this.#lastInsertRowid = lastInsertId;
     this.#latestChanges = changes;
   }
@@ -363,7 +363,7 @@ export class DriverSession {
   async lock(name: string, expiry: Expiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
     this.outcome = undefined;
-    const timer = this.#clock.setTimer(REPORT_MS, () =>
+    const timer = this.#clock.setTimer(REPORT_AFTER_MS, () =>
       this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
     try {
@@ -377,9 +377,9 @@ export class DriverSession {
   }
 
   async unlock(name: string): Promise<void> {
-    const free = this.#locks.get(name);
+    const release = this.#locks.get(name);
     this.#locks.delete(name);
-    await free?.();
+    await release?.();
   }
 
   /** Returns the committed state of a database as a SQLite file. */
@@ -396,7 +396,7 @@ export class DriverSession {
   }
 
   async close(): Promise<void> {
-    await Promise.all([...this.#locks.values()].map(free => free()));
+    await Promise.all([...this.#locks.values()].map(release => release()));
     await this.#link.disconnect();
     await this.#link.client.close();
   }
@@ -405,20 +405,20 @@ export class DriverSession {
    * Makes BEGIN take the write lock. Otherwise the first write could fail because another client wrote after the first
    * read, which an application written for a local SQLite file does not expect.
    */
-  #withLock(sql: string, { kind }: StatementText): string {
+  #asImmediate(sql: string, { kind }: StatementText): string {
     if (kind !== 'begin' || this.#keepsBegin) return sql;
     return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
   }
 
   /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */
-  async #undo(piece: Piece): Promise<void> {
-    const [sql, statement] = [piece.text, piece.statements[0]!];
+  async #rollBackOrRelease(part: SqlPart): Promise<void> {
+    const [sql, statement] = [part.text, part.statements[0]!];
     const transaction = this.#transaction;
     const { kind } = statement;
     const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
     try {
       if (!isDone || transaction.isEnd(sql, statement)) {
-        await this.#execute(piece, connection => this.#exec(connection, sql));
+        await this.#execute(part, connection => this.#exec(connection, sql));
         return;
       }
     } catch (error) {
@@ -428,13 +428,13 @@ export class DriverSession {
     transaction.ran(sql, statement);
   }
 
-  /** Runs `work`, which sends `piece`, so that it takes effect at most once. */
-  #execute(piece: Piece, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
-    const { text: sql, statements } = piece;
+  /** Runs `work`, which sends `part`, so that it takes effect at most once. */
+  #execute(part: SqlPart, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
+    const { text: sql, statements } = part;
     const transaction = this.#transaction;
     const commits = (statement: StatementText): boolean =>
-      transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !WITHOUT_EFFECT.has(statement.kind);
-    return this.#attempt(piece, () =>
+      transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !NON_COMMITTING.has(statement.kind);
+    return this.#attempt(part, () =>
       statements.some(commits)
         ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
         : this.#link.call(work),
@@ -442,7 +442,7 @@ export class DriverSession {
   }
 
   /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
-  async #attempt<T>({ text: sql, statements }: Piece, work: () => Promise<T>): Promise<T> {
+  async #attempt<T>({ text: sql, statements }: SqlPart, work: () => Promise<T>): Promise<T> {
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveries + MAX_RECOVERIES;
@@ -462,25 +462,25 @@ export class DriverSession {
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
         const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
         if (isQueryOnly || changesConnection(pragma, this.#transaction.isOpen))
-          this.#settings = withLatest(this.#settings, sql);
-        this.#isAltered ||= createsTemporary(sql);
+          this.#settings = withSetting(this.#settings, sql);
+        this.#hasTemporaryTables ||= createsTemporary(sql);
         return result;
       } catch (error) {
-        this.#mayHaveCounted = true;
+        this.#areCountersStale = true;
         // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
         this.hasWritten = isWrite && hasRun(error);
         if (this.#transaction.isOpen) {
           await this.#examine(error, sql, statements);
           throw error;
         }
-        if (isLoss(error)) await link.disconnect();
+        if (isConnectionLoss(error)) await link.disconnect();
         const nowMs = this.#clock.monotonicMs();
         // Detecting a hung leader takes longer than the timeout.
         if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
-        if (!mayRepeat(error, statements)) throw error;
-        const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.leaderMs);
-        if (nowMs - startMs >= limitMs) throw withoutEffect(error as DqliteError, statements);
-        if (!isReported && nowMs - startMs >= REPORT_MS) {
+        if (!isRetryable(error, statements)) throw error;
+        const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
+        if (nowMs - startMs >= limitMs) throw asUncommitted(error as DqliteError, statements);
+        if (!isReported && nowMs - startMs >= REPORT_AFTER_MS) {
           this.#report(`dqlite-node is waiting up to ${limitMs / 1000} s: ${messageOf(error)}`);
           isReported = true;
         }
@@ -500,7 +500,7 @@ export class DriverSession {
 
   async #prepare(connection: Reserved): Promise<void> {
     const { session } = connection;
-    this.#isNew = true;
+    this.#isNewConnection = true;
     this.isLeaderOld = !session.supports(feature.changes);
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.isResumed = true;
@@ -509,16 +509,16 @@ export class DriverSession {
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }
-    this.#isNew = !session.supports(feature.receipts);
+    this.#isNewConnection = !session.supports(feature.receipts);
   }
 
   /** Switches to a client with a different lock timeout, if that is possible now. */
   async use(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
     // The connection may hold temporary tables and locks.
-    const isBound = this.#transaction.isOpen || this.#isAltered || this.#locks.size > 0;
-    const unused = isBound ? client : this.#link.client;
-    if (!isBound) {
+    const hasConnectionState = this.#transaction.isOpen || this.#hasTemporaryTables || this.#locks.size > 0;
+    const unused = hasConnectionState ? client : this.#link.client;
+    if (!hasConnectionState) {
       await this.#link.disconnect();
       this.#link.client = client;
     }
@@ -536,7 +536,7 @@ export class DriverSession {
 
   /** After an error in a transaction, finds out whether the transaction has ended. */
   async #examine(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
-    if (isLoss(error)) await this.#link.disconnect();
+    if (isConnectionLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasEnded())) return;
     const transaction = this.#transaction;
     const isEnd = statements.some(statement => transaction.isEnd(sql, statement));
@@ -554,16 +554,16 @@ export class DriverSession {
     const status = await this.#link.call(connection => connection.transactionStatus()).catch(() => 'aborted');
     if (status === 'open') return false;
     // A server that has rolled the transaction back still expects a ROLLBACK.
-    if (status === 'aborted') await this.#tidy(connection => connection.exec('ROLLBACK'));
+    if (status === 'aborted') await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
     return true;
   }
 }
 
 /** The statements that applications send after an error in a transaction. */
-const UNDOES: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
+const ROLLBACK_KINDS: ReadonlySet<string> = new Set(['rollback', 'rollbackTo', 'release']);
 
 /** Outside a transaction these statements commit nothing. */
-const WITHOUT_EFFECT: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...UNDOES]);
+const NON_COMMITTING: ReadonlySet<string> = new Set(['begin', 'savepoint', 'commit', ...ROLLBACK_KINDS]);
 
 function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: Receipt): Result {
   if (error !== undefined) throw error;
@@ -571,26 +571,26 @@ function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: R
 }
 
 /** A number is bound as REAL, as in better-sqlite3 and node:sqlite. SQLite stores NaN as NULL. */
-const parameterOf = (value: SqlValue): Parameter => {
+const parameterOf = (value: RawValue): Parameter => {
   if (typeof value !== 'number') return value;
   return Number.isNaN(value) ? null : real(value);
 };
 
-const REPEATED: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
+const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set(['NOT_LEADER', 'NO_LEADER', 'CONNECTION', 'LEADERSHIP_LOST']);
 
 /** Beginning a transaction changes no data, so it is safe to retry even without a response. */
-const isBeginning = (statements: readonly StatementText[]): boolean =>
+const beginsTransaction = (statements: readonly StatementText[]): boolean =>
   statements.every(({ kind }) => kind === 'begin' || kind === 'savepoint');
 
-export function withoutEffect(error: DqliteError, statements: readonly StatementText[]): DqliteError {
-  if (error.committed !== 'unknown' || !isBeginning(statements)) return error;
+export function asUncommitted(error: DqliteError, statements: readonly StatementText[]): DqliteError {
+  if (error.committed !== 'unknown' || !beginsTransaction(statements)) return error;
   return new DqliteError(error.code, error.message, { cause: error, committed: false });
 }
 
-function mayRepeat(error: unknown, statements: readonly StatementText[]): boolean {
+function isRetryable(error: unknown, statements: readonly StatementText[]): boolean {
   if (!(error instanceof DqliteError)) return false;
-  if (error.committed === 'unknown' && !isBeginning(statements)) return false;
-  if (error.code !== 'SQLITE') return REPEATED.has(error.code);
+  if (error.committed === 'unknown' && !beginsTransaction(statements)) return false;
+  if (error.code !== 'SQLITE') return RETRYABLE_CODES.has(error.code);
   return isBusy(error);
 }
 

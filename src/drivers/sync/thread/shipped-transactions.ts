@@ -6,20 +6,20 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import {
-  bare,
+  plainSql,
   BEGIN_IMMEDIATE,
   COMMIT,
   ROLLBACK,
   STORED,
-  ofKind,
-  withEffect,
+  expectKind,
+  withOutcome,
   type LeaderSession,
 } from '../../../client/internal.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { feature } from '../../../protocol/wire/index.ts';
 
 /** The state that the replica must start from. */
-export interface OwnTransaction {
+export interface ShippedStart {
   /** The connection's counters at the start of the transaction. */
   readonly counters: Pick<ShippedPages, 'lastInsertId' | 'changes' | 'totalChanges'>;
   /** The commit index at the start of the transaction. */
@@ -38,15 +38,15 @@ export interface ShippedPages {
 }
 
 /** About 1 MiB, so that the server can serve other clients between requests. */
-const PAGES_AT_ONCE = 256;
+const PAGES_PER_REQUEST = 256;
 
 /** The server responds to this only after all earlier writes are committed. */
-const COUNT = bare('SELECT last_insert_rowid(), changes(), total_changes()');
+const COUNT = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
-async function askIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
+async function readIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
   try {
-    return ofKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
+    return expectKind('readIndex', await connection.call({ kind: 'readIndex', id: member })).index;
   } catch (error) {
     if (error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR) return undefined;
     throw error;
@@ -57,7 +57,7 @@ const sendPages = (session: LeaderSession, shipped: ShippedPages, base: number |
   session.connection.call({ kind: 'changes', database: 0, ...shipped, base });
 
 /** Waits for all calls to settle, then returns their results or throws the first error. */
-async function together<T extends readonly unknown[]>(calls: { readonly [I in keyof T]: Promise<T[I]> }): Promise<T> {
+async function awaitAll<T extends readonly unknown[]>(calls: { readonly [I in keyof T]: Promise<T[I]> }): Promise<T> {
   const settled = await Promise.allSettled(calls);
   const failure = settled.find(({ status }) => status === 'rejected');
   if (failure?.status === 'rejected') throw failure.reason;
@@ -69,17 +69,17 @@ async function together<T extends readonly unknown[]>(calls: { readonly [I in ke
  * the transaction must run on the leader instead: the leader is C dqlite or an older version, or does not replicate to
  * `member`.
  */
-export async function beginOwn(
+export async function beginShipped(
   session: LeaderSession,
   member: bigint | undefined,
-): Promise<OwnTransaction | undefined> {
+): Promise<ShippedStart | undefined> {
   if (!session.supports(feature.changes) || member === undefined) {
     await session.execute(BEGIN_IMMEDIATE, STORED);
     return undefined;
   }
   const locked = session.execute(BEGIN_IMMEDIATE, STORED);
   try {
-    const [, { rows }, index] = await together([locked, session.execute(COUNT, STORED), askIndex(session, member)]);
+    const [, { rows }, index] = await awaitAll([locked, session.execute(COUNT, STORED), readIndex(session, member)]);
     if (index === undefined) return undefined;
     const [lastInsertId, changes, totalChanges] = rows[0] as [bigint, bigint, bigint];
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
@@ -91,49 +91,52 @@ export async function beginOwn(
 }
 
 /** Ends the transaction without changes, and sends the local connection's counters to the server. */
-export async function leaveOwn(session: LeaderSession, counters: Omit<ShippedPages, 'size' | 'pages'>): Promise<void> {
+export async function abortShipped(
+  session: LeaderSession,
+  counters: Omit<ShippedPages, 'size' | 'pages'>,
+): Promise<void> {
   const sent = sendPages(session, { ...counters, size: 0, pages: new Uint8Array() }, undefined);
-  await together([sent, session.execute(ROLLBACK, STORED)]);
+  await awaitAll([sent, session.execute(ROLLBACK, STORED)]);
 }
 
 /**
  * Commits pages that are based on the state at log index `baseIndex`. Rejects with an error that reports whether the
  * transaction was committed.
  */
-export async function commitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
-  const { pages, totalChanges } = brought;
+export async function commitShipped(session: LeaderSession, shipped: ShippedPages, baseIndex: number): Promise<void> {
+  const { pages, totalChanges } = shipped;
   const base = session.supports(feature.changesBase) ? baseIndex : undefined;
-  const step = PAGES_AT_ONCE * (8 + PAGE_SIZE);
-  const send = (from: number, counted: number): Promise<unknown> =>
-    sendPages(session, { ...brought, totalChanges: counted, pages: pages.subarray(from, from + step) }, base);
+  const step = PAGES_PER_REQUEST * (8 + PAGE_SIZE);
+  const send = (from: number, changeCount: number): Promise<unknown> =>
+    sendPages(session, { ...shipped, totalChanges: changeCount, pages: pages.subarray(from, from + step) }, base);
   let from = 0;
   try {
     for (; from + step < pages.length; from += step) await send(from, 0);
   } catch (error) {
-    throw withEffect(error as DqliteError, { committed: false });
+    throw withOutcome(error as DqliteError, { committed: false });
   }
   const sent = send(from, totalChanges);
   const committed = session.execute(COMMIT, STORED);
-  const [refusal, outcome] = await Promise.allSettled([sent, committed]);
+  const [rejection, outcome] = await Promise.allSettled([sent, committed]);
   // Only the response to COMMIT determines the outcome.
   if (outcome.status === 'fulfilled') return;
   const error = outcome.reason as DqliteError;
   if (error.committed !== false && error.sqliteCode !== SQLITE_ABORT_ROLLBACK) throw error;
   // If the leader rejects the pages, it also rejects the COMMIT.
-  throw withEffect(refusal.status === 'rejected' ? (refusal.reason as DqliteError) : error, { committed: false });
+  throw withOutcome(rejection.status === 'rejected' ? (rejection.reason as DqliteError) : error, { committed: false });
 }
 
 /**
- * Like `commitOwn`, for a transaction that lost its lock in a failover. It succeeds if the database has not changed
+ * Like `commitShipped`, for a transaction that lost its lock in a failover. It succeeds if the database has not changed
  * since. The caller must send ROLLBACK after an error.
  */
-export async function recommitOwn(session: LeaderSession, brought: ShippedPages, baseIndex: number): Promise<void> {
+export async function recommitShipped(session: LeaderSession, shipped: ShippedPages, baseIndex: number): Promise<void> {
   try {
     if (!session.supports(feature.changesBase))
       throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
-    await together([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
+    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
   } catch (error) {
-    throw withEffect(error as DqliteError, { committed: false });
+    throw withOutcome(error as DqliteError, { committed: false });
   }
-  await commitOwn(session, brought, baseIndex);
+  await commitShipped(session, shipped, baseIndex);
 }

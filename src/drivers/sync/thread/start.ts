@@ -8,12 +8,12 @@ import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 
 /** How long startup waits for the other nodes. */
-export const START_MS = 60_000;
-const REPORT_MS = 3000;
-const SILENCE_MS = 2 * REPORT_MS;
+export const STARTUP_TIMEOUT_MS = 60_000;
+const REPORT_AFTER_MS = 3000;
+const SILENCE_MS = 2 * REPORT_AFTER_MS;
 const PAUSE_MS = 50;
 
-const PASSING: ReadonlySet<ErrorCode> = new Set([
+const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
   'SQLITE',
   'CONNECTION',
   'NO_LEADER',
@@ -22,12 +22,12 @@ const PASSING: ReadonlySet<ErrorCode> = new Set([
   'TIMEOUT',
 ]);
 
-export interface Surroundings {
+export interface StartupContext {
   readonly clock: ThreadHost['clock'];
   /** Returns a client whose calls wait up to `waitMs` for a leader. */
   connect(waitMs: number): Promise<Client>;
   /** The node that bootstraps the cluster on its first start. */
-  readonly founder: string | undefined;
+  readonly bootstrapNode: string | undefined;
   /** All nodes, for messages. */
   readonly servers: readonly string[];
   /** Prints why startup is waiting. */
@@ -49,15 +49,15 @@ export function nodeLogger(level: LogLevel = 'warn'): Logger {
 }
 
 /** Resolves when there is a leader. Bootstraps the cluster if necessary. Rejects with DqliteError. */
-export async function leaderFound({ clock, connect, founder, servers, report }: Surroundings): Promise<void> {
-  let endMs = clock.monotonicMs() + START_MS;
+export async function waitForLeader({ clock, connect, bootstrapNode, servers, report }: StartupContext): Promise<void> {
+  let endMs = clock.monotonicMs() + STARTUP_TIMEOUT_MS;
   let reported = '';
-  const tell = (text: string): void => {
+  const reportOnce = (text: string): void => {
     if (text !== reported) report(text);
     reported = text;
   };
   const waitsFor = (reason: string): void =>
-    tell(`dqlite-node is waiting up to ${START_MS / 1000} s for the other nodes: ${reason}`);
+    reportOnce(`dqlite-node is waiting up to ${STARTUP_TIMEOUT_MS / 1000} s for the other nodes: ${reason}`);
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
@@ -66,18 +66,18 @@ export async function leaderFound({ clock, connect, founder, servers, report }: 
     const onWait = ({ sqliteName }: DqliteError): void => {
       if (sqliteName !== 'SQLITE_BUSY') return;
       silence.cancel();
-      endMs = clock.monotonicMs() + START_MS;
-      tell('dqlite-node is waiting while a node restores the cluster from the archive');
+      endMs = clock.monotonicMs() + STARTUP_TIMEOUT_MS;
+      reportOnce('dqlite-node is waiting while a node restores the cluster from the archive');
     };
     try {
-      client = await connect(Math.max(1, Math.min(leftMs, REPORT_MS)));
-      if (founder !== undefined) await client.cluster.bootstrap({ timeoutMs: Math.max(1, leftMs), onWait });
+      client = await connect(Math.max(1, Math.min(leftMs, REPORT_AFTER_MS)));
+      if (bootstrapNode !== undefined) await client.cluster.bootstrap({ timeoutMs: Math.max(1, leftMs), onWait });
       await client.cluster.leader();
       return;
     } catch (error) {
-      if (!(error instanceof DqliteError) || !PASSING.has(error.code) || clock.monotonicMs() >= endMs) throw error;
+      if (!(error instanceof DqliteError) || !TRANSIENT.has(error.code) || clock.monotonicMs() >= endMs) throw error;
       // An error from the bootstrap node does not include its address.
-      const source = error.code === 'SQLITE' && founder !== undefined ? `${founder}: ` : '';
+      const source = error.code === 'SQLITE' && bootstrapNode !== undefined ? `${bootstrapNode}: ` : '';
       waitsFor(`${source}${error.message}`);
     } finally {
       silence.cancel();

@@ -10,13 +10,13 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
-import { PULSE, WORK, WORKER, type ThreadMethods, type ThreadCallbacks } from '../cluster/messages.ts';
-import type { ThreadNodeOptions } from '../cluster/options.ts';
-import { Databases, type NodeAccess } from './databases.ts';
-import { CopyStream } from './mirror-stream.ts';
-import { leaderFound, nodeLogger } from './start.ts';
+import { PULSE, ACTIVITY, ACTIVE_ID, type ThreadMethods, type ThreadCallbacks } from '../replicated/messages.ts';
+import type { ThreadNodeOptions } from '../replicated/options.ts';
+import { OpenDatabases, type NodeAccess } from './databases.ts';
+import { MirrorStream } from './mirror-stream.ts';
+import { waitForLeader, nodeLogger } from './start.ts';
 
-const PULSE_MS = 500;
+const HEARTBEAT_MS = 500;
 const EXPORT_STALL_MS = 15_000;
 /** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
@@ -28,19 +28,19 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
   return application.serve<ThreadMethods>({
     start(options, signs) {
       thread = new SyncThread(options, signs, application, host);
-      return thread.databases.answer(() => thread.start());
+      return thread.databases.respond(() => thread.start());
     },
     call: (method, ...values) => thread.databases.call(method, values),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.started(),
-    end: () => thread.databases.answer(() => thread.end()),
+    end: () => thread.databases.respond(() => thread.end()),
   });
 }
 
 class SyncThread implements NodeAccess {
   readonly clock: ThreadHost['clock'];
   readonly random: ThreadHost['random'];
-  readonly databases: Databases;
+  readonly databases: OpenDatabases;
   /** Under `dqlite-node run`, the node belongs to the supervisor. It also bootstraps the cluster. */
   readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
   readonly #application: Rpc<ThreadCallbacks>;
@@ -49,8 +49,8 @@ class SyncThread implements NodeAccess {
   #node: Node | undefined = undefined;
   #starting: Promise<boolean> | undefined = undefined;
   /** The ids of the handles that have run statements in a transaction since the last keepalive. */
-  readonly #workers = new Set<number>();
-  #work = 0;
+  readonly #activeHandles = new Set<number>();
+  #lastActivity = 0;
   #keptAliveMs = 0;
 
   constructor(
@@ -64,34 +64,35 @@ class SyncThread implements NodeAccess {
     this.#application = application;
     this.#signs = signs;
     this.#options = options;
-    this.databases = new Databases(this);
-    this.#beat();
+    this.databases = new OpenDatabases(this);
+    this.#heartbeat();
   }
 
-  #beat(): void {
+  #heartbeat(): void {
     Atomics.add(this.#signs, PULSE, 1);
-    this.clock.setTimer(PULSE_MS, () => this.#beat());
-    const work = Atomics.load(this.#signs, WORK);
-    if (work !== this.#work || work % 2 === 1) this.#workers.add(Atomics.load(this.#signs, WORKER));
-    this.#work = work;
+    this.clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat());
+    const activity = Atomics.load(this.#signs, ACTIVITY);
+    if (activity !== this.#lastActivity || activity % 2 === 1)
+      this.#activeHandles.add(Atomics.load(this.#signs, ACTIVE_ID));
+    this.#lastActivity = activity;
     const nowMs = this.clock.monotonicMs();
     if (nowMs - this.#keptAliveMs < KEEP_ALIVE_MS) return;
     this.#keptAliveMs = nowMs;
-    for (const id of this.#workers) this.databases.keepAlive(id);
-    this.#workers.clear();
+    for (const id of this.#activeHandles) this.databases.keepAlive(id);
+    this.#activeHandles.clear();
   }
 
   async start(): Promise<void> {
-    await this.#takeDirectory();
+    await this.#startNodeOnce();
     const connect = async (acquireTimeoutMs: number): Promise<Client> => {
       // The process that ran the node may have exited in the meantime.
       await this.takeOver();
       return this.connect('dqlite-node-sync', { acquireTimeoutMs });
     };
     const { join, address } = this.#options;
-    const founder = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
+    const bootstrapNode = join === undefined || this.#isSupervised ? undefined : (join[0] ?? address);
     const servers = join ?? [address];
-    await leaderFound({ clock: this.clock, connect, founder, servers, report: text => this.report(text) });
+    await waitForLeader({ clock: this.clock, connect, bootstrapNode, servers, report: text => this.report(text) });
   }
 
   async end(): Promise<void> {
@@ -113,16 +114,16 @@ class SyncThread implements NodeAccess {
   }
 
   takeOver(): Promise<boolean> {
-    return this.#takeDirectory().catch(() => false);
+    return this.#startNodeOnce().catch(() => false);
   }
 
   takeOverIfLost(): () => void {
     if (this.#isSupervised) return () => {};
-    return succeedTo(this.#options, this.clock, () => this.takeOver());
+    return takeOverWhenLeaderless(this.#options, this.clock, () => this.takeOver());
   }
 
   /** Starts the node, unless it runs in another process or thread. Returns whether it has started. */
-  #takeDirectory(): Promise<boolean> {
+  #startNodeOnce(): Promise<boolean> {
     this.#starting ??= this.#startNode().finally(() => (this.#starting = undefined));
     return this.#starting;
   }
@@ -167,9 +168,9 @@ class SyncThread implements NodeAccess {
     });
   }
 
-  follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<CopyStream> {
+  follow(...[wanted, receiver]: Parameters<NodeAccess['follow']>): Promise<MirrorStream> {
     const { address, ...protection } = this.#options;
-    return CopyStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
+    return MirrorStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
   }
 }
 
@@ -178,16 +179,16 @@ const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
 
 /**
  * If the primary process exits, a secondary process must start the node, or its calls might never find a leader. Calls
- * `takePlace`, which must not reject, while no server responds, until it resolves with true. Returns a stop function.
+ * `takeOver`, which must not reject, while no server responds, until it resolves with true. Returns a stop function.
  */
-function succeedTo(
+function takeOverWhenLeaderless(
   { address, join = [], secret, secretFile, tls }: ThreadNodeOptions,
   clock: ThreadHost['clock'],
-  takePlace: () => Promise<boolean>,
+  takeOver: () => Promise<boolean>,
 ): () => void {
-  let isOver = false;
+  let isDone = false;
   let attempt = 0;
-  const isLedNow = async (): Promise<boolean> => {
+  const checkForLeader = async (): Promise<boolean> => {
     try {
       const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
       await new LeaderAccess(host, [address, ...join]).cluster.leader();
@@ -196,14 +197,14 @@ function succeedTo(
       return false;
     }
   };
-  const look = async (): Promise<void> => {
-    const isLed = await isLedNow();
-    if (isOver || (!isLed && (await takePlace()))) return;
-    timer = clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), look);
+  const check = async (): Promise<void> => {
+    const hasLeader = await checkForLeader();
+    if (isDone || (!hasLeader && (await takeOver()))) return;
+    timer = clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), check);
   };
-  let timer = clock.setTimer(TAKEOVER_BACKOFF.firstMs, look);
+  let timer = clock.setTimer(TAKEOVER_BACKOFF.firstMs, check);
   return () => {
-    isOver = true;
+    isDone = true;
     timer.cancel();
   };
 }

@@ -5,7 +5,7 @@
 
 import type { IncomingMessage } from 'node:http';
 import { SqlError } from '../../../core/engine/index.ts';
-import { KEEP_SECONDS, missingRight, ONCE } from '../../../client/coordination/index.ts';
+import { KEEP_SECONDS, missingPermission, ONCE } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
@@ -89,7 +89,7 @@ async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
     await sql.execute({ sql: ONCE.definition }, { writer: new Writer(), flush() {} });
   } catch (error) {
     if (!(error instanceof SqlError) || error.code !== SQLITE_PERM) throw error;
-    const { message, hint } = missingRight(ONCE.table, ONCE.definition);
+    const { message, hint } = missingPermission(ONCE.table, ONCE.definition);
     throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
   }
   return work();

@@ -1,0 +1,80 @@
+/**
+ * Runs reads in the application's thread, directly on the pages of the embedded node. This avoids the round trip that
+ * dominates the cost of a short read (design rules, "Reads in the application's thread").
+ */
+
+import type { Clock } from '../../base/host/types.ts';
+import { Reader, Writer } from '../../base/lib/bytes.ts';
+import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
+import { Collected } from '../transport/call.ts';
+import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
+import type { Bound } from '../query/plan.ts';
+import type { RowFormat } from '../values/row-decoder.ts';
+import type { Settings } from '../options.ts';
+
+/** Runs SQLite on the node's pages (`core/engine/runners/in-process-reader.ts`). */
+export interface LocalReader {
+  /**
+   * Runs a statement. Returns the messages that the node would send, which are valid until the next call; undefined if the
+   * node must run the statement.
+   */
+  query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined;
+  close(): void;
+}
+
+/** The total time that reads may take in one turn of the event loop. */
+const MAX_TURN_MS = 10;
+
+export class DirectReads {
+  readonly #reads: LocalReader;
+  readonly #clock: Clock;
+  readonly #settings: Settings;
+  readonly #writer = new Writer();
+  /** When the first read of this turn of the event loop began; undefined if there was none. */
+  #turnMs: number | undefined = undefined;
+  #nextTurn: Promise<void> = Promise.resolve();
+
+  constructor(reads: LocalReader, clock: Clock, settings: Settings) {
+    this.#reads = reads;
+    this.#clock = clock;
+    this.#settings = settings;
+  }
+
+  /**
+   * Returns undefined if a read may run now, and otherwise a promise for the next turn of the event loop. Local reads
+   * complete immediately, so a loop of them would starve the event loop.
+   */
+  pause(): Promise<void> | undefined {
+    const nowMs = this.#clock.monotonicMs();
+    if (this.#turnMs === undefined) {
+      this.#turnMs = nowMs;
+      this.#nextTurn = new Promise(resolve => {
+        this.#clock.defer(() => {
+          this.#turnMs = undefined;
+          resolve();
+        });
+      });
+    }
+    return nowMs - this.#turnMs < MAX_TURN_MS ? undefined : this.#nextTurn;
+  }
+
+  /** Runs a read. Returns undefined if a server must run it. */
+  collect({ plan, parameters }: Bound, format: RowFormat): Collected | undefined {
+    const writer = this.#writer;
+    writer.clear();
+    const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
+    writeParameters(writer, parameters, schema, this.#settings.dateParameters);
+    const tuple = ParameterTuple.decode(new Reader(writer.bytes, 0, writer.offset), schema);
+    const rows = this.#reads.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
+    if (rows === undefined) return undefined;
+    const call = new Collected(plan, format);
+    const parser = new FrameParser(Infinity);
+    parser.push(rows);
+    for (let frame = parser.next(); frame !== undefined; frame = parser.next()) call.message(frame);
+    return call;
+  }
+
+  close(): void {
+    this.#reads.close();
+  }
+}

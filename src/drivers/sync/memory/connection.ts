@@ -1,0 +1,366 @@
+/** An in-memory database in this thread: `:memory:`, or the contents of a file passed as bytes. */
+
+import { SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
+import { scanSql } from '../../../base/sql/statements.ts';
+import { WasmInstance, type Pointer } from '../../../core/sqlite/index.ts';
+import { enlargeStack } from '../../../core/sqlite/internals/stack.ts';
+import {
+  NO_STATEMENT,
+  SEVERAL_STATEMENTS,
+  sqliteFailure,
+  type Changes,
+  type ColumnOrigin,
+  type Compiled,
+  type Cursor,
+  type Definition,
+  type RowSet,
+  type RawValue,
+  type SyncConnection,
+  type Thrown,
+} from '../connection.ts';
+import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
+import { Functions, type OnError } from './functions.ts';
+import { Tables } from './tables.ts';
+import { bindValue, columnValue, withText } from './values.ts';
+
+/** SQLite's usual defaults. The WebAssembly build has different ones. */
+const DEFAULTS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
+const READ_WRITE_CREATE = 6;
+const OPEN_URI = 0x40;
+const PERSISTENT = 1;
+const FREE_ON_CLOSE = 1;
+const RESIZEABLE = 2;
+const READ_ONLY = 4;
+/** Options of `sqlite3_db_config`. */
+const FOREIGN_KEYS = 1002;
+const DEFENSIVE = 1010;
+const WRITABLE_SCHEMA = 1011;
+const QUOTED_STRINGS = [1013, 1014];
+/** In the order of SQLite's SQLITE_LIMIT_* numbers. */
+const LIMITS = [
+  ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
+  ...['likePatternLength', 'variableNumber', 'triggerDepth'],
+];
+
+export interface MemoryOptions {
+  /** The value that `PRAGMA busy_timeout` reports. It has no effect, because no other thread can lock the database. */
+  readonly timeoutMs?: number;
+  /** The content of a database file. */
+  readonly content?: Uint8Array | undefined;
+  /** Connections with the same name share the database until the last one is closed. */
+  readonly sharedName?: string | undefined;
+  readonly isReadOnly?: boolean;
+  /** Whether `"name"` is a string if there is no such column. */
+  readonly doubleQuotedStrings?: boolean;
+  /** Uses the same names as node:sqlite. */
+  readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
+}
+
+class MemoryStatement implements Compiled {
+  readonly sql: string;
+  readonly pointer: Pointer;
+  readonly isReadOnly: boolean;
+  readonly returnsRows: boolean;
+  readonly parameters: readonly (string | undefined)[];
+  readonly #sqlite: WasmInstance;
+
+  constructor(sqlite: WasmInstance, pointer: Pointer, sql: string) {
+    const { exports: c, heap } = sqlite;
+    this.#sqlite = sqlite;
+    this.sql = sql;
+    this.pointer = pointer;
+    this.isReadOnly = c.sqlite3_stmt_readonly(pointer) !== 0;
+    this.returnsRows = c.sqlite3_column_count(pointer) > 0;
+    this.parameters = Array.from({ length: c.sqlite3_bind_parameter_count(pointer) }, (_, i) =>
+      heap.string(c.sqlite3_bind_parameter_name(pointer, i + 1)),
+    );
+  }
+
+  columns(): readonly ColumnOrigin[] {
+    const { exports: c, heap } = this.#sqlite;
+    const { pointer } = this;
+    return Array.from({ length: c.sqlite3_column_count(pointer) }, (_, i) => ({
+      name: heap.string(c.sqlite3_column_name(pointer, i))!,
+      column: heap.string(c.sqlite3_column_origin_name(pointer, i)) ?? null,
+      table: heap.string(c.sqlite3_column_table_name(pointer, i)) ?? null,
+      database: heap.string(c.sqlite3_column_database_name(pointer, i)) ?? null,
+      type: heap.string(c.sqlite3_column_decltype(pointer, i)) ?? null,
+    }));
+  }
+
+  /** The names can change when SQLite recompiles the statement. */
+  names(): string[] {
+    const { exports: c, heap } = this.#sqlite;
+    const length = c.sqlite3_column_count(this.pointer);
+    return Array.from({ length }, (_, i) => heap.string(c.sqlite3_column_name(this.pointer, i))!);
+  }
+
+  bind(values: readonly RawValue[]): void {
+    for (const [i, value] of values.entries()) bindValue(this.#sqlite, this.pointer, i + 1, value);
+  }
+
+  expanded(values: readonly RawValue[]): string {
+    const { exports: c, heap } = this.#sqlite;
+    this.bind(values);
+    const text = c.sqlite3_expanded_sql(this.pointer);
+    if (text === 0) return this.sql;
+    const expanded = heap.string(text)!;
+    c.sqlite3_free(text);
+    return expanded;
+  }
+}
+
+/** Finalizes statements that have been garbage-collected. */
+const statementFinalizer = new FinalizationRegistry<{ readonly owner: MemoryConnection; readonly pointer: Pointer }>(
+  ({ owner, pointer }) => owner.finalize(pointer),
+);
+
+export class MemoryConnection implements SyncConnection {
+  readonly #sqlite = memorySqlite();
+  readonly #db: Pointer;
+  readonly #statements = new Set<Pointer>();
+  #isOpen = true;
+  /** The exception that a user function threw during the current call. */
+  #thrown: Thrown | undefined = undefined;
+
+  constructor({
+    content,
+    sharedName,
+    isReadOnly = false,
+    doubleQuotedStrings = false,
+    timeoutMs = 0,
+    limits = {},
+  }: MemoryOptions = {}) {
+    const { exports: c, heap, out } = this.#sqlite;
+    // This build has no shared cache, but the memdb VFS shares names that begin with a slash.
+    const uri = sharedName === undefined ? ':memory:' : `file:/${encodeURIComponent(sharedName)}?vfs=memdb`;
+    const code = withText(this.#sqlite, uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
+    this.#db = heap.uint32(out);
+    this.#check(code);
+    c.sqlite3_extended_result_codes(this.#db, 1);
+    this.#configure(FOREIGN_KEYS, true);
+    for (const option of QUOTED_STRINGS) this.#configure(option, doubleQuotedStrings);
+    this.setDefensive(true);
+    // For a shared database, any lock holder is in this same thread, so waiting would be pointless.
+    if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
+    if (content === undefined) this.exec(`${DEFAULTS}; PRAGMA query_only = ${isReadOnly}`);
+    else this.#load(content, isReadOnly);
+    for (const [id, name] of LIMITS.entries()) {
+      if (limits[name] !== undefined) c.sqlite3_limit(this.#db, id, Math.min(limits[name], 2 ** 31 - 1));
+    }
+  }
+
+  #load(content: Uint8Array, isReadOnly: boolean): void {
+    const { exports: c } = this.#sqlite;
+    const size = BigInt(content.length);
+    const flags = FREE_ON_CLOSE | RESIZEABLE | (isReadOnly ? READ_ONLY : 0);
+    const data = this.#sqlite.bytes(content);
+    const code = withText(this.#sqlite, 'main', main => c.sqlite3_deserialize(this.#db, main, data, size, size, flags));
+    if (code === SQLITE_OK) return;
+    this.close();
+    throw sqliteFailure(code, 'unable to deserialize database');
+  }
+
+  get inTransaction(): boolean {
+    return this.#isOpen && this.#sqlite.exports.sqlite3_get_autocommit(this.#db) === 0;
+  }
+
+  compile(sql: string): MemoryStatement {
+    const { pointer, rest } = withText(this.#sqlite, sql, text => {
+      const { pointer, tail } = this.#prepare(text);
+      return { pointer, rest: this.#sqlite.heap.string(tail)! };
+    });
+    if (pointer === 0) throw new RangeError(NO_STATEMENT);
+    if (rest !== '' && scanSql(rest).statements.length > 0) {
+      this.finalize(pointer);
+      throw new RangeError(SEVERAL_STATEMENTS);
+    }
+    const statement = new MemoryStatement(this.#sqlite, pointer, sql);
+    statementFinalizer.register(statement, { owner: this, pointer }, statement);
+    return statement;
+  }
+
+  /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
+  #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
+    const { exports: c, heap, out } = this.#sqlite;
+    this.#check(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
+    const pointer = heap.uint32(out);
+    if (pointer !== 0) this.#statements.add(pointer);
+    return { pointer, tail: heap.uint32(out + 4) };
+  }
+
+  run(statement: Compiled, values: readonly RawValue[]): Changes {
+    const { exports: c } = this.#sqlite;
+    const { pointer } = this.#begin(statement, values);
+    const before = c.sqlite3_total_changes(this.#db);
+    c.sqlite3_step(pointer);
+    this.#check(c.sqlite3_reset(pointer));
+    const latestChanges = c.sqlite3_changes(this.#db);
+    const changes = c.sqlite3_total_changes(this.#db) === before ? 0 : latestChanges;
+    return { changes, latestChanges, lastInsertRowid: c.sqlite3_last_insert_rowid(this.#db) };
+  }
+
+  rows(statement: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+    const cursor = this.cursor(statement, values, bigints);
+    const rows: RawValue[][] = [];
+    try {
+      while (rows.length < limit) {
+        const row = cursor.next();
+        if (row === undefined) break;
+        rows.push(row);
+      }
+    } finally {
+      cursor.close();
+    }
+    return { names: cursor.names, rows };
+  }
+
+  cursor(statement: Compiled, values: readonly RawValue[], bigints: boolean): Cursor {
+    const own = this.#begin(statement, values);
+    const { exports: c } = this.#sqlite;
+    const { pointer } = own;
+    let isOpen = true;
+    const close = (): void => {
+      if (isOpen && this.#isOpen) c.sqlite3_reset(pointer);
+      isOpen = false;
+    };
+    const next = (): RawValue[] | undefined => {
+      if (!isOpen) return undefined;
+      const code = c.sqlite3_step(pointer);
+      if (cursor.names.length === 0) cursor.names = own.names();
+      if (code === SQLITE_ROW) {
+        const { length } = cursor.names;
+        const row: RawValue[] = [];
+        for (let i = 0; i < length; i++) row.push(columnValue(this.#sqlite, pointer, i, bigints));
+        return row;
+      }
+      isOpen = false;
+      this.#check(c.sqlite3_reset(pointer));
+      return undefined;
+    };
+    const cursor = { names: [] as string[], next, close };
+    return cursor;
+  }
+
+  exec(sql: string, log?: (sql: string) => void): void {
+    const { exports: c, heap } = this.#sqlite;
+    withText(this.#sqlite, sql, text => {
+      for (let rest = text; ;) {
+        const { pointer, tail } = this.#prepare(rest);
+        if (pointer === 0) return;
+        rest = tail;
+        try {
+          log?.(heap.string(c.sqlite3_sql(pointer))!.replace(/^[\s;]+/, ''));
+          let code;
+          do code = c.sqlite3_step(pointer);
+          while (code === SQLITE_ROW);
+          if (code !== SQLITE_DONE) this.#check(c.sqlite3_reset(pointer));
+        } finally {
+          this.finalize(pointer);
+        }
+      }
+    });
+  }
+
+  define(definition: Definition): void {
+    this.#check(register(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
+  }
+
+  /** No other instance can use an in-memory database. */
+  locked<T>(_name: string, work: (signal: LockSignal) => T): T {
+    return work(NEVER_LOST);
+  }
+
+  watch(): never {
+    throw new TypeError(
+      'changes() requires a replicated database: in-memory and temporary databases have no change feed',
+    );
+  }
+
+  serialize(schema: string): Uint8Array {
+    const { exports: c, heap, out } = this.#sqlite;
+    const data = withText(this.#sqlite, schema, name => c.sqlite3_serialize(this.#db, name, out, 0));
+    const size = Number(heap.view.getBigInt64(out, true));
+    if (data === 0) {
+      if (size > 0) throw new RangeError('SQLite is out of memory');
+      return new Uint8Array();
+    }
+    const bytes = heap.bytes.slice(data, data + size);
+    c.sqlite3_free(data);
+    return bytes;
+  }
+
+  /** Runs `work` with the checks relaxed, so that it can restore internal tables and double-quoted strings. */
+  restoringSchema(work: () => void): void {
+    const allow = (isOn: boolean): void => {
+      this.setDefensive(!isOn);
+      for (const option of [WRITABLE_SCHEMA, ...QUOTED_STRINGS]) this.#configure(option, isOn);
+    };
+    allow(true);
+    try {
+      work();
+    } finally {
+      allow(false);
+    }
+  }
+
+  setDefensive(isOn: boolean): void {
+    this.#configure(DEFENSIVE, isOn);
+  }
+
+  close(): void {
+    if (!this.#isOpen) return;
+    for (const pointer of this.#statements) this.finalize(pointer);
+    this.#isOpen = false;
+    this.#sqlite.exports.sqlite3_close_v2(this.#db);
+  }
+
+  /** Frees a statement without waiting for the garbage collector. */
+  release(statement: MemoryStatement): void {
+    if (statementFinalizer.unregister(statement)) this.finalize(statement.pointer);
+  }
+
+  finalize(pointer: Pointer): void {
+    if (this.#isOpen && this.#statements.delete(pointer)) this.#sqlite.exports.sqlite3_finalize(pointer);
+  }
+
+  #begin(statement: Compiled, values: readonly RawValue[]): MemoryStatement {
+    const own = statement as MemoryStatement;
+    this.#sqlite.exports.sqlite3_reset(own.pointer);
+    own.bind(values);
+    return own;
+  }
+
+  /** Throws unless `code` is SQLITE_OK. */
+  #check(code: number): void {
+    const thrown = this.#thrown;
+    this.#thrown = undefined;
+    if (code === SQLITE_OK) return;
+    if (thrown !== undefined) throw thrown.error;
+    const { exports: c, heap } = this.#sqlite;
+    throw sqliteFailure(c.sqlite3_extended_errcode(this.#db), heap.string(c.sqlite3_errmsg(this.#db))!);
+  }
+
+  #configure(option: number, isOn: boolean): void {
+    this.#sqlite.exports.sqlite3__wasm_db_config_ip(this.#db, option, Number(isOn), 0);
+  }
+}
+
+let instance: WasmInstance | undefined;
+
+/** The SQLite instance that all in-memory databases of this thread share. */
+export function memorySqlite(): WasmInstance {
+  if (instance === undefined) enlargeStack((instance = new WasmInstance()).exports);
+  return instance;
+}
+
+/** Callbacks are never freed, so all connections of an instance share one set. */
+const callbacks = new WeakMap<WasmInstance, { functions?: Functions; tables?: Tables }>();
+
+/** Returns SQLite's result code. */
+export function register(sqlite: WasmInstance, db: Pointer, definition: Definition, onError: OnError): number {
+  const shared = callbacks.get(sqlite) ?? {};
+  callbacks.set(sqlite, shared);
+  if ('make' in definition) return (shared.tables ??= new Tables(sqlite)).define(db, definition, onError);
+  return (shared.functions ??= new Functions(sqlite)).define(db, definition, onError);
+}

@@ -1,0 +1,129 @@
+/** The callbacks through which SQLite calls user functions and aggregates. */
+
+import type { FunctionOptions, RawValue, UserAggregate, UserFunction } from '../connection.ts';
+import type { WasmInstance, Pointer } from '../../../core/sqlite/index.ts';
+import { argumentValue, setResult, withText } from './values.ts';
+
+const UTF8 = 1;
+const DETERMINISTIC = 0x800;
+const DIRECT_ONLY = 0x80000;
+
+/** Receives the exception that a user function threw. SQLite sees only a generic error. */
+export type OnError = (error: unknown) => void;
+
+/** The state of one aggregation. */
+interface State {
+  value: unknown;
+  isWindow: boolean;
+  hasFailed: boolean;
+}
+
+/** The user functions of all connections in a SQLite instance. SQLite refers to each function by its id. */
+export class Functions {
+  readonly #sqlite: WasmInstance;
+  readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
+  readonly #states = new Map<number, State>();
+  #lastId = 0;
+  readonly #call: Pointer;
+  readonly #destroy: Pointer;
+  readonly #step: Pointer;
+  readonly #inverse: Pointer;
+  readonly #value: Pointer;
+  readonly #final: Pointer;
+
+  constructor(sqlite: WasmInstance) {
+    this.#sqlite = sqlite;
+    type Call = (context: Pointer, count: number, values: Pointer) => void;
+    const call: Call = (context, count, values) =>
+      this.#guard<UserFunction>(context, definition => {
+        const result = definition.call(...this.#arguments(definition, count, values));
+        setResult(sqlite, context, result, definition.errorPrefix);
+      });
+    const step =
+      (name: 'step' | 'inverse'): Call =>
+      (context, count, values) =>
+        this.#aggregate(context, (definition, state) => {
+          const next = definition[name]!(state.value, ...this.#arguments(definition, count, values));
+          if (next !== undefined) state.value = next;
+        });
+    this.#call = sqlite.install(call, 'v(iii)');
+    this.#step = sqlite.install(step('step'), 'v(iii)');
+    this.#inverse = sqlite.install(step('inverse'), 'v(iii)');
+    this.#value = sqlite.install((context: Pointer) => this.#result(context, false), 'v(i)');
+    this.#final = sqlite.install((context: Pointer) => this.#result(context, true), 'v(i)');
+    this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
+  }
+
+  /** Returns SQLite's result code. */
+  define(db: Pointer, definition: UserFunction | UserAggregate, onError: OnError): number {
+    const { exports: c } = this.#sqlite;
+    const id = ++this.#lastId;
+    this.#definitions.set(id, { definition, onError });
+    return withText(this.#sqlite, definition.name, name => {
+      const head = [db, name, definition.argumentCount, flagsOf(definition), id] as const;
+      if ('call' in definition) return c.sqlite3_create_function_v2(...head, this.#call, 0, 0, this.#destroy);
+      const [value, inverse] = definition.inverse === undefined ? [0, 0] : [this.#value, this.#inverse];
+      return c.sqlite3_create_window_function(...head, this.#step, this.#final, value, inverse, this.#destroy);
+    });
+  }
+
+  #arguments({ bigints }: FunctionOptions, count: number, values: Pointer): RawValue[] {
+    const { heap } = this.#sqlite;
+    return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
+  }
+
+  /** Exceptions must not unwind through SQLite, because that would skip its cleanup. */
+  #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
+    const { exports: c, out } = this.#sqlite;
+    const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
+    try {
+      work(definition as FunctionOptions as Kind);
+    } catch (error) {
+      onError(error);
+      c.sqlite3_result_error(context, out, 0);
+    }
+  }
+
+  #aggregate(context: Pointer, work: (definition: UserAggregate, state: State) => void): void {
+    const state = this.#stateOf(context);
+    this.#guard<UserAggregate>(context, definition => {
+      if (state.hasFailed) return;
+      try {
+        if (state.value === NOT_STARTED) state.value = definition.start();
+        work(definition, state);
+      } catch (error) {
+        state.hasFailed = true;
+        throw error;
+      }
+    });
+  }
+
+  /** SQLite stores the id of the state in the aggregate context, which it frees after `final`. */
+  #stateOf(context: Pointer): State {
+    const { exports: c, heap } = this.#sqlite;
+    const pointer = c.sqlite3_aggregate_context(context, 4);
+    const known = this.#states.get(heap.uint32(pointer));
+    if (known !== undefined) return known;
+    const state = { value: NOT_STARTED, isWindow: false, hasFailed: false };
+    this.#states.set(++this.#lastId, state);
+    heap.setUint32(pointer, this.#lastId);
+    return state;
+  }
+
+  #result(context: Pointer, isFinal: boolean): void {
+    this.#aggregate(context, (definition, state) => {
+      // For a window function, SQLite calls `final` only to free the state.
+      if (isFinal && state.isWindow) return;
+      state.isWindow ||= !isFinal;
+      setResult(this.#sqlite, context, definition.result(state.value), definition.errorPrefix);
+    });
+    if (!isFinal) return;
+    const { exports: c, heap } = this.#sqlite;
+    this.#states.delete(heap.uint32(c.sqlite3_aggregate_context(context, 4)));
+  }
+}
+
+const NOT_STARTED = Symbol('not started');
+
+const flagsOf = ({ isDeterministic, isDirectOnly }: FunctionOptions): number =>
+  UTF8 | (isDeterministic ? DETERMINISTIC : 0) | (isDirectOnly ? DIRECT_ONLY : 0);

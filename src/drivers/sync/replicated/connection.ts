@@ -1,0 +1,516 @@
+/**
+ * A synchronous connection to a replicated database. It consists of two SQLite connections: one in this thread and one
+ * on the leader. `route.ts` decides which of them runs a statement.
+ */
+
+import path from 'node:path';
+import { MessageChannel } from 'node:worker_threads';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { isOn } from '../../../base/sql/pragma.ts';
+import { beginMode, calledCounter } from '../../../base/sql/words.ts';
+import {
+  isPromise,
+  SqlFailure,
+  sqliteFailure,
+  type Changes,
+  type Compiled,
+  type Cursor,
+  type Definition,
+  type PartialRows,
+  type RowSet,
+  type RawValue,
+  type SyncConnection,
+  type WatchFormat,
+} from '../connection.ts';
+import { checkWatchOptions, Watcher } from '../change-watcher.ts';
+import type { ChangeWatcher, WatchOptions } from '../types.ts';
+import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
+import { register } from '../memory/connection.ts';
+import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
+import { nodeThread } from './node.ts';
+import { Handle } from './handle.ts';
+import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
+import { SchemaCopy } from './schema-copy.ts';
+import { SCHEMA, type OpenRequest, type SchemaDefinition } from './messages.ts';
+import { ReplicatedStatement } from './statement.ts';
+import { LocalReads } from './local-reads.ts';
+import { LocalConnection } from './local-connection.ts';
+import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
+import { LocalTransaction } from './local-transaction.ts';
+import { createsTemporary, Placement } from './placement.ts';
+import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
+import { afterCommit, endedError, behindError, busy, withReason, onlyLocal, readOnly, tooManyRows } from './errors.ts';
+import { route, type ReplicaRead, type Route, type RouteStep } from './route.ts';
+import { joined, statementsOf, type SqlPart } from './script.ts';
+import { PragmaState } from './settings.ts';
+import { withSchemaEdits } from './settings.ts';
+
+export interface OpenSettings extends ClusterOptions {
+  readonly isReadOnly: boolean;
+  readonly mustExist: boolean;
+  readonly timeoutMs: number;
+}
+
+export class ReplicatedConnection implements SyncConnection {
+  readonly opening: OpenRequest;
+  readonly #handle: Handle;
+  readonly #schema: SchemaCopy;
+  readonly #settings: PragmaState;
+  readonly #local: LocalConnection;
+  readonly #reads: LocalReads;
+  readonly #transaction: LocalTransaction;
+  readonly #pragmas: Pragmas;
+  /** Where reads outside transactions run (the `reads` option). */
+  readonly #readMode: 'local' | 'leader';
+  readonly #watchers = new Set<Watcher>();
+  readonly #placement = new Placement(() => this.#schema.definitions);
+  /** Whether the latest transaction began on the leader because the local replica was behind. */
+  #beganBehind = false;
+  /** Whether the open transaction may have changed the schema. */
+  #hasUncommittedSchema = false;
+  /** The change counts and last inserted rowid that the previous statement reported. */
+  #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+
+  constructor(file: string, options: OpenSettings) {
+    const { database = path.basename(file), isReadOnly, timeoutMs } = options;
+    this.#readMode = readsOf(options, process.env);
+    const thread = nodeThread(nodeOptionsOf(options));
+    this.opening = { database, timeoutMs, isReadOnly };
+    this.#settings = new PragmaState(timeoutMs, isReadOnly);
+    this.#handle = new Handle(thread, this.opening);
+    this.#local = new LocalConnection(thread, database);
+    this.#reads = new LocalReads(this.#handle, this.#local);
+    this.#transaction = new LocalTransaction(this.#handle, this.#local);
+    const load = (): SchemaDefinition[] => this.#handle.call('schema');
+    this.#schema = new SchemaCopy(isNewest => this.#localSchema(!isNewest) ?? load(), this.#readMode === 'local');
+    const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
+    this.#pragmas = new Pragmas({ ...parts, local: this.#local, transaction: this.#transaction });
+  }
+
+  get inTransaction(): boolean {
+    return this.#handle.transaction !== 'none';
+  }
+
+  /** Whether the database has ever been written to. */
+  get exists(): boolean {
+    const { rows } = this.#handle.call('rows', 'PRAGMA schema_version', [], 1);
+    return Number(rows[0]?.[0] ?? 0) > 0;
+  }
+
+  /** Whether the database currently has any tables. */
+  get hasTables(): boolean {
+    return this.#handle.call('schema').length > 0;
+  }
+
+  create(): void {
+    this.#handle.call('script', CREATE);
+  }
+
+  /** Returns the schema that statements in this thread see. This works without a leader. */
+  #localSchema(mayBeOld: boolean): SchemaDefinition[] | undefined {
+    const { home } = this.#placement;
+    if (this.#transaction.hasEnded()) {
+      if (home === 'local') throw endedError();
+      return undefined;
+    }
+    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA, [], false, Infinity);
+    let found: RowSet | undefined;
+    if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA, [], false, Infinity);
+    else if (home === 'local' && !mayBeOld && this.#readMode === 'leader') found = this.#reads.blockingWriters(read);
+    else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#reads.read(read, home === 'local');
+    return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
+  }
+
+  compile(sql: string): ReplicatedStatement {
+    try {
+      return new ReplicatedStatement(withSchemaEdits(sql, process.env), this.#schema);
+    } catch (error) {
+      // A transaction on the leader cannot see local temporary objects.
+      const isOnLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
+      if (isOnLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
+      throw error;
+    }
+  }
+
+  run(compiled: Compiled, values: readonly RawValue[]): Changes {
+    const statement = compiled as ReplicatedStatement;
+    const { sql, text, pragma } = statement;
+    if (pragma === undefined) return this.#run(sql, text, values);
+    const result = this.#pragmas.run(statement, this.#forChanges(sql, values), () => this.#run(sql, text, values));
+    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#handle.transaction === 'local') {
+      this.#local.wantsForeignKeysOff = !isOn(pragma.value);
+    }
+    return result;
+  }
+
+  #forChanges(sql: string, values: readonly RawValue[]): Execution<Changes> {
+    return {
+      local: () => this.#transaction.run(sql, values),
+      onLeader: () => this.#handle.call('run', sql, values),
+      emulated: () => this.#unchanged,
+    };
+  }
+
+  #forRows(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): Execution<RowSet> {
+    const convert = (value: RawValue): RawValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
+    return {
+      local: () => this.#transaction.rows(sql, values, bigints, limit),
+      onLeader: () => {
+        const { names, rows } = this.#handle.call('rows', sql, values, limit);
+        return { names, rows: bigints ? rows : rows.map(withNumbers) };
+      },
+      emulated: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(convert)) }),
+    };
+  }
+
+  /** The result of a statement that changes no rows. */
+  get #unchanged(): Changes {
+    return { ...this.#latest, changes: 0 };
+  }
+
+  #run(sql: string, text: StatementText, values: readonly RawValue[]): Changes {
+    const query = text.verb === 'VACUUM' ? targetQueryOf(sql) : undefined;
+    if (query !== undefined) return this.#vacuumInto(query, values);
+    const changes = this.#runChecked(sql, text, () =>
+      isTransactionControl(text)
+        ? this.#control(sql, text)
+        : this.#runOn(this.#route(sql, text).steps, sql, text, this.#forChanges(sql, values)),
+    );
+    this.#latest = changes ?? this.#unchanged;
+    return this.#latest;
+  }
+
+  #vacuumInto(query: string, values: readonly RawValue[]): Changes {
+    const target = new VacuumTarget(this.rows(this.compile(query), values, false, 1).rows[0]?.[0], this.inTransaction);
+    this.#handle.call('export', target.temporary);
+    target.finish();
+    return this.#unchanged;
+  }
+
+  /**
+   * Runs `work` with the checks and cleanup that every statement needs, except lock-free local reads. Returns undefined
+   * if the statement is a no-op.
+   */
+  #runChecked<T>(sql: string, text: StatementText, work: () => T): T | undefined {
+    if (!this.#mustRun(sql, text)) return undefined;
+    this.#pragmas.flush();
+    try {
+      return work();
+    } finally {
+      this.#afterStatement(text);
+    }
+  }
+
+  /** Runs a transaction control statement, including savepoint statements. */
+  #control(sql: string, text: StatementText): Changes {
+    const { kind } = text;
+    const hasEnded = this.#transaction.hasEnded();
+    const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
+    // The leader receives a rewritten BEGIN, so check the syntax of the original here.
+    const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
+    if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
+    if (begins) this.#beganBehind = false;
+    if (begins && !this.#settings.isReadOnly && !isConcurrent) {
+      if (this.#placement.home !== 'leader' && !hasEnded && !this.#begin()) {
+        // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
+        // open the transaction, so that its RELEASE commits.
+        if (kind === 'begin') return this.#unchanged;
+        this.#handle.call('run', 'ROLLBACK', []);
+      }
+    }
+    if (this.#handle.transaction === 'local') return this.#transaction.control(sql, text);
+    return this.#handle.call('run', sql, []);
+  }
+
+  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
+  #begin(): boolean {
+    const { hasDefinitions, home } = this.#placement;
+    const isLocal = this.#transaction.begin(hasDefinitions || home === 'local');
+    this.#beganBehind = !isLocal && this.#local.hasReplica;
+    return isLocal;
+  }
+
+  #route(sql: string, text: StatementText, isQuery = false): Route {
+    const { transaction } = this.#handle;
+    const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
+    if (this.#transaction.hasEnded()) return { steps: place === 'any' || place === 'leader' ? ['leader'] : [] };
+    return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
+  }
+
+  /** Tries the steps of a route until one can run the statement. */
+  #runOn<T>(steps: readonly RouteStep[], sql: string, text: StatementText, { local, onLeader }: Execution<T>): T {
+    const on = (where: 'local' | 'leader', work: () => T): T => {
+      const result = work();
+      if (mayChangeSchema(text)) this.#placement.ran(sql, where);
+      return result;
+    };
+    let rejection: SqlFailure | undefined;
+    for (const step of steps) {
+      switch (step) {
+        case 'transaction':
+          return on('local', local);
+        case 'autocommit':
+          if (this.#begin()) return this.#transaction.autocommit(() => on('local', local));
+          this.#handle.call('run', 'ROLLBACK', []);
+          break;
+        case 'leader':
+          this.#checkFirstTemporary(sql, text);
+          try {
+            return on('leader', onLeader);
+          } catch (error) {
+            if (!this.#placement.isMissingDefinition(error)) throw error;
+            rejection = error;
+          }
+      }
+    }
+    if (this.#transaction.hasEnded()) throw endedError();
+    throw rejection === undefined || this.#beganBehind
+      ? this.#notLocal()
+      : withReason(rejection, this.#local.hasReplica);
+  }
+
+  /**
+   * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
+   * force all later transactions to run on the leader, which cannot call user functions.
+   */
+  #checkFirstTemporary(sql: string, text: StatementText): void {
+    const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
+    if (isBehindForNow && createsTemporary(sql) && this.#placement.placeOf(sql, text) === 'rather local')
+      throw behindError(false);
+  }
+
+  #notLocal(): SqlFailure {
+    return this.#beganBehind ? behindError(this.#handle.isLeaderOld) : onlyLocal(this.#local.hasReplica);
+  }
+
+  /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
+  #mustRun(sql: string, text: StatementText): boolean {
+    if (this.#local.isReading) {
+      this.#local.abandonRead();
+      throw busy('a user-defined function cannot write during a read: the query will be restarted in a transaction');
+    }
+    const { mayWrite, isQueryOnly } = this.#settings;
+    if (mayWrite || text.isRead || text.kind === 'pragma') return true;
+    if (isQueryOnly && text.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnly();
+    if (isTransactionControl(text)) return true;
+    if (text.verb === 'CREATE' || text.verb === 'DROP') {
+      this.#schema.checkChangesNothing(sql);
+      return false;
+    }
+    // A compile error takes precedence over SQLITE_READONLY.
+    this.#schema.compile(sql, false);
+    throw readOnly();
+  }
+
+  rows(compiled: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+    const statement = compiled as ReplicatedStatement;
+    const { sql, text } = statement;
+    if (text.isRead) {
+      const found = this.#query(statement, values, bigints, limit);
+      if (found.thrown !== undefined) throw found.thrown.error;
+      return found;
+    }
+    if (!text.givesRows) {
+      this.#run(sql, text, values);
+      return NO_ROWS;
+    }
+    const execution = this.#forRows(sql, values, bigints, limit);
+    const run = (): RowSet => this.#runOn(this.#route(sql, text).steps, sql, text, execution);
+    return this.#pragmas.run(statement, execution, () => this.#runChecked(sql, text, run) ?? NO_ROWS);
+  }
+
+  #query(
+    { sql, text }: ReplicatedStatement,
+    values: readonly RawValue[],
+    bigints: boolean,
+    limit: number,
+  ): PartialRows {
+    const { read, steps } = this.#route(sql, text, !needsCounters(sql));
+    const found = read && this.#readReplica(read, sql, values, bigints, limit);
+    if (found !== undefined) return found;
+    const execution = this.#forRows(sql, values, bigints, limit);
+    return this.#runChecked(sql, text, () => this.#runOn(steps, sql, text, execution)) ?? NO_ROWS;
+  }
+
+  /** Returns undefined if the read needs the leader or a transaction. */
+  #readReplica(
+    how: ReplicaRead,
+    sql: string,
+    values: readonly RawValue[],
+    bigints: boolean,
+    limit: number,
+  ): PartialRows | undefined {
+    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
+    return how === 'locked replica'
+      ? this.#reads.blockingWriters(read)
+      : this.#reads.read(read, how === 'replica only');
+  }
+
+  cursor(compiled: Compiled, values: readonly RawValue[], bigints: boolean): Cursor {
+    const statement = compiled as ReplicatedStatement;
+    if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
+    const { sql, text } = statement;
+    if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
+    const { read } = this.#route(sql, text, !needsCounters(sql));
+    const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
+    if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return cursorOf(firstRows);
+    const place = this.#placement.placeOf(sql, text);
+    if (place === 'any' || place === 'leader') {
+      try {
+        this.#pragmas.flush();
+        const names = statement.columns().map(({ name }) => name);
+        return leaderCursor(this.#handle, names, bigints, [sql, values]);
+      } catch (error) {
+        if (firstRows === undefined && !this.#placement.isMissingDefinition(error)) throw error;
+      }
+    }
+    // Limit the row count, because a virtual table can produce rows forever.
+    const allRows = this.#query(statement, values, bigints, MAX_BUFFERED_ROWS);
+    if (allRows.rows.length < MAX_BUFFERED_ROWS) return cursorOf(allRows);
+    return cursorOf({ ...allRows, thrown: { error: tooManyRows(MAX_BUFFERED_ROWS) } });
+  }
+
+  exec(sql: string, log?: (sql: string) => void): void {
+    const single = statementsOf(sql);
+    const parts = log === undefined ? joined(single) : single;
+    let hasCommitted = false;
+    const ran = ({ statements }: SqlPart): void => {
+      hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
+    };
+    for (const [i, part] of parts.entries()) {
+      log?.(part.text);
+      try {
+        this.#execute(part, ran);
+      } catch (error) {
+        const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK && this.inTransaction;
+        const end = parts.slice(i + 1).find(({ statements }) => statements[0]!.kind === 'commit');
+        if (isLost && end !== undefined) this.#endLostTransaction(end);
+        throw hasCommitted ? afterCommit(error) : error;
+      }
+    }
+  }
+
+  #execute(part: SqlPart, ran: (part: SqlPart) => void = () => {}): void {
+    const { text, statements } = part;
+    const first = statements[0]!;
+    const { mayWrite } = this.#settings;
+    if (
+      statements.length > 1 &&
+      mayWrite &&
+      this.#handle.transaction !== 'local' &&
+      this.#placement.allowsBatch(text)
+    ) {
+      const definition = statements.find(mayChangeSchema) ?? first;
+      this.#runChecked(text, definition, () => this.#handle.call('script', text));
+    } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
+    // Run reads even though their rows are discarded, because they may call user functions.
+    else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
+    else if (first.kind === 'pragma') this.run(this.compile(text), []);
+    else this.#run(text, first, []);
+    ran(part);
+  }
+
+  /**
+   * Runs the script's COMMIT to end a transaction that was aborted, so that the application does not have to send
+   * ROLLBACK.
+   */
+  #endLostTransaction(end: SqlPart): void {
+    try {
+      this.#execute(end);
+    } catch {
+      // Ignore this error: the caller throws the original one, which is more useful.
+    }
+  }
+
+  /** Must be called after every statement except local reads, even if the statement failed. */
+  #afterStatement(text: StatementText): void {
+    if (text.kind !== 'pragma') this.#local.defersForeignKeys = false;
+    // Like ROLLBACK, an error can end the transaction and undo a schema change.
+    const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
+    if (!mayChangeSchema(text) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
+    this.#schema.forget();
+    this.#hasUncommittedSchema = this.inTransaction;
+  }
+
+  /** User functions and virtual tables exist only in this thread. */
+  define(definition: Definition): void {
+    const { name } = definition;
+    this.#schema.define(definition);
+    this.#local.define((sqlite, db, onError) => register(sqlite, db, definition, onError));
+    const isFirst = !this.#placement.hasDefinitions;
+    this.#placement.define(name, this.#schema.isBuiltIn(name));
+    if (isFirst) this.#handle.call('ensureReplica');
+  }
+
+  locked<T>(name: string, work: (signal: LockSignal) => T): T {
+    if (this.inTransaction) {
+      throw new TypeError(
+        'lock() cannot be called inside a transaction: the instance that holds the lock might be waiting for this transaction, which would deadlock',
+      );
+    }
+    const expiry = newExpiry();
+    this.#handle.lock(name, expiry);
+    // The previous owner of the lock may have changed the schema.
+    this.#schema.forget();
+    const release = (): void => {
+      // `close` releases all locks.
+      if (!this.#handle.isClosed) this.#handle.call('unlock', name);
+    };
+    let result: T | undefined;
+    try {
+      result = work(lockSignal(name, expiry));
+    } finally {
+      if (!isPromise(result)) release();
+    }
+    return isPromise(result) ? (Promise.resolve(result).finally(release) as T) : result;
+  }
+
+  serialize(schema: string): Uint8Array {
+    if (this.#transaction.hasEnded()) throw endedError();
+    if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
+    const bytes = this.#reads.read(() => this.#local.serialize(), true);
+    if (bytes !== undefined) return bytes;
+    if (this.inTransaction) {
+      throw busy('only committed data can be copied: end the transaction first');
+    }
+    return this.#handle.call('file', this.opening.database);
+  }
+
+  /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
+  setDefensive(on: boolean): void {
+    this.#settings.isDefensive = on;
+  }
+
+  watch(options: WatchOptions, format: WatchFormat): ChangeWatcher {
+    checkWatchOptions(options);
+    const { port1, port2 } = new MessageChannel();
+    const watcher: Watcher = new Watcher(port1, format, () => this.#watchers.delete(watcher));
+    this.#watchers.add(watcher);
+    try {
+      this.#handle.call('watch', options, port2);
+    } catch (error) {
+      watcher.close();
+      throw error;
+    }
+    return watcher;
+  }
+
+  close(): void {
+    for (const watcher of this.#watchers) watcher.close();
+    this.#local.close();
+    this.#schema.close();
+    this.#handle.close();
+  }
+}
+
+/** An iterator reads up to this many rows locally. Larger results come from the leader in batches. */
+const MAX_LOCAL_CURSOR_ROWS = 10_000;
+/** The row limit for an iterator whose statement cannot run on the leader. */
+const MAX_BUFFERED_ROWS = 1_000_000;
+
+/** Outside a transaction, these functions return current values only on the leader connection. */
+const needsCounters = (sql: string): boolean => calledCounter(sql) !== undefined;
+const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
+
+const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;

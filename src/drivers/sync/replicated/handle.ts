@@ -1,0 +1,80 @@
+/** A database that the application has opened in the node's thread, and the state of its transaction. */
+
+import type { Calls, OpenRequest } from './messages.ts';
+import { valueOf, type NodeThread } from './node-thread.ts';
+import type { TransactionPlace } from './route.ts';
+
+export type Method = Exclude<keyof Calls, 'open'>;
+export type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown
+  ? Values
+  : never;
+
+export class Handle {
+  #transaction: TransactionPlace = 'none';
+  /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
+  isLeaderOld = false;
+  isClosed = false;
+  readonly #thread: NodeThread;
+  readonly #id: number;
+  readonly #database: string;
+
+  constructor(thread: NodeThread, opening: OpenRequest) {
+    this.#thread = thread;
+    this.#database = opening.database;
+    this.#id = valueOf(thread.exchange('open', [opening])) as number;
+    thread.behind.set(opening.database, true);
+  }
+
+  get transaction(): TransactionPlace {
+    return this.#transaction;
+  }
+
+  /**
+   * Records that the open transaction now runs in this thread or on the leader. Once it is `local`, `call` no longer
+   * updates the state.
+   */
+  moveTransaction(place: 'local' | 'leader'): void {
+    this.#transaction = place;
+  }
+
+  /** Whether the local replica may be missing writes that the application made through any handle. */
+  get isBehind(): boolean {
+    return this.#thread.behind.get(this.#database)!;
+  }
+
+  /** Catches up with what other processes and threads of this machine have committed. */
+  catchUpWithSiblings(): void {
+    if (this.#thread.siblings?.hasNewCommits(this.#database) === true) this.call('refresh');
+  }
+
+  /** Blocks until the node's thread responds. Throws SqlFailure. */
+  call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<Calls[M]> {
+    const reply = this.#thread.exchange(method, [this.#id, ...values]);
+    const { inTransaction, isLeaderOld } = reply;
+    this.isLeaderOld = isLeaderOld;
+    if (this.#transaction !== 'local') this.#transaction = inTransaction ? 'leader' : 'none';
+    this.#thread.answered(this.#database, reply);
+    return valueOf(reply) as ReturnType<Calls[M]>;
+  }
+
+  /**
+   * Acquires a distributed lock. The previous owner may have written to any database, so the local replicas of all
+   * other databases are treated as stale.
+   */
+  lock(...values: Arguments<'lock'>): void {
+    this.call('lock', ...values);
+    const { behind } = this.#thread;
+    for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
+  }
+
+  /** Must be called before and after each statement that runs in this thread under the write lock. */
+  markActivity(): void {
+    this.#thread.markActivity(this.#id);
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.#transaction = 'none';
+    this.call('close');
+  }
+}

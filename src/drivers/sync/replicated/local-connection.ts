@@ -1,0 +1,378 @@
+/**
+ * The SQLite connection in the application's thread. It reads the pages of the local replica directly, which is fifty
+ * times faster than a round trip to the node's thread. It can run reads at any time, and transactions while the
+ * application holds the write lock.
+ */
+
+import { nodeHost } from '../../../base/host/index.ts';
+import { compile, LocalStatementCache } from '../../../core/engine/local.ts';
+import {
+  LocalSqlite,
+  type HeldVersion,
+  type InProcessReplica,
+  type WrittenPages,
+} from '../../../core/in-process/index.ts';
+import type { OpenBlocking } from '../../../base/lib/blocking-file.ts';
+import { scanSql } from '../../../base/sql/statements.ts';
+import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
+import {
+  type WasmInstance,
+  SqlError,
+  type ClientCounters,
+  type SqlConnection,
+  type Pointer,
+  type SqlStatement,
+} from '../../../core/sqlite/index.ts';
+import {
+  sqliteFailure,
+  type Changes,
+  type Cursor,
+  type PartialRows,
+  type RowSet,
+  type RawValue,
+  type Thrown,
+} from '../connection.ts';
+import type { OnError } from '../memory/functions.ts';
+import { withSetting } from './settings.ts';
+import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';
+import type { NodeThread } from './node-thread.ts';
+
+/** Concurrent commits invalidated the read. A retry may succeed. */
+export const INVALIDATED: unique symbol = Symbol('invalidated');
+
+const GIB = 2 ** 30;
+/** These limits are generous because the leader enforces its own limits at commit. */
+const LIMITS = { maxTransactionBytes: GIB, tempBytes: 4 * GIB, tempBytesPerConnection: 4 * GIB };
+
+let sqlite: LocalSqlite | undefined;
+
+/** Registers a user function or virtual table on a connection. Returns SQLite's result code. */
+type Registration = (sqlite: WasmInstance, db: Pointer, onError: OnError) => number;
+
+export class LocalConnection {
+  readonly #replica: InProcessReplica;
+  /** User functions and virtual tables. They must be registered again on each new SQLite connection. */
+  readonly #registrations: Registration[] = [];
+  /** For each connection, how many entries of `#registrations` have been registered on it. */
+  readonly #registeredCounts = new WeakMap<SqlConnection, number>();
+  /** The PRAGMAs to apply to each new SQLite connection. */
+  #settings: readonly string[] = [];
+  /** Settings that have not been applied to the current connection yet. */
+  #newSettings: readonly string[] = [];
+  /** The values of `changes()`, `total_changes()` and `last_insert_rowid()` in a transaction. */
+  #counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
+  /** The connection that is up to date with all user functions, virtual tables and settings. */
+  #preparedConnection: SqlConnection | undefined = undefined;
+  /** The exception that a user function threw during the current call. */
+  #thrown: Thrown | undefined = undefined;
+  readonly #compiled: LocalStatementCache<LocalStatement>;
+  readonly #cursors = new Set<LocalCursor>();
+  /** Whether `#counters` must be copied to the connection before its next statement. */
+  #hasNewCounters = false;
+  /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
+  #depth = 0;
+  /** The connection used by the current read, if that read is outside a transaction. */
+  #reading: SqlConnection | undefined = undefined;
+  #isReadAbandoned = false;
+  /** Whether the open transaction has tried to turn foreign keys off (design rules, "Foreign keys that stay on"). */
+  wantsForeignKeysOff = false;
+  /** Whether to apply `PRAGMA defer_foreign_keys` to the next transaction. */
+  defersForeignKeys = false;
+
+  /** `openFile` is for simulated nodes, whose page file is not a real file. */
+  constructor(thread: NodeThread, database: string, openFile?: OpenBlocking) {
+    sqlite ??= new LocalSqlite(nodeHost(), LIMITS);
+    // No time limit: a synchronous application expects to block until its read finishes.
+    this.#replica = sqlite.open(port => thread.share(database, port), {
+      maxMs: Infinity,
+      ownsConnection: true,
+      openFile,
+    });
+    this.#compiled = new LocalStatementCache(this.#replica);
+  }
+
+  /** Whether this process has a replica of the database. */
+  get hasReplica(): boolean {
+    // Run a no-op read, so that the replica processes its pending messages.
+    if (!this.#replica.isOpen) this.#replica.read(() => true);
+    return this.#replica.isOpen;
+  }
+
+  /**
+   * Reconnects after this process gets a new replica. The connection can read from that replica only after the next
+   * response from the node's thread.
+   */
+  reopen(): void {
+    this.#replica.reopen();
+  }
+
+  // --- Reads ----------------------------------------------------------------------------------------------------
+
+  /**
+   * Runs a read on the local replica. Returns undefined if there is no replica or the read failed. The leader must then
+   * run the read, and reports the authoritative error. If a user function throws, returns the rows so far together with
+   * the exception.
+   */
+  rows(
+    sql: string,
+    values: readonly RawValue[],
+    bigints: boolean,
+    limit: number,
+  ): PartialRows | typeof INVALIDATED | undefined {
+    this.#thrown = undefined;
+    const read = (compiled: LocalStatement): LocalRows =>
+      readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);
+    try {
+      const outer = this.#reading;
+      const found = outer === undefined ? this.#read(sql, read) : runUncached(newStatement(outer, sql), read);
+      if (this.#isReadAbandoned) return undefined;
+      if (found === undefined) return this.#failedRead;
+      const thrown = this.#thrown as Thrown | undefined;
+      return thrown === undefined ? found : { ...found, thrown };
+    } catch (error) {
+      if (this.#isReadAbandoned) return undefined;
+      const thrown = this.#thrown as Thrown | undefined;
+      if (thrown !== undefined) throw thrown.error;
+      if (error instanceof SqlError) return undefined;
+      throw error;
+    } finally {
+      this.#thrown = undefined;
+      if (!this.isReading) this.#isReadAbandoned = false;
+    }
+  }
+
+  #read(sql: string, read: (compiled: LocalStatement) => LocalRows): LocalRows | undefined {
+    const compiled = this.#compile(sql);
+    if (compiled === undefined) return undefined;
+    const found = this.#replica.read(connection => {
+      // The replica may run this callback twice, so discard any exception from the first run.
+      this.#thrown = undefined;
+      // A restart of SQLite replaces the connection and discards its statements.
+      if (connection !== compiled.connection) return undefined;
+      if (connection !== this.#preparedConnection) this.#prepare(connection);
+      this.#reading = connection;
+      try {
+        return read(compiled);
+      } finally {
+        this.#reading = undefined;
+      }
+    });
+    // Cache the column names only after a valid read. A read that a concurrent commit invalidated may have seen an
+    // inconsistent schema.
+    if (found !== undefined) Object.assign(compiled, { names: found.names, generation: found.generation });
+    return found;
+  }
+
+  /**
+   * Whether a read is running, which means that the caller is a user function. A nested read sees the same database
+   * version as the outer read.
+   */
+  get isReading(): boolean {
+    return this.#reading !== undefined;
+  }
+
+  /** Abandons the current read because a user function tried to write. Retrying the read would repeat the write. */
+  abandonRead(): void {
+    this.#isReadAbandoned = true;
+  }
+
+  get #failedRead(): typeof INVALIDATED | undefined {
+    return this.#replica.isOpen ? INVALIDATED : undefined;
+  }
+
+  /** Returns the database as a file, or undefined if it does not fit in SQLite's heap or there is no local replica. */
+  serialize(): Uint8Array | typeof INVALIDATED | undefined {
+    try {
+      const bytes = this.#replica.read(connection => {
+        const { exports: c, heap, out } = connection.sqlite.instance;
+        const data = c.sqlite3_serialize(connection.pointer, connection.sqlite.mainSchema, out, 0);
+        if (data === 0) return null;
+        const bytes = heap.bytes.slice(data, data + Number(heap.view.getBigInt64(out, true)));
+        c.sqlite3_free(data);
+        bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), bytes.length / PAGE_SIZE));
+        return bytes;
+      });
+      return bytes === undefined ? this.#failedRead : (bytes ?? undefined);
+    } catch (error) {
+      if (error instanceof SqlError) return undefined;
+      throw error;
+    }
+  }
+
+  // --- Functions and settings -----------------------------------------------------------------------------------
+
+  define(registration: Registration): void {
+    this.#registrations.push(registration);
+    this.#preparedConnection = undefined;
+    // Statements may have been compiled with an earlier function of the same name.
+    this.#compiled.clear();
+  }
+
+  /** Applies a setting that the leader connection has accepted. */
+  set(pragma: string): void {
+    this.#settings = withSetting(this.#settings, pragma);
+    this.#newSettings = withSetting(this.#newSettings, pragma);
+    this.#preparedConnection = undefined;
+  }
+
+  #prepare(connection: SqlConnection): void {
+    const registeredCount = this.#registeredCounts.get(connection);
+    for (const register of this.#registrations.slice(registeredCount)) {
+      register(connection.sqlite.instance, connection.pointer, error => (this.#thrown ??= { error }));
+    }
+    this.#registeredCounts.set(connection, this.#registrations.length);
+    if (registeredCount === undefined) for (const pragma of this.#settings) connection.execute(pragma);
+    for (const pragma of this.#newSettings) connection.execute(pragma);
+    this.#newSettings = [];
+    this.#preparedConnection = connection;
+  }
+
+  // --- Transactions ---------------------------------------------------------------------------------------------
+
+  /**
+   * Begins a transaction on a version that the node has pinned. The application must hold the write lock. Returns false
+   * if the transaction cannot run in this thread.
+   */
+  begin(held: HeldVersion, counters: ClientCounters): boolean {
+    if (!this.#replica.begin(held)) return false;
+    this.#counters = counters;
+    this.#hasNewCounters = true;
+    return true;
+  }
+
+  /** Whether other clients have written since the transaction began. */
+  get hasLostLock(): boolean {
+    return this.#replica.hasLostLock;
+  }
+
+  /** Whether SQLite has committed locally, and the changed pages have yet to be shipped to the leader. */
+  get hasCommitted(): boolean {
+    return this.#replica.hasCommitted;
+  }
+
+  /** Whether a statement that began under the write lock is running, which means that the caller is a user function. */
+  get isRunning(): boolean {
+    return this.#depth > 0;
+  }
+
+  /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
+  get isOpen(): boolean {
+    try {
+      return this.#replica.within(connection => !connection.autocommit);
+    } catch {
+      // The SQLite instance is broken and must restart.
+      return false;
+    }
+  }
+
+  /** Runs a statement in the transaction. Throws SqlFailure, or the exception of a user function. */
+  run(sql: string, values: readonly RawValue[]): Changes {
+    return this.#inTransaction(connection =>
+      this.#withStatement(connection, sql, compiled => runToEnd(compiled, values, this.wantsForeignKeysOff)),
+    );
+  }
+
+  /** Runs a statement that ends a transaction or a savepoint. Buffers the remaining rows of open cursors first. */
+  runControl(sql: string): Changes {
+    for (const cursor of this.#cursors) cursor.readAhead();
+    return this.run(sql, []);
+  }
+
+  /** Like `run`, for a statement that returns rows. */
+  rowsInTransaction(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+    return this.#inTransaction(connection =>
+      this.#withStatement(connection, sql, compiled => {
+        const found = readRows(compiled, values, bigints, limit, () => false);
+        Object.assign(compiled, { names: found.names, generation: found.generation });
+        return found;
+      }),
+    );
+  }
+
+  cursorInTransaction(sql: string, values: readonly RawValue[], bigints: boolean): Cursor {
+    const compiled = this.#inTransaction(connection => newStatement(connection, sql));
+    const closed = (closed: LocalCursor): void => void this.#cursors.delete(closed);
+    const cursor = new LocalCursor(compiled, values, bigints, work => this.#inTransaction(work), closed);
+    this.#cursors.add(cursor);
+    return cursor;
+  }
+
+  /** Ends the transaction. Returns the counters, and the changed pages if SQLite has committed. */
+  end(): { readonly written: WrittenPages | undefined; readonly counters: ClientCounters } {
+    const before = this.#counters.totalChanges;
+    this.wantsForeignKeysOff = false;
+    // If an error ended the transaction, its cursors are still open and would keep the old database version pinned.
+    for (const cursor of this.#cursors) cursor.detach();
+    const { written, counters } = this.#replica.end();
+    if (counters !== undefined && !this.#hasNewCounters) this.#counters = counters;
+    return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
+  }
+
+  #inTransaction<T>(work: (connection: SqlConnection) => T): T {
+    this.#thrown = undefined;
+    this.#depth++;
+    try {
+      return this.#replica.within(connection => {
+        if (connection !== this.#preparedConnection) this.#prepare(connection);
+        if (this.#hasNewCounters) {
+          connection.continueCounting(this.#counters);
+          if (this.defersForeignKeys) connection.execute('PRAGMA defer_foreign_keys = ON');
+          this.#hasNewCounters = false;
+        }
+        return work(connection);
+      });
+    } catch (error) {
+      const thrown = this.#thrown as Thrown | undefined;
+      if (thrown !== undefined) throw thrown.error;
+      if (error instanceof SqlError) throw sqliteFailure(error.code, error.message);
+      throw error;
+    } finally {
+      this.#thrown = undefined;
+      this.#depth--;
+    }
+  }
+
+  // --- Compiled statements --------------------------------------------------------------------------------------
+
+  #compile(sql: string): LocalStatement | undefined {
+    return (
+      this.#compiled.get(sql) ??
+      this.#compiled.compile(sql, connection => {
+        if (connection !== this.#preparedConnection) this.#prepare(connection);
+        return newStatement(connection, sql);
+      })
+    );
+  }
+
+  #withStatement<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {
+    // A nested call must not use the cache, because the cached statement may still be running.
+    if (this.#depth > 1) return runUncached(newStatement(connection, sql), work);
+    const known = this.#compiled.get(sql);
+    if (known !== undefined) return work(known);
+    const compiled = newStatement(connection, sql);
+    // Do not cache a PRAGMA. A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a
+    // setting unexpectedly.
+    if (scanSql(sql).statements[0]?.kind === 'pragma') return runUncached(compiled, work);
+    this.#compiled.set(sql, compiled);
+    return work(compiled);
+  }
+
+  close(): void {
+    this.#replica.close();
+  }
+}
+
+function newStatement(connection: SqlConnection, sql: string): LocalStatement {
+  const text = { sql: Buffer.from(sql), key: '', strictNames: true };
+  const { statement } = compile(connection, text, 0, true);
+  return { connection, statement: statement as SqlStatement, names: [], generation: -1 };
+}
+
+/** Runs `work` with an uncached statement, then finalizes the statement. */
+function runUncached<T>(compiled: LocalStatement, work: (compiled: LocalStatement) => T): T {
+  try {
+    return work(compiled);
+  } finally {
+    compiled.statement.finalize();
+  }
+}

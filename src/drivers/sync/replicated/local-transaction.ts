@@ -1,0 +1,180 @@
+/**
+ * Runs transactions in the application's thread. BEGIN takes the write lock on the leader and pins the newest version
+ * of the local replica. COMMIT ships the changed pages. A transaction therefore takes two round trips, regardless of
+ * how many statements it has (design rules, "Transactions in the application's thread").
+ */
+
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
+import { SavepointStack } from '../../../base/sql/savepoints.ts';
+import {
+  sqliteFailure,
+  type Changes,
+  type Cursor,
+  type RowSet,
+  type SqlFailure,
+  type RawValue,
+} from '../connection.ts';
+import type { LocalConnection } from './local-connection.ts';
+import type { Handle } from './handle.ts';
+import { endedError, leftOpen, outdatedQueryError } from './errors.ts';
+
+export class LocalTransaction {
+  readonly #handle: Handle;
+  readonly #local: LocalConnection;
+  readonly #savepoints = new SavepointStack();
+  #hasWritten = false;
+  #isAutocommit = false;
+  /** Whether open cursors are reading their remaining rows, which may call user functions. */
+  #isClosing = false;
+
+  constructor(handle: Handle, local: LocalConnection) {
+    this.#handle = handle;
+    this.#local = local;
+  }
+
+  /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
+  begin(needsReplica: boolean): boolean {
+    try {
+      if (!this.#local.hasReplica) {
+        // In a secondary process, this call starts the mirror.
+        this.#handle.call('ensureReplica');
+        this.#local.reopen();
+      }
+      const begun = this.#handle.call('begin', needsReplica);
+      if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
+      this.#handle.moveTransaction('local');
+      return true;
+    } catch (error) {
+      // Roll back, or later writes would join a transaction that the application never commits.
+      if (this.#handle.transaction !== 'none') this.#handle.call('run', 'ROLLBACK', []);
+      throw error;
+    }
+  }
+
+  run(sql: string, values: readonly RawValue[]): Changes {
+    this.#hasWritten = true;
+    return this.#runTracked(() => this.#local.run(sql, values));
+  }
+
+  rows(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+    return this.#runTracked(() => this.#local.rowsInTransaction(sql, values, bigints, limit));
+  }
+
+  cursor(sql: string, values: readonly RawValue[], bigints: boolean): Cursor {
+    return this.#runTracked(() => this.#local.cursorInTransaction(sql, values, bigints));
+  }
+
+  /** Runs a transaction control statement, including savepoint statements. */
+  control(sql: string, text: StatementText): Changes {
+    if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
+    let result: Changes;
+    try {
+      result = this.#runTracked(() => this.#local.runControl(sql));
+    } catch (error) {
+      // This statement may be the first to notice that the lock was lost.
+      if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
+      throw error;
+    }
+    this.#savepoints.ran(sql, text);
+    if (!this.#local.isOpen) this.#end();
+    return result;
+  }
+
+  /** Hands the transaction to the leader, for a statement that only the leader implements. Throws SqlFailure. */
+  leave(): void {
+    if (this.#hasWritten) {
+      throw sqliteFailure(SQLITE_ERROR, 'this statement must be the only one in its transaction');
+    }
+    this.#close();
+  }
+
+  /** Runs one statement in autocommit mode, so SQLite decides which changes survive a failure. Call `begin` first. */
+  autocommit<T>(work: () => T): T {
+    this.#isAutocommit = true;
+    try {
+      return work();
+    } finally {
+      this.#isAutocommit = false;
+      this.#endAutocommit();
+    }
+  }
+
+  #endAutocommit(): void {
+    const { isOpen, hasCommitted } = this.#local;
+    // A user function may leave a transaction open. But if the function committed earlier, the committed pages must be
+    // shipped now, which rolls back the open transaction.
+    if (isOpen && !hasCommitted) return;
+    this.#end();
+    if (isOpen) throw leftOpen();
+  }
+
+  /**
+   * Returns whether the caller is a user function inside a statement whose transaction has already ended. That
+   * statement still reads the old database version locally, so any nested statement must run on the leader. Throws if
+   * the transaction is in the process of ending.
+   */
+  hasEnded(): boolean {
+    if (this.#isClosing) throw endedError();
+    return this.#local.isRunning && this.#handle.transaction !== 'local';
+  }
+
+  #runTracked<T>(work: () => T): T {
+    this.#handle.markActivity();
+    try {
+      return work();
+    } catch (error) {
+      // A user function has ended the transaction, and may have committed it.
+      if (this.#handle.transaction !== 'local') throw this.#local.hasLostLock ? outdatedQueryError() : error;
+      if (this.#local.hasLostLock) throw lockLostError();
+      // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
+      if (!this.#local.isOpen) this.#end();
+      throw error;
+    } finally {
+      this.#handle.markActivity();
+    }
+  }
+
+  /**
+   * Handles transaction control after the write lock was lost. The transaction cannot continue, but ROLLBACK TO
+   * succeeds, because applications unwind their savepoints before they send ROLLBACK.
+   */
+  #controlAfterLockLoss(sql: string, text: StatementText): Changes {
+    const isCommit = this.#savepoints.isEnd(sql, text);
+    if (isCommit || text.kind === 'rollback') this.#end(isCommit);
+    if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
+      throw lockLostError();
+    }
+    // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
+    this.#savepoints.ran(sql, text);
+    return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+  }
+
+  /** Ships the pages if SQLite has committed. Otherwise rolls back on the leader. */
+  #end(isFailedCommit = false): void {
+    // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
+    // the statement that called the function is still running.
+    if (this.#isAutocommit) return;
+    const { written, counters } = this.#close();
+    if (written === undefined) this.#handle.call('rollBack', counters, isFailedCommit);
+    else this.#handle.call('commit', { size: written.size, pages: written.pages, ...counters });
+  }
+
+  #close(): ReturnType<LocalConnection['end']> {
+    this.#handle.moveTransaction('leader');
+    this.#hasWritten = false;
+    this.#savepoints.clear();
+    this.#isClosing = true;
+    try {
+      return this.#local.end();
+    } finally {
+      this.#isClosing = false;
+    }
+  }
+}
+
+const lockLostError = (): SqlFailure => {
+  const message =
+    'the transaction was rolled back because another client took the write lock. Retry it from the beginning';
+  return sqliteFailure(SQLITE_ABORT_ROLLBACK, message, false);
+};

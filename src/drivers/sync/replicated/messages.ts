@@ -1,0 +1,134 @@
+/** The messages between the application and the node's thread. The synchronous driver blocks until each response arrives. */
+
+import type { MessagePort } from 'node:worker_threads';
+import type { ChangeEvent } from '../../../client/index.ts';
+import type { HeldVersion } from '../../../core/in-process/index.ts';
+import type { Changes, RowSet, RawValue } from '../connection.ts';
+import type { Expiry } from '../lock-signal.ts';
+import type { ShippedStart, ShippedPages } from '../thread/shipped-transactions.ts';
+import type { WatchOptions } from '../types.ts';
+import type { ThreadNodeOptions } from './options.ts';
+
+/** Indexes into the shared `signs` array. The first is incremented periodically while the node's thread is alive. */
+export const PULSE = 0;
+/** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
+export const ACTIVITY = 1;
+/** The id of the handle whose statement last incremented `ACTIVITY`. */
+export const ACTIVE_ID = 2;
+
+export interface OpenRequest {
+  readonly database: string;
+  /** How long a statement waits for a lock. The wait for a leader is always at least 5 s. */
+  readonly timeoutMs: number;
+  readonly isReadOnly: boolean;
+  /** The handle serves the API of the `sqlite3` package, so the leader runs all its statements. */
+  readonly isAsync?: boolean;
+}
+
+export interface BeginResult extends HeldVersion {
+  readonly counters: ShippedStart['counters'];
+}
+
+/** A table, index, trigger or view. */
+export interface SchemaDefinition {
+  readonly sql: string;
+  readonly isTemporary: boolean;
+}
+
+/** Selects the columns of `SchemaDefinition`. */
+export const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
+  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
+
+export interface Batch {
+  readonly rows: RawValue[][];
+  readonly isLast: boolean;
+}
+
+export interface FirstBatch extends Batch {
+  readonly cursor: number;
+  readonly names: readonly string[];
+}
+
+/** The requests that the application can send, and their results. `id` identifies an open handle. */
+export interface Calls {
+  open(opening: OpenRequest): number;
+  schema(id: number): SchemaDefinition[];
+  run(id: number, sql: string, values: readonly RawValue[]): Changes;
+  rows(id: number, sql: string, values: readonly RawValue[], limit: number): RowSet;
+  /** Starts reading rows in batches. Several cursors can be open at once. */
+  iterate(id: number, sql: string, values: readonly RawValue[]): FirstBatch;
+  more(id: number, cursor: number): Batch;
+  stop(id: number, cursor: number): void;
+  script(id: number, sql: string): void;
+  /** Makes a replica available in this process, so that statements can call user functions. */
+  ensureReplica(id: number): void;
+  /** Waits until the replica has everything committed so far. If that fails, the replica counts as behind. */
+  refresh(id: number): void;
+  setLockTimeout(id: number, timeoutMs: number): void;
+  /**
+   * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
+   * but the leader must run its statements. If the replica is known to be stalled, the call waits for it only when
+   * `needsReplica` is set.
+   */
+  begin(id: number, needsReplica: boolean): BeginResult | undefined;
+  /** Commits a transaction that ran in the application's thread. */
+  commit(id: number, shipped: ShippedPages): void;
+  /**
+   * Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK.
+   */
+  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
+  /** Blocks other writers and waits until the local replica has caught up. */
+  blockWriters(id: number): void;
+  unblockWriters(id: number): void;
+  /** Acquires a distributed lock. */
+  lock(id: number, name: string, expiry: Expiry): void;
+  unlock(id: number, name: string): void;
+  /** Returns a database as a SQLite file, without uncommitted changes. */
+  file(id: number, database: string): Uint8Array;
+  /** Starts a change feed, whose events arrive at `port` as `FeedMessage`. The application acknowledges each one. */
+  watch(id: number, options: WatchOptions, port: MessagePort): void;
+  /** Writes the committed database to a new file. */
+  export(id: number, path: string): void;
+  close(id: number): void;
+}
+
+/** The methods of the node's thread. */
+export interface ThreadMethods {
+  start(options: ThreadNodeOptions, signs: Int32Array): Promise<CallReply>;
+  call(method: keyof Calls, ...values: readonly unknown[]): Promise<CallReply>;
+  /** Gives the application's thread direct read access to a database. */
+  share(database: string, port: MessagePort): void;
+  /** Signals that the application has finished starting up and returned to its event loop. */
+  started(): void;
+  /** Transfers leadership, then stops the node. */
+  end(): Promise<CallReply>;
+}
+
+export interface ThreadCallbacks {
+  /** Node.js routes a worker's output through the application's thread, which may be blocked. */
+  print(notice: string): void;
+}
+
+/** The error from a failed call. */
+export interface CallError {
+  readonly message: string;
+  readonly code: string;
+  readonly sqliteCode: number | undefined;
+  readonly committed: boolean | 'unknown' | undefined;
+  readonly hasNoLeader: boolean;
+}
+
+export interface CallReply {
+  readonly value: unknown;
+  readonly failed: CallError | undefined;
+  /** Whether the handle has an open transaction. */
+  readonly inTransaction: boolean;
+  /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
+  readonly isBehind: boolean;
+  /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
+  readonly isLeaderOld: boolean;
+  /** Whether the call may have committed something. */
+  readonly hasCommitted?: boolean;
+}
+
+export type FeedMessage = { readonly event: ChangeEvent } | { readonly failed: CallError };

@@ -1,0 +1,130 @@
+/** The application's interface to the node's thread. `exchange` blocks until the response, and `request` does not. */
+
+import type { MessagePort } from 'node:worker_threads';
+import { every, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
+import { SqlFailure } from '../connection.ts';
+import {
+  PULSE,
+  ACTIVITY,
+  ACTIVE_ID,
+  type CallReply,
+  type Calls,
+  type ThreadMethods,
+  type ThreadCallbacks,
+} from './messages.ts';
+import type { ThreadNodeOptions } from './options.ts';
+import { Siblings } from './siblings.ts';
+
+const POLL_MS = 1000;
+/** The node's thread is considered dead after this long without a heartbeat (`PULSE`). */
+const SILENCE_MS = 60_000;
+/** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
+const END_MS = 10_000;
+
+/** Throws SqlFailure if the call has failed. */
+export function valueOf({ value, failed }: CallReply): unknown {
+  if (failed === undefined) return value;
+  throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
+}
+
+const exited = (): SqlFailure =>
+  new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
+
+export class NodeThread {
+  readonly #signs = new Int32Array(new SharedArrayBuffer(12));
+  readonly #rpc: Rpc<ThreadMethods>;
+  #hasExited = false;
+  /** Keeps the process alive while requests are pending. */
+  #timer: Timer | undefined = undefined;
+  /**
+   * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
+   */
+  readonly behind: Map<string, boolean> = new Map();
+  /** Undefined unless the application was written for a local SQLite file, whose readers see every commit. */
+  readonly siblings: Siblings | undefined;
+
+  /** Starts the node and blocks until it is ready. Throws SqlFailure. */
+  constructor(options: ThreadNodeOptions) {
+    this.#rpc = new Rpc({ post: (...message) => thread.post(...message) });
+    const thread: Thread = new NodeThreads().start(
+      { module: new URL('../thread/sync-thread.js', import.meta.url).href },
+      {
+        received: this.#rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
+        ended: () => {
+          this.#hasExited = true;
+          this.#rpc.rejectAll(exited());
+        },
+      },
+    );
+    valueOf(this.#rpc.callSync(this.#whileAlive(), 'start', options, this.#signs));
+    const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
+    this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
+  }
+
+  /** Must be called with the response to each call of a handle. */
+  answered(database: string, { isBehind, hasCommitted }: CallReply): void {
+    this.behind.set(database, isBehind);
+    if (hasCommitted === true) this.siblings?.committed(database);
+  }
+
+  exchange(method: keyof Calls, values: readonly unknown[]): CallReply {
+    return this.#rpc.callSync(this.#whileAlive(), 'call', method, ...values);
+  }
+
+  /** Rejects with SqlFailure if the thread has exited. */
+  async request(method: keyof Calls, values: readonly unknown[]): Promise<CallReply> {
+    if (this.#hasExited) throw exited();
+    this.#timer ??= every(realClock, POLL_MS, () => this.#rpc.poll());
+    try {
+      return await this.#rpc.call('call', method, ...values);
+    } finally {
+      if (this.#rpc.pendingCount === 0) {
+        this.#timer?.cancel();
+        this.#timer = undefined;
+      }
+    }
+  }
+
+  /** Gives this thread direct read access to a database through `port`. */
+  share(database: string, port: object): void {
+    this.#rpc.send('share', database, port as MessagePort);
+  }
+
+  /**
+   * Must be called when the application has started up. From then on, calls wait no longer than the database's
+   * `timeout` option.
+   */
+  started(): void {
+    this.#rpc.send('started');
+  }
+
+  /** Must be called before and after each statement that runs in this thread under the write lock. */
+  markActivity(id: number): void {
+    Atomics.store(this.#signs, ACTIVE_ID, id);
+    Atomics.add(this.#signs, ACTIVITY, 1);
+  }
+
+  /** Transfers leadership, then stops the node. */
+  end(): void {
+    const checkTimeout = (waitedMs: number, hasExited: boolean): void => {
+      if (hasExited || waitedMs >= END_MS) throw exited();
+    };
+    try {
+      this.#rpc.callSync(checkTimeout, 'end');
+    } catch {
+      // The process exits anyway, and the other members continue without this node.
+    }
+  }
+
+  /** Returns the check for a blocking call. It watches `PULSE`, because a blocked thread gets no exit event. */
+  #whileAlive(): (waitedMs: number, hasExited: boolean) => void {
+    let lastPulse = 0;
+    let lastPulseMs = 0;
+    return (waitedMs, hasExited) => {
+      const pulse = Atomics.load(this.#signs, PULSE);
+      if (pulse !== lastPulse) lastPulseMs = waitedMs;
+      lastPulse = pulse;
+      if (hasExited || waitedMs - lastPulseMs >= SILENCE_MS) throw exited();
+    };
+  }
+}

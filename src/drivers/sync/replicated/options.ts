@@ -1,0 +1,156 @@
+/** Builds the node's options from the environment and from the options of the first database that is opened. */
+
+import { existsSync } from 'node:fs';
+import path from 'node:path';
+import { addressList, decisive, optional, type Environment } from '../../../base/lib/environment.ts';
+import { withoutQuotes } from '../../../base/lib/user-text.ts';
+import { OPTION_NAMES, type NodeOptions } from '../../../node/options.ts';
+
+/** The node options that can be sent to another thread. */
+export type ThreadNodeOptions = Omit<NodeOptions, 'server' | 'dial' | 'host' | 'logger' | 'onFailure' | 'thread'>;
+
+/** The options of `Node.start`, except callbacks. Omitted options are read from the environment. */
+export interface ClusterOptions extends Partial<ThreadNodeOptions> {
+  /**
+   * The database name in the cluster. Defaults to the file's base name, in which case a second path with the same base
+   * name is rejected.
+   */
+  readonly database?: string;
+  /**
+   * `local` (default): reads outside transactions see this thread's writes, but can miss recent writes by others.
+   * `leader`: reads are linearizable.
+   */
+  readonly reads?: 'local' | 'leader';
+  /** @internal Set by `dqlite-node/register`, which keeps a copy of the database at the path. */
+  readonly isPublished?: boolean;
+  /** @internal Set by `dqlite-node/register` if the database does not exist, although others may have it open. */
+  readonly isMissing?: boolean;
+}
+
+/** Options that cannot be sent to another thread, each with the reason. */
+const UNSUPPORTED_OPTIONS: Readonly<Record<string, string>> = {
+  server:
+    "the HTTPS server runs on the application's thread, so the node would get no network traffic while a call blocks that thread",
+  dial: "the callback runs on the application's thread, so the node would get no network traffic while a call blocks that thread",
+  host: 'this option is only for simulations',
+  logger: "the callback would run on the application's thread, which blocks while waiting for the node",
+  onFailure: 'if the node fails, the next call throws the error instead',
+  thread: 'the node always runs on its own thread',
+};
+
+/**
+ * Extracts the node options. Like better-sqlite3 and node:sqlite, this ignores unknown options, because libraries pass
+ * their entire configuration object to the driver. Throws TypeError.
+ */
+export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOptions> {
+  for (const name of Object.keys(options)) {
+    if (Object.hasOwn(UNSUPPORTED_OPTIONS, name)) {
+      throw new TypeError(`the synchronous driver does not support the option ${name}: ${UNSUPPORTED_OPTIONS[name]}`);
+    }
+    // Ignoring a misspelled option could silently open an empty database.
+    const intended = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
+    if (intended !== undefined) throw new TypeError(`unknown option "${name}": did you mean ${intended}?`);
+  }
+  for (const name of ['archive', 'witness'] as const) {
+    const location = options[name];
+    if (typeof location !== 'object' || typeof location?.keys !== 'function') continue;
+    throw new TypeError(
+      `the synchronous driver does not support a callback as ${name}.keys: ${UNSUPPORTED_OPTIONS['logger']}. Use ${name}.keysFile`,
+    );
+  }
+  return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));
+}
+
+const NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(UNSUPPORTED_OPTIONS, name))];
+
+/** Whether two names have the same letters, ignoring case, order, and one extra or missing letter. */
+function isMisspelling(name: string, known: string): boolean {
+  if (name === 'dir') return known === 'directory';
+  const [shorter, longer] = [name, known].map(one => one.toLowerCase()).toSorted((a, b) => a.length - b.length);
+  const rest = Array.from(shorter!).reduce((letters, letter) => letters.replace(letter, ''), longer!);
+  return (
+    shorter!.length >= 4 &&
+    shorter![0] === longer![0] &&
+    rest.length <= 1 &&
+    rest.length === longer!.length - shorter!.length
+  );
+}
+
+/** Returns where reads outside transactions run. Throws TypeError. */
+export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
+  const chosen = reads ?? optional(env, 'DQLITE_READS') ?? 'local';
+  if (chosen === 'local' || chosen === 'leader') return chosen;
+  throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} must be local or leader, not ${chosen}`);
+}
+
+/** Returns the data directory of the node. Throws TypeError. */
+export const directoryOf = (explicit: Partial<ThreadNodeOptions>, env: Environment): string =>
+  explicit.directory ?? dataDirectoryOf(env) ?? DEFAULT_DIRECTORY;
+
+/** Fills in omitted options from the environment. Throws TypeError if there is no address. */
+export function withEnvironmentDefaults(explicit: Partial<ThreadNodeOptions>, env: Environment): ThreadNodeOptions {
+  const address = explicit.address ?? decisive(env, 'DQLITE_ADDRESS');
+  if (address === undefined) {
+    throw new TypeError(
+      'the node needs an address, such as 10.0.0.1:9001: set DQLITE_ADDRESS or the "address" option (see ' +
+        'docs/guides/synchronous-driver.md)',
+    );
+  }
+  const options: { -readonly [Name in keyof NodeOptions]: NodeOptions[Name] } = {
+    ...explicit,
+    address,
+    directory: directoryOf(explicit, env),
+  };
+  const join = explicit.join ?? addressList(env, 'DQLITE_JOIN');
+  if (join !== undefined) options.join = join;
+  if (explicit.secret !== undefined || explicit.secretFile !== undefined || explicit.tls !== undefined) return options;
+  const secretFile = optional(env, 'DQLITE_SECRET_FILE');
+  if (optional(env, 'DQLITE_SECRET') !== undefined) options.secret = env['DQLITE_SECRET'];
+  else if (secretFile !== undefined) options.secretFile = secretFile;
+  return options;
+}
+
+/** Returns the command that imports a file. It omits the secret, which the command reads from the environment. */
+export function importCommandOf(options: ThreadNodeOptions, database: string, file: string): string {
+  const { address, directory, join = [address], secretFile } = options;
+  const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
+  const words = ['--dir', directory, '--address', address, '-s', join.join(), ...secret, database, file];
+  return `npx dqlite-node import ${words.map(word => (/^[\w./:,@%+-]+$/.test(word) ? word : `'${word}'`)).join(' ')}`;
+}
+
+export const DEFAULT_DIRECTORY = 'dqlite-data';
+
+const hasNode = (directory: string): boolean =>
+  ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
+
+/**
+ * Returns the directory specified by DQLITE_DIRECTORY. Version 0.3.0 took the value literally, so a node's data may be
+ * in a directory with quotes or spaces in its name. If exactly one such directory exists, it is used. Throws TypeError
+ * if there are several.
+ */
+export function dataDirectoryOf(env: Environment): string | undefined {
+  const name = 'DQLITE_DIRECTORY';
+  const literal = env[name];
+  if (literal === undefined) return undefined;
+  const intended = withoutQuotes(literal);
+  if (intended === '') return literal !== '' && hasNode(literal) ? literal : decisive(env, name);
+  const spellings = new Set([intended, literal]);
+  // The user may have corrected the variable after 0.3.0 created the directory.
+  if (!hasNode(intended))
+    for (const other of [`"${intended}"`, `'${intended}'`, `${intended} `, `${intended}\r`]) spellings.add(other);
+  const [used, ...others] = new Map([...spellings].filter(hasNode).map(one => [path.resolve(one), one])).values();
+  if (used === undefined) return decisive(env, name);
+  const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
+  if (others.length > 0) {
+    throw new TypeError(
+      `${name} is ${JSON.stringify(literal)}, and both ${shown(used)} and ${shown(others[0]!)} contain node data: ` +
+        `make sure that the correct directory is named ${shown(intended)}, and move the other one elsewhere`,
+    );
+  }
+  if (used !== intended) {
+    console.error(
+      `dqlite-node uses ${shown(used)} for ${name}, because that directory contains the node's data. Rename it to ${shown(intended)}`,
+    );
+  }
+  return used;
+}

@@ -1,0 +1,170 @@
+/**
+ * Decides which SQLite connection can run a statement. A `Database` has two: a local one in the application's thread
+ * and one on the leader. User functions exist only on the local connection. All temporary objects live on the
+ * connection that created the first temporary object (design rules, "Two connections, one state").
+ */
+
+import type { StatementText } from '../../../base/sql/statements.ts';
+import { COPYABLE_MODULES } from '../../../base/sql/virtual-table.ts';
+import { fold } from '../../../base/sql/quote.ts';
+import { wordsOf } from '../../../base/sql/words.ts';
+import { SqlFailure } from '../connection.ts';
+
+/**
+ * Where a statement can run. `local` and `leader` are requirements: the other connection could silently return a wrong
+ * result. `rather local` is a preference: at worst, the leader is missing a user function, and the statement fails
+ * without any effect.
+ */
+export type RunLocation = 'any' | 'rather local' | 'local' | 'leader';
+
+/** Catalog tables and PRAGMAs whose results depend on the connection's temporary objects. */
+const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
+  ...['sqlite_temp_master', 'sqlite_temp_schema', 'table_list', 'pragma_table_list'],
+]);
+/** Catalog tables and PRAGMAs whose results depend on user-defined functions and modules. */
+const DEFINED_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
+const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
+const NAMED_OBJECTS: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
+/** Operators that call the function of the same name. */
+const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
+const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
+
+interface Creation {
+  readonly type: string;
+  readonly name: string;
+  /**
+   * Whether the statement explicitly creates a temporary object. An index or trigger on a temporary table is temporary
+   * too.
+   */
+  readonly isTemporary: boolean;
+}
+
+const namesOf = (sql: string): string[] => wordsOf(sql).map(({ name }) => name);
+
+/** Returns the object that a CREATE statement creates. */
+function creationOf(words: readonly string[]): Creation | undefined {
+  if (words[0] !== 'create') return undefined;
+  let isTemporary = words[1] === 'temp' || words[1] === 'temporary';
+  let next = NAMED_OBJECTS.has(words[1]) ? 1 : 2;
+  const type = words[next++] ?? '';
+  if (words[next] === 'if' && words[next + 1] === 'not') next += 3;
+  if (words[next + 1] === '.') {
+    isTemporary ||= words[next] === 'temp';
+    next += 2;
+  }
+  return { type, name: words[next] ?? '', isTemporary };
+}
+
+/** A cheap filter that avoids tokenizing most statements. */
+const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /create/i.test(sql);
+
+/** Whether a statement creates a temporary table, view or trigger. */
+export const createsTemporary = (sql: string): boolean =>
+  mayCreateTemporary(sql) && creationOf(namesOf(sql))?.isTemporary === true;
+
+/** Caches the tokens, so that a prepared statement is tokenized only once. */
+const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
+
+export class Placement {
+  /** Which connection has the temporary objects. Undefined until the first one is created. */
+  home: 'local' | 'leader' | undefined = undefined;
+  /** The names of all temporary objects. Dropped ones stay in the set, because a rollback can bring them back. */
+  readonly #temporary = new Set<string>();
+  #hasTemporaryTrigger = false;
+  readonly #defined = new Set<string>();
+  /**
+   * User functions that override built-in ones. The leader would use the built-in version, even in triggers and
+   * indexes.
+   */
+  readonly #overridden = new Set<string>();
+  readonly #schema: () => readonly string[];
+  /**
+   * Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function.
+   */
+  #overrideSearch: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
+
+  /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */
+  constructor(schema: () => readonly string[]) {
+    this.#schema = schema;
+  }
+
+  get hasDefinitions(): boolean {
+    return this.#defined.size > 0;
+  }
+
+  /** Records a user-defined function or virtual table module. */
+  define(name: string, isBuiltIn: boolean): void {
+    for (const one of [fold(name), ...DEFINED_CATALOG]) this.#defined.add(one);
+    if (isBuiltIn) this.#overridden.add(fold(name));
+    this.#overrideSearch = undefined;
+  }
+
+  /** Whether the leader rejected a statement because it needs a user-defined function or virtual table. */
+  isMissingDefinition(error: unknown): error is SqlFailure {
+    if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
+    const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
+    return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(fold(table));
+  }
+
+  /** Whether the leader can run these statements as one request, without routing each of them. */
+  allowsBatch(sql: string): boolean {
+    return this.home === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
+  }
+
+  placeOf(sql: string, text: StatementText): RunLocation {
+    if (this.allowsBatch(sql)) return 'any';
+    const words = wordsByStatement.get(text) ?? namesOf(sql);
+    wordsByStatement.set(text, words);
+    if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
+    if (this.#overridden.size > 0) {
+      if (this.#callsOverridden(words)) return 'local';
+      if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'rather local' : 'local';
+      // Another instance may have just created an index that calls an overridden function.
+      if (text.kind === 'change') return 'rather local';
+    }
+    const isPreferred = creationOf(words)?.isTemporary === true || words.some(word => this.#defined.has(word));
+    return isPreferred ? 'rather local' : 'any';
+  }
+
+  #callsOverridden(words: readonly string[]): boolean {
+    return words.some((word, i) => this.#overridden.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)));
+  }
+
+  #isOverriddenInSchema(): boolean {
+    const definitions = this.#schema();
+    if (this.#overrideSearch?.definitions !== definitions) {
+      this.#overrideSearch = { definitions, isFound: definitions.some(sql => this.#callsOverridden(namesOf(sql))) };
+    }
+    return this.#overrideSearch.isFound;
+  }
+
+  #usesTemporary(words: readonly string[], { verb, kind, isRead }: StatementText): boolean {
+    // ALTER TABLE rewrites the temporary views and triggers that refer to the table.
+    if (verb === 'ALTER' || creationOf(words)?.isTemporary === true) return true;
+    if (this.#hasTemporaryTrigger && !isRead && (kind === 'change' || verb === 'DROP')) return true;
+    return words.some(
+      (word, i) =>
+        this.#temporary.has(word) || TEMPORARY_CATALOG.has(word) || (word === 'temp' && words[i + 1] === '.'),
+    );
+  }
+
+  /** Must be called after each successful CREATE or ALTER. */
+  ran(sql: string, where: 'local' | 'leader'): void {
+    if (this.home === undefined && !mayCreateTemporary(sql)) return;
+    const words = namesOf(sql);
+    const created = creationOf(words);
+    if (created === undefined) {
+      const isRename = words[0] === 'alter' && words.some(word => this.#temporary.has(word));
+      const to = words.findIndex((word, i) => word === 'to' && words[i - 1] === 'rename');
+      if (isRename && to !== -1) this.#temporary.add(words[to + 1]!);
+      return;
+    }
+    const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporary.has(word));
+    if (!created.isTemporary && !isOnTemporary) return;
+    this.home ??= where;
+    this.#temporary.add(created.name);
+    // A virtual table stores its content in shadow tables.
+    if (words[1] === 'virtual') for (const suffix of SHADOW_SUFFIXES) this.#temporary.add(`${created.name}_${suffix}`);
+    this.#hasTemporaryTrigger ||= created.type === 'trigger';
+  }
+}

@@ -1,0 +1,52 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { RunLocation } from './placement.ts';
+import { route, type TransactionPlace } from './route.ts';
+
+/** Statement | what it needs | open transaction | option `reads` | steps. `*` stands for every value. */
+const TABLE = `
+  *     | *            | local  | *      | transaction
+  *     | local        | leader | *      |
+  *     | any          | leader | *      | leader
+  *     | rather local | leader | *      | leader
+  *     | leader       | leader | *      | leader
+  *     | leader       | none   | *      | leader
+  query | any          | none   | local  | replica, leader, autocommit
+  query | rather local | none   | local  | replica only, autocommit, leader
+  query | local        | none   | local  | replica only, autocommit
+  query | any          | none   | leader | leader, autocommit
+  query | rather local | none   | leader | locked replica, autocommit, leader
+  query | local        | none   | leader | locked replica, autocommit
+  write | any          | none   | *      | leader, autocommit
+  write | rather local | none   | *      | autocommit, leader
+  write | local        | none   | *      | autocommit
+  drop  | any          | none   | *      | autocommit, leader
+  drop  | rather local | none   | *      | autocommit, leader
+  drop  | local        | none   | *      | autocommit`;
+
+const ROWS = TABLE.trim()
+  .split('\n')
+  .map(line => line.split('|').map(cell => cell.trim()));
+
+test('routes every kind of statement in every state', () => {
+  for (const kind of ['query', 'write', 'drop']) {
+    for (const place of ['any', 'rather local', 'local', 'leader'] satisfies RunLocation[]) {
+      for (const transaction of ['none', 'local', 'leader'] satisfies TransactionPlace[]) {
+        for (const reads of ['local', 'leader'] as const) {
+          const state = [kind, place, transaction, reads];
+          const expected = ROWS.filter(row => state.every((value, i) => row[i] === '*' || row[i] === value));
+          const { read, steps } = route(
+            { isQuery: kind === 'query', isDrop: kind === 'drop', place },
+            transaction,
+            reads,
+          );
+          assert.deepEqual(
+            [(read === undefined ? steps : [read, ...steps]).join(', ')],
+            expected.map(row => row[4]),
+            state.join(' | '),
+          );
+        }
+      }
+    }
+  }
+});

@@ -1,0 +1,53 @@
+/** Decides where a statement of the synchronous driver runs (design rules, "Two connections, one state"). */
+
+import type { RunLocation } from './placement.ts';
+
+/** Where the open transaction runs: in this thread (`local`) or on the leader. */
+export type TransactionPlace = 'none' | 'local' | 'leader';
+
+/**
+ * - `replica`: a lock-free read, if the replica is up to date.
+ * - `replica only`: a lock-free read that waits for the replica to catch up, because the leader cannot run it.
+ * - `locked replica`: a linearizable read that blocks writers while it runs.
+ */
+export type ReplicaRead = 'replica' | 'replica only' | 'locked replica';
+
+/**
+ * - `transaction`: in the transaction that is open in this thread.
+ * - `autocommit`: in this thread, under the write lock.
+ * - `leader`: on the leader connection.
+ */
+export type RouteStep = 'transaction' | 'autocommit' | 'leader';
+
+export interface Route {
+  /** For a query, the kind of local read to try before `steps`. */
+  readonly read?: ReplicaRead;
+  /**
+   * The places to try, in order. A step after `leader` runs only if the leader is missing a user function that the
+   * schema calls.
+   */
+  readonly steps: readonly RouteStep[];
+}
+
+export interface Routed {
+  /** The statement only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
+  readonly isQuery: boolean;
+  readonly isDrop: boolean;
+  readonly place: RunLocation;
+}
+
+export function route(
+  { isQuery, isDrop, place }: Routed,
+  transaction: TransactionPlace,
+  reads: 'local' | 'leader',
+): Route {
+  if (transaction === 'local') return { steps: ['transaction'] };
+  if (transaction === 'leader' || place === 'leader') return { steps: place === 'local' ? [] : ['leader'] };
+  // Run DROP locally if possible: rows that it deletes through foreign keys are counted only on the connection that
+  // runs it.
+  const steps: RouteStep[] = place === 'any' && !isDrop ? ['leader', 'autocommit'] : ['autocommit', 'leader'];
+  if (place === 'local') steps.pop();
+  if (!isQuery) return { steps };
+  if (reads === 'local') return { read: place === 'any' ? 'replica' : 'replica only', steps };
+  return place === 'any' ? { steps } : { read: 'locked replica', steps };
+}

@@ -1,0 +1,157 @@
+/**
+ * An empty in-memory database with the same schema as the replicated one. The driver compiles statements against it to
+ * learn their errors, columns and parameters without a round trip. This works even for tables that the open transaction
+ * has just created.
+ */
+
+import { SqlFailure, type Definition } from '../connection.ts';
+import { MemoryConnection } from '../memory/connection.ts';
+import type { SchemaDefinition } from './messages.ts';
+import { withSetting } from './settings.ts';
+
+type PlainStatement = ReturnType<MemoryConnection['compile']>;
+
+/** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
+const ALREADY_EXISTS = /already exists/;
+/**
+ * Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP.
+ */
+const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
+const SCHEMA_PROTECTED_MESSAGE = 'table sqlite_master may not be modified';
+const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
+  WHERE name = ? COLLATE NOCASE`;
+
+/**
+ * Orders definitions for creation. Virtual tables must precede their shadow tables, but VACUUM lists them in the
+ * opposite order in `sqlite_schema`. Temporary objects come last, because they hide other objects of the same name.
+ */
+const rankOf = ({ sql, isTemporary }: SchemaDefinition): number =>
+  (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
+
+export class SchemaCopy {
+  readonly #load: (isNewest: boolean) => SchemaDefinition[];
+  readonly #readsMayBeStale: boolean;
+  /** User functions, virtual tables and settings, which are reapplied whenever the copy is rebuilt. */
+  readonly #userDefinitions: Definition[] = [];
+  #settings: readonly string[] = [];
+  #definitions: readonly string[] = [];
+  #connection: MemoryConnection | undefined = undefined;
+  #empty: MemoryConnection | undefined = undefined;
+  /** Whether the copy is incomplete, because this thread's SQLite rejected a definition. */
+  #isPartial = false;
+  /** Whether the schema came from the leader. The local replica may be missing recent schema changes. */
+  #isNewest = false;
+
+  /** `load(true)` must return the latest schema. */
+  constructor(load: (isNewest: boolean) => SchemaDefinition[], readsMayBeStale: boolean) {
+    this.#load = load;
+    this.#readsMayBeStale = readsMayBeStale;
+  }
+
+  /** The SQL of all tables, indexes, triggers and views. */
+  get definitions(): readonly string[] {
+    this.#current(false);
+    return this.#definitions;
+  }
+
+  /** Whether an UPDATE can change the schema. */
+  get isSchemaWritable(): boolean {
+    return this.#settings.includes('PRAGMA dqlite_writable_schema = ON');
+  }
+
+  /** Discards the copy. Must be called whenever the schema may have changed. */
+  forget(): void {
+    this.#connection?.close();
+    this.#connection = undefined;
+  }
+
+  /** Returns undefined if only the server can compile the statement. Throws SqlFailure and RangeError. */
+  compile(sql: string, isRead: boolean): PlainStatement | undefined {
+    const needsNewest = !isRead || !this.#readsMayBeStale;
+    const isNew = this.#connection === undefined;
+    try {
+      return this.#current(false).compile(sql);
+    } catch (error) {
+      if (!(error instanceof SqlFailure)) throw error;
+      if (error.message === SCHEMA_PROTECTED_MESSAGE && this.isSchemaWritable) return undefined;
+      // Another connection may have changed the schema.
+      if (!isNew || (needsNewest && !this.#isNewest)) return this.#compileAgain(sql, needsNewest);
+      if (this.#isPartial) return undefined;
+      throw error;
+    }
+  }
+
+  #compileAgain(sql: string, isNewest: boolean): PlainStatement | undefined {
+    this.forget();
+    try {
+      return this.#current(isNewest).compile(sql);
+    } catch (error) {
+      if (error instanceof SqlFailure && this.#isPartial) return undefined;
+      throw error;
+    }
+  }
+
+  /** Compiles a statement that references no tables. */
+  compileAlone(sql: string): PlainStatement {
+    return this.#emptyConnection.compile(sql);
+  }
+
+  get #emptyConnection(): MemoryConnection {
+    return (this.#empty ??= new MemoryConnection());
+  }
+
+  /** Whether SQLite has a function or a virtual table module of this name. */
+  isBuiltIn(name: string): boolean {
+    return this.#emptyConnection.rows(this.compileAlone(BUILT_IN), [name], false, 1).rows.length > 0;
+  }
+
+  /** Throws SQLITE_READONLY unless IF NOT EXISTS or IF EXISTS makes the CREATE or DROP a no-op. */
+  checkChangesNothing(sql: string): void {
+    this.forget();
+    try {
+      this.#current(true).exec(`PRAGMA query_only = ON; ${sql}`);
+    } finally {
+      this.forget();
+    }
+  }
+
+  close(): void {
+    this.forget();
+    this.#empty?.close();
+  }
+
+  define(definition: Definition): void {
+    this.#current(false).define(definition);
+    this.#userDefinitions.push(definition);
+    // A definition that was rejected earlier may compile now.
+    if (this.#isPartial) this.forget();
+  }
+
+  /** Applies a connection setting. Some affect compilation: with `foreign_keys = OFF`, more statements compile. */
+  set(pragma: string): void {
+    this.#settings = withSetting(this.#settings, pragma);
+    this.#connection?.exec(pragma);
+  }
+
+  #current(isNewest: boolean): MemoryConnection {
+    if (this.#connection !== undefined) return this.#connection;
+    this.#isPartial = false;
+    const objects = this.#load(isNewest).toSorted((a, b) => rankOf(a) - rankOf(b));
+    const connection = new MemoryConnection();
+    for (const definition of this.#userDefinitions) connection.define(definition);
+    connection.restoringSchema(() => {
+      for (const { sql, isTemporary } of objects) {
+        try {
+          connection.exec(isTemporary ? sql.replace(CREATE, '$&temp.') : sql);
+        } catch (error) {
+          if (!(error instanceof SqlFailure) || !ALREADY_EXISTS.test(error.message)) this.#isPartial = true;
+        }
+      }
+    });
+    for (const pragma of this.#settings) connection.exec(pragma);
+    this.#definitions = objects.map(({ sql }) => sql);
+    this.#isNewest = isNewest;
+    this.#connection = connection;
+    return connection;
+  }
+}

@@ -1,0 +1,54 @@
+/** Splits a script into statements. */
+
+import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { splitStatements } from '../../../base/sql/words.ts';
+
+export interface SqlPart {
+  readonly text: string;
+  readonly statements: readonly StatementText[];
+}
+
+export const partOf = (text: string): SqlPart => ({ text, statements: scanSql(text).statements });
+
+/** Applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
+const shortScripts = new Map<string, readonly SqlPart[]>();
+const MAX_SHORT_SCRIPTS = 32;
+const MAX_SHORT_LENGTH = 64;
+
+/** Returns each statement with the comments before it. */
+export function statementsOf(sql: string): readonly SqlPart[] {
+  if (sql.length > MAX_SHORT_LENGTH) return split(sql);
+  let parts = shortScripts.get(sql);
+  if (parts === undefined) {
+    if (shortScripts.size === MAX_SHORT_SCRIPTS) shortScripts.clear();
+    shortScripts.set(sql, (parts = split(sql)));
+  }
+  return parts;
+}
+
+function split(sql: string): SqlPart[] {
+  return Array.from(splitStatements(sql), ({ text }) => partOf(text.trim())).filter(
+    ({ statements }) => statements.length > 0,
+  );
+}
+
+/** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */
+const isBatchable = ({ statements }: SqlPart): boolean =>
+  statements.every(
+    statement => !statement.givesRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
+  );
+
+/** Joins consecutive statements that can be sent as one batch. */
+export function joined(parts: readonly SqlPart[]): readonly SqlPart[] {
+  if (parts.length === 1) return parts;
+  const groups: SqlPart[][] = [];
+  for (const part of parts) {
+    const last = groups.at(-1);
+    if (last !== undefined && isBatchable(last[0]!) && isBatchable(part)) last.push(part);
+    else groups.push([part]);
+  }
+  return groups.map(group => ({
+    text: group.map(({ text }) => text).join('\n'),
+    statements: group.flatMap(({ statements }) => statements),
+  }));
+}

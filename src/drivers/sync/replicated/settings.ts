@@ -1,0 +1,170 @@
+/**
+ * Emulates the PRAGMAs that applications typically run at startup. Most of them configure the database file. The server
+ * rejects those, because a replicated database has no such file.
+ */
+
+import { isOn, pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
+
+interface Setting {
+  /** The default value, or undefined if the PRAGMA returns no row. */
+  readonly initial: string | number | undefined;
+  /** Whether the statement that sets the value also returns it. */
+  readonly returnsValue?: true;
+  /**
+   * The cluster cannot honor this setting, so its value never changes. SQLite behaves the same way when it cannot apply
+   * a setting.
+   */
+  readonly isFixed?: true;
+  /** The column name, if it differs from the PRAGMA's name. */
+  readonly column?: string;
+  /** Keywords for the values 0, 1, 2 and so on. */
+  readonly words?: readonly string[];
+}
+
+const SETTINGS: Readonly<Record<string, Setting>> = {
+  // The driver implements these.
+  busy_timeout: { initial: 5000, returnsValue: true, column: 'timeout' },
+  query_only: { initial: 0 },
+  // Performance settings. They do not affect results, so the driver only stores their values.
+  journal_mode: { initial: 'wal', returnsValue: true },
+  synchronous: { initial: 2, words: ['off', 'normal', 'full', 'extra'] },
+  temp_store: { initial: 0, words: ['default', 'file', 'memory'] },
+  mmap_size: { initial: 0, returnsValue: true },
+  wal_autocheckpoint: { initial: 1000, returnsValue: true },
+  journal_size_limit: { initial: -1, returnsValue: true },
+  cache_size: { initial: -16_000 },
+  cache_spill: { initial: 483 },
+  checkpoint_fullfsync: { initial: 0 },
+  fullfsync: { initial: 0 },
+  threads: { initial: 0, returnsValue: true },
+  // `secure_delete` cannot be honored, because the Raft log and snapshots keep deleted content.
+  secure_delete: { initial: 0, returnsValue: true, isFixed: true },
+  locking_mode: { initial: 'normal', returnsValue: true, isFixed: true },
+  read_uncommitted: { initial: 0, isFixed: true },
+  page_size: { initial: 4096, isFixed: true },
+  encoding: { initial: 'UTF-8', isFixed: true },
+  soft_heap_limit: { initial: 0, returnsValue: true, isFixed: true },
+  hard_heap_limit: { initial: 0, returnsValue: true, isFixed: true },
+  default_cache_size: { initial: undefined, isFixed: true },
+  temp_store_directory: { initial: undefined, isFixed: true },
+  data_store_directory: { initial: undefined, isFixed: true },
+};
+
+const JOURNAL_MODES: ReadonlySet<string> = new Set(['delete', 'truncate', 'persist', 'memory', 'wal', 'off']);
+
+/** Settings that affect how a connection runs statements. */
+const CONNECTION_PRAGMAS: ReadonlySet<string> = new Set([
+  'analysis_limit',
+  'automatic_index',
+  'case_sensitive_like',
+  'cell_size_check',
+  'dqlite_writable_schema',
+  'foreign_keys',
+  'full_column_names',
+  'ignore_check_constraints',
+  'legacy_alter_table',
+  'max_page_count',
+  'recursive_triggers',
+  'reverse_unordered_selects',
+  'short_column_names',
+  'trusted_schema',
+]);
+
+/** Whether a PRAGMA changes a connection setting, which must then be reapplied to each new connection. */
+export function changesConnection(pragma: Pragma | undefined, inTransaction: boolean): boolean {
+  if (pragma?.value === undefined || !CONNECTION_PRAGMAS.has(pragma.name)) return false;
+  // SQLite ignores `foreign_keys` inside a transaction.
+  return pragma.name !== 'foreign_keys' || !inTransaction;
+}
+
+/** Adds a setting to the list for new connections, replacing any earlier value. */
+export function withSetting(settings: readonly string[], sql: string): string[] {
+  const { name, schema } = pragmaOf(sql)!;
+  const isReplaced = (earlier: Pragma): boolean => earlier.name === name && earlier.schema === schema;
+  return [...settings.filter(earlier => !isReplaced(pragmaOf(earlier)!)), sql];
+}
+
+function numberOf(value: string): number {
+  const number = Math.trunc(Number(value));
+  return Number.isFinite(number) ? number : Number(['on', 'yes', 'true'].includes(value));
+}
+
+/** Returns the columns of a PRAGMA that the driver emulates, or undefined if SQLite must run it. */
+export function emulatedColumnsOf({ schema = 'main', name, value }: Pragma): readonly string[] | undefined {
+  if (schema !== 'main' && schema !== 'temp') return undefined;
+  if (name === 'wal_checkpoint') return ['busy', 'log', 'checkpointed'];
+  if (!Object.hasOwn(SETTINGS, name)) return undefined;
+  const { initial, returnsValue, column = name } = SETTINGS[name]!;
+  return initial !== undefined && (value === undefined || returnsValue) ? [column] : [];
+}
+
+/** The values of the emulated PRAGMAs for one connection. */
+export class PragmaState {
+  readonly #values = new Map<string, string | number>();
+  readonly isReadOnly: boolean;
+  /** In defensive mode, SQLite ignores `journal_mode = OFF`. */
+  isDefensive = true;
+
+  constructor(timeoutMs: number, isReadOnly: boolean) {
+    this.isReadOnly = isReadOnly;
+    this.#values.set('busy_timeout', timeoutMs);
+  }
+
+  /** How long statements wait for locks, in milliseconds. */
+  get timeoutMs(): number {
+    return Number(this.#values.get('busy_timeout'));
+  }
+
+  get isQueryOnly(): boolean {
+    return (this.#values.get('query_only') ?? 0) !== 0;
+  }
+
+  get mayWrite(): boolean {
+    return !this.isReadOnly && !this.isQueryOnly;
+  }
+
+  /** Emulates a PRAGMA. Returns the row that reports its value. */
+  run({ schema, name, value }: Pragma): (string | number)[] {
+    if (name === 'wal_checkpoint') {
+      const frames = (this.#values.get('journal_mode') ?? 'wal') === 'wal' ? 0 : -1;
+      return [0, frames, frames];
+    }
+    const { initial = 0, isFixed } = SETTINGS[name]!;
+    const key = schema === 'temp' && name !== 'busy_timeout' && name !== 'query_only' ? `temp.${name}` : name;
+    const next = value === undefined || isFixed ? undefined : this.#valueOf(name, value);
+    if (next !== undefined) this.#values.set(key, next);
+    return [this.#values.get(key) ?? initial];
+  }
+
+  /** Returns undefined for a value that SQLite ignores. */
+  #valueOf(name: string, text: string): string | number | undefined {
+    if (name === 'journal_mode') {
+      return JOURNAL_MODES.has(text) && !(text === 'off' && this.isDefensive) ? text : undefined;
+    }
+    if (name === 'query_only') return Number(isOn(text));
+    const word = SETTINGS[name]!.words?.indexOf(text) ?? -1;
+    if (word !== -1) return word;
+    return name === 'busy_timeout' ? Math.min(Math.max(numberOf(text), 0), 2 ** 31 - 1) : numberOf(text);
+  }
+}
+
+let hasWarned = false;
+
+/**
+ * The server ignores `PRAGMA writable_schema`. If the operator has opted in, returns the statement with the server's
+ * checked pragma in its place (design rules, "Schema edits").
+ */
+export function withSchemaEdits(sql: string, env: Readonly<Record<string, string | undefined>>): string {
+  if (!/writable_schema/i.test(sql)) return sql;
+  const { name, value } = pragmaOf(sql) ?? {};
+  if (name !== 'writable_schema' || value === undefined) return sql;
+  if (env['DQLITE_WRITABLE_SCHEMA'] === '1') return `PRAGMA dqlite_writable_schema = ${isOn(value) ? 'ON' : 'OFF'}`;
+  // The operator of someone else's application would otherwise see only a failed migration.
+  if (isOn(value) && env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
+    hasWarned = true;
+    console.error(
+      'dqlite-node ignores PRAGMA writable_schema, so changes to sqlite_master will fail. To allow them, set DQLITE_WRITABLE_SCHEMA=1',
+    );
+  }
+  return sql;
+}

@@ -1,0 +1,96 @@
+/**
+ * Read-your-writes between the processes and threads of one machine (design rules, "Reads in the application's thread").
+ * After a commit, a writer stores a new token for the database in a file. A reader that finds a new token catches up
+ * before it reads. A process that is alone does neither.
+ */
+
+import { randomFillSync } from 'node:crypto';
+import fs from 'node:fs';
+import path from 'node:path';
+import { isMainThread } from 'node:worker_threads';
+import { realClock } from '../../../base/host/index.ts';
+
+/** A process trusts that it is alone for this long, so a new one waits as long before its first statement. */
+const ALONE_CACHE_MS = 20;
+/** Databases that share a slot only catch up more often. */
+const SLOTS = 512;
+
+const slotOf = (database: string): number =>
+  Buffer.from(database).reduce((hash, byte) => (hash * 31 + byte) % SLOTS, 0);
+
+function isAlive(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'EPERM';
+  }
+}
+
+export class Siblings {
+  /** Has a file for each process, and another one for all workers of a process. */
+  readonly #directory: string;
+  readonly #name = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
+  readonly #tokens: number;
+  readonly #token = Buffer.alloc(8);
+  /** For each database, its last token, and the value of `#checkedMs` when that was read. */
+  readonly #seen = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
+  #checkedMs = -Infinity;
+  #wasAlone = false;
+
+  /** Returns undefined if this process may not write to the node's directory, for example as another user. */
+  static join(nodeDirectory: string): Siblings | undefined {
+    try {
+      return new Siblings(nodeDirectory);
+    } catch (error) {
+      console.error(
+        `dqlite-node: this process may miss recent commits of others unless DQLITE_READS=leader: ${String(error)}`,
+      );
+      return undefined;
+    }
+  }
+
+  private constructor(nodeDirectory: string) {
+    this.#directory = path.resolve(nodeDirectory, 'processes');
+    fs.mkdirSync(this.#directory, { recursive: true });
+    fs.writeFileSync(path.join(this.#directory, this.#name), '');
+    this.#tokens = fs.openSync(path.join(this.#directory, 'tokens'), fs.constants.O_RDWR | fs.constants.O_CREAT);
+    if (!this.#isAlone()) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ALONE_CACHE_MS + 1);
+  }
+
+  #isAlone(): boolean {
+    const nowMs = realClock.monotonicMs();
+    if (nowMs - this.#checkedMs < ALONE_CACHE_MS && nowMs >= this.#checkedMs) return this.#wasAlone;
+    this.#checkedMs = nowMs;
+    this.#wasAlone = isMainThread;
+    try {
+      for (const name of fs.readdirSync(this.#directory)) {
+        if (name === 'tokens' || name === this.#name) continue;
+        if (isAlive(parseInt(name, 10))) this.#wasAlone = false;
+        else fs.rmSync(path.join(this.#directory, name), { force: true });
+      }
+    } catch {
+      // The process may have dropped its privileges, or run out of descriptors. The open token file still works.
+      this.#wasAlone = false;
+    }
+    return this.#wasAlone;
+  }
+
+  /** Must be called after a commit, before the application learns of it. */
+  committed(database: string): void {
+    if (!this.#isAlone()) fs.writeSync(this.#tokens, randomFillSync(this.#token), 0, 8, 8 * slotOf(database));
+  }
+
+  /** Whether a sibling may have committed since the previous call. */
+  hasNewCommits(database: string): boolean {
+    const isAlone = this.#isAlone();
+    let seen = this.#seen.get(database);
+    // A sibling may have committed and exited since the last check, so each check is followed by one read.
+    if (isAlone && seen?.checkedMs === this.#checkedMs) return false;
+    if (seen === undefined)
+      this.#seen.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));
+    const before = seen.token;
+    seen.token = fs.readSync(this.#tokens, this.#token, 0, 8, seen.position) === 8 ? this.#token.readBigUInt64LE() : 0n;
+    seen.checkedMs = this.#checkedMs;
+    return seen.token !== before;
+  }
+}

@@ -1,0 +1,58 @@
+/** A prepared statement for a replicated database. */
+
+import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
+import { pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
+import { NO_STATEMENT, SEVERAL_STATEMENTS, type ColumnOrigin, type Compiled, type RawValue } from '../connection.ts';
+import { parametersOf, withValues } from '../parameter-text.ts';
+import type { SchemaCopy } from './schema-copy.ts';
+import { emulatedColumnsOf, changesConnection } from './settings.ts';
+
+export class ReplicatedStatement implements Compiled {
+  readonly sql: string;
+  readonly text: StatementText;
+  readonly pragma: Pragma | undefined;
+  /** The result columns, if this is a PRAGMA that the driver emulates. */
+  readonly emulatedColumns: readonly string[] | undefined;
+  readonly isReadOnly: boolean;
+  readonly returnsRows: boolean;
+  readonly parameters: readonly (string | undefined)[];
+  readonly #schema: SchemaCopy;
+
+  /** Throws RangeError unless `sql` is exactly one statement. */
+  constructor(sql: string, schema: SchemaCopy) {
+    const { statements } = scanSql(sql);
+    if (statements.length === 0) throw new RangeError(NO_STATEMENT);
+    if (statements.length > 1) throw new RangeError(SEVERAL_STATEMENTS);
+    const text = statements[0]!;
+    this.sql = sql;
+    this.text = text;
+    this.#schema = schema;
+    this.pragma = text.kind === 'pragma' ? pragmaOf(sql) : undefined;
+    this.emulatedColumns = this.pragma && emulatedColumnsOf(this.pragma);
+    const compiled = this.#compile();
+    this.isReadOnly = compiled?.isReadOnly ?? (text.isRead || text.kind === 'pragma');
+    this.returnsRows = compiled?.returnsRows ?? (text.givesRows && this.emulatedColumns?.length !== 0);
+    this.parameters = compiled?.parameters ?? parametersOf(sql);
+  }
+
+  #compile(): Compiled | undefined {
+    if (this.emulatedColumns !== undefined) return undefined;
+    // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
+    // schema copy too, because SQLite applies them at compile time.
+    const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
+    return needsNoSchema ? this.#schema.compileAlone(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
+  }
+
+  columns(): readonly ColumnOrigin[] {
+    if (this.emulatedColumns !== undefined) {
+      return this.emulatedColumns.map(name => ({ name, column: null, table: null, database: null, type: null }));
+    }
+    this.#schema.forget();
+    return this.#compile()?.columns() ?? [];
+  }
+
+  expanded(values: readonly RawValue[]): string {
+    const select = this.#schema.compileAlone('SELECT ?');
+    return withValues(this.sql, this.parameters, values, value => select.expanded([value]).slice('SELECT '.length));
+  }
+}

@@ -1,0 +1,131 @@
+/**
+ * Chooses the replica that the application reads: the node's replica if the node runs in this process, and otherwise a
+ * mirror. A database is mirrored only if it is used often or in transactions, because for a few reads it is faster to
+ * send requests.
+ */
+
+import type { Client } from '../../../client/index.ts';
+import type { Timer } from '../../../base/host/index.ts';
+import type { Node } from '../../../node/index.ts';
+import { PAGE_SIZE } from '../../../core/pages/index.ts';
+import { Mirror, type MirrorSource } from './mirror.ts';
+import { NodeReplica } from './node-replica.ts';
+import type { DriverReplica } from './driver-replica.ts';
+
+const CALLS_BEFORE_MIRRORING = 20;
+/** Each process has its own mirror, so larger databases are mirrored partially. */
+const MAX_MIRROR_BYTES = 128 * 2 ** 20;
+/** How long to wait before requesting a database again after the node has refused to send it. */
+const PAUSE_MS = 2000;
+/** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
+const UNUSED_MIRROR_MS = 60_000;
+
+export interface ReplicasAccess extends Omit<MirrorSource, 'client' | 'maxBytes'> {
+  /** The option `engine.cacheBytes`, which also limits each mirror. */
+  readonly cacheBytes?: number | undefined;
+  connect(database: string, options: { readonly maxConnections: number }): Promise<Client>;
+}
+
+export class Replicas {
+  readonly #access: ReplicasAccess;
+  readonly #clock: ReplicasAccess['clock'];
+  #nodeReplica: NodeReplica | undefined = undefined;
+  readonly #mirrors = new Map<string, Mirror>();
+  readonly #calls = new Map<string, number>();
+  /** Databases that the node has refused to send. */
+  readonly #rejected = new Set<string>();
+  /** Timers that drop the mirrors of closed databases. */
+  readonly #expiries = new Map<string, Timer>();
+  /** All mirrors share this client, because they outlive the open databases and their clients. */
+  #client: Promise<Client> | undefined = undefined;
+  readonly #onMirrorLost: () => void;
+  #isClosed = false;
+
+  /** `onMirrorLost` is called when a mirror fails to start or closes: the process that runs the node may have exited. */
+  constructor(access: ReplicasAccess, onMirrorLost: () => void) {
+    this.#access = access;
+    this.#clock = access.clock;
+    this.#onMirrorLost = onMirrorLost;
+  }
+
+  /** Must be called when the node runs in this process. `database` can be any open database. */
+  useNodeReplica(node: Node, database: string): void {
+    this.#nodeReplica ??= new NodeReplica(node, this.#clock, database);
+    for (const mirror of this.#mirrors.values()) void mirror.close();
+  }
+
+  of(database: string): DriverReplica | undefined {
+    return this.#nodeReplica ?? this.#mirrors.get(database);
+  }
+
+  /** Marks all mirrors as behind until they have applied everything committed so far. */
+  refresh(limitMs: number): void {
+    for (const mirror of this.#mirrors.values()) void mirror.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
+  }
+
+  /** Must be called for each call in a secondary process. */
+  used(database: string): void {
+    this.#expiries.get(database)?.cancel();
+    this.#expiries.delete(database);
+    const calls = (this.#calls.get(database) ?? 0) + 1;
+    this.#calls.set(database, calls);
+    if (calls >= CALLS_BEFORE_MIRRORING) this.#startMirror(database);
+  }
+
+  /** Must be called when the application has closed its last connection to a database. */
+  unused(database: string): void {
+    if (!this.#calls.has(database)) return;
+    const expire = (): void => {
+      this.#expiries.delete(database);
+      this.#calls.delete(database);
+      void this.#mirrors.get(database)?.close();
+    };
+    this.#expiries.get(database)?.cancel();
+    this.#expiries.set(database, this.#clock.setTimer(UNUSED_MIRROR_MS, expire));
+  }
+
+  /**
+   * Waits until the mirror is ready or has failed. After `endMs` on the monotonic clock, also gives up if the node
+   * stops sending. Resolves with true if the node refused to send the database.
+   */
+  async waitForMirror(database: string, endMs: number): Promise<boolean> {
+    this.#startMirror(database);
+    await this.#mirrors.get(database)?.waitForTransfer(endMs);
+    return this.#rejected.has(database);
+  }
+
+  #startMirror(database: string): void {
+    if (this.#nodeReplica !== undefined || this.#mirrors.has(database) || this.#rejected.has(database)) return;
+    const access = this.#access;
+    const maxPages = Math.floor(Math.min(MAX_MIRROR_BYTES, access.cacheBytes ?? Infinity) / PAGE_SIZE);
+    const source: MirrorSource = {
+      clock: this.#clock,
+      maxBytes: Math.max(1, maxPages) * PAGE_SIZE,
+      follow: (wanted, receiver) => access.follow(wanted, receiver),
+      client: () => this.#clientFor(database),
+    };
+    const mirror = new Mirror(source, () => {
+      this.#mirrors.delete(database);
+      if (!this.#isClosed) this.#onMirrorLost();
+      if (!mirror.isRefused) return;
+      this.#rejected.add(database);
+      this.#clock.setTimer(PAUSE_MS, () => this.#rejected.delete(database), true);
+    });
+    this.#mirrors.set(database, mirror);
+    void mirror.follow(database);
+  }
+
+  #clientFor(database: string): Promise<Client> {
+    this.#client ??= this.#access.connect(database, { maxConnections: 2 }).catch((error: unknown) => {
+      this.#client = undefined;
+      throw error;
+    });
+    return this.#client;
+  }
+
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.all([this.#nodeReplica?.close(), ...[...this.#mirrors.values()].map(mirror => mirror.close())]);
+    await (await this.#client?.catch(() => undefined))?.close({ timeoutMs: 0 });
+  }
+}
