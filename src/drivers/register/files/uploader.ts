@@ -53,6 +53,7 @@ interface Request extends Hold {
 }
 
 interface Outcome {
+  readonly exists: boolean;
   /** Undefined unless the same signature will prove that the path is unchanged. */
   readonly signature: string | undefined;
   readonly flaw: Flaw | undefined;
@@ -60,6 +61,9 @@ interface Outcome {
 
 /** Runs work on the store, and repeats it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
+
+const covers = ({ paths, kind }: Change, file: string): boolean =>
+  paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
 
 export class Uploader {
   /** The paths that cannot be replicated. */
@@ -78,6 +82,7 @@ export class Uploader {
   /** By root: its file system. */
   readonly #devices = new Map<string, number>();
   #queue: Request[] = [];
+  #retries: Request[] = [];
   #isBusy = false;
 
   /** `committed` is called with the contents of each commit, before its calls complete. */
@@ -149,7 +154,8 @@ export class Uploader {
       const requests = this.#queue.splice(0);
       if (await this.#settle(requests, requests.length === 1)) continue;
       // One unreadable file must not fail the calls for other files.
-      for (const request of requests) await this.#settle([request], true);
+      this.#retries = requests;
+      while (requests.length > 0) await this.#settle(requests.splice(0, 1), true);
     }
     this.#isBusy = false;
   }
@@ -167,24 +173,28 @@ export class Uploader {
   }
 
   async #upload(store: FileStore, requests: readonly Request[]): Promise<void> {
-    /** By path: when its first change began. */
-    const reported = new Map<string, number>();
-    for (const { paths, kind, startMs } of requests.filter(({ isScan }) => !isScan)) {
-      const affected = new Set<string>();
-      for (const file of paths) await this.#expand(store, file, kind, affected);
-      for (const file of affected) reported.set(file, Math.min(startMs, reported.get(file) ?? Infinity));
-    }
-    const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
-    if (requests.some(({ isScan }) => isScan))
-      for (const root of this.#globs.roots) if (!reported.has(root)) await this.#checkRoot(store, root);
     const changes = new Map<string, Entry | undefined>();
     const outcomes = new Map<string, Outcome>();
-    for (const file of new Set([...reported.keys(), ...scanned])) {
-      await yieldIfDue();
-      const endMs = performance.now() + OVERWRITE_MS;
-      while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
-        await sleep(1);
-      if (reported.has(file) || this.#mayScan(file)) outcomes.set(file, await this.#compare(store, file, changes));
+    const calls = requests.filter(({ isScan }) => !isScan);
+    let reported = await this.#affectedBy(store, calls);
+    const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
+    if (calls.length < requests.length)
+      for (const root of this.#globs.roots) if (!reported.has(root)) await this.#checkRoot(store, root);
+    for (let files = new Set([...reported.keys(), ...scanned]); files.size > 0; files = new Set(reported.keys())) {
+      const fresh: string[] = [];
+      for (const file of files) {
+        await yieldIfDue();
+        const endMs = performance.now() + OVERWRITE_MS;
+        while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
+          await sleep(1);
+        if (!reported.has(file) && !this.#mayScan(file)) continue;
+        const outcome = await this.#compare(store, file, changes);
+        if (outcome.exists !== outcomes.get(file)?.exists) fresh.push(file);
+        outcomes.set(file, outcome);
+      }
+      // A concurrent rename may have moved these files, and one side of it must not be committed without the other.
+      const renames = this.#pending.filter(one => one.paths.length === 2 && fresh.some(file => covers(one, file)));
+      reported = await this.#affectedBy(store, renames);
     }
     await store.commit(changes);
     this.#committed([...changes.values()].flatMap(entry => entry?.hash ?? []));
@@ -194,6 +204,17 @@ export class Uploader {
       if (signature === undefined) this.#signatures.delete(file);
       else this.#signatures.set(file, signature);
     }
+  }
+
+  /** Returns the paths that the calls can affect, each with the time at which its first change began. */
+  async #affectedBy(store: FileStore, calls: readonly Hold[]): Promise<Map<string, number>> {
+    const all = new Map<string, number>();
+    for (const { paths, kind, startMs } of calls) {
+      const affected = new Set<string>();
+      for (const file of paths) await this.#expand(store, file, kind, affected);
+      for (const file of affected) all.set(file, Math.min(startMs, all.get(file) ?? Infinity));
+    }
+    return all;
   }
 
   /** A root that vanishes without the hook was probably moved or unmounted, and must not take the cluster's files along. */
@@ -239,7 +260,9 @@ export class Uploader {
     const found = hasLinkedParent(file) ? undefined : find(this.#globs, file);
     const signature = found !== undefined && isSettled(found.stats) ? signatureOf(found.stats) : undefined;
     const flaw = found && flawOf(found.stats);
-    if (flaw === 'size') return { signature, flaw };
+    // This may be the second comparison for one commit.
+    for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
+    if (flaw === 'size') return { exists: true, signature, flaw };
     const { entry, content } = (found !== undefined && flaw === undefined ? read(found) : undefined) ?? {};
     for (const isDirectory of [false, true]) {
       const name = this.#globs.nameOf(file, isDirectory);
@@ -247,12 +270,12 @@ export class Uploader {
       if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
         changes.set(name!, undefined);
     }
-    if (entry === undefined) return { signature: flaw && signature, flaw };
+    if (entry === undefined) return { exists: false, signature: flaw && signature, flaw };
     const stored = store.entries.get(entry.name);
     if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
       changes.set(entry.name, entry);
     if (content !== undefined && stored?.hash !== entry.hash) await store.stage(entry.hash!, content);
-    return { signature, flaw };
+    return { exists: true, signature, flaw };
   }
 
   /** A descriptor that was opened before `sinceMs` may be the one that is waiting for this commit. */
@@ -265,9 +288,11 @@ export class Uploader {
 
   /** The scan leaves a file to the call that is changing it, so that both sides of a rename are in one transaction. */
   #mayScan(file: string): boolean {
-    const changes = [...this.#holds, ...this.#queue.filter(({ isScan }) => !isScan)];
-    const covers = ({ paths, kind }: Change): boolean =>
-      paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
-    return !changes.some(covers);
+    return !this.#pending.some(change => covers(change, file));
+  }
+
+  /** The calls that have begun, and whose commits come after the current one. */
+  get #pending(): Hold[] {
+    return [...this.#holds, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
   }
 }

@@ -1,0 +1,104 @@
+/** The uploads and imports of `--replicate-files`, one step at a time against a real node. */
+
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import path from 'node:path';
+import { test, type TestContext } from 'node:test';
+import { connect, type Client } from '../../../src/client/index.ts';
+import { CoverageRecord } from '../../../src/drivers/register/files/coverage.ts';
+import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
+import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
+import { Uploader, type Change } from '../../../src/drivers/register/files/uploader.ts';
+import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
+import { serve } from '../../support/cluster/serve.ts';
+import { freePort } from '../../support/ports.ts';
+import { temporaryDirectory } from '../../support/temporary.ts';
+
+const NO_DATABASES = new ReplicatedFiles([]);
+
+/** The replicated directory of one machine. */
+class Disk {
+  readonly root: string;
+  readonly nodeDirectory: string;
+
+  constructor(t: TestContext, files: Record<string, string>) {
+    this.root = fs.realpathSync(temporaryDirectory(t));
+    this.nodeDirectory = temporaryDirectory(t);
+    for (const [name, content] of Object.entries(files)) {
+      fs.mkdirSync(path.dirname(this.at(name)), { recursive: true });
+      fs.writeFileSync(this.at(name), content);
+      fs.chmodSync(this.at(name), 0o644);
+    }
+  }
+
+  at(name: string): string {
+    return path.join(this.root, name);
+  }
+
+  globs(label: string): FileGlobs {
+    return new FileGlobs(parseGlobs([`${label}=${this.root}/**`], [], []), NO_DATABASES);
+  }
+
+  get record(): CoverageRecord {
+    return new CoverageRecord(this.nodeDirectory, NO_DATABASES);
+  }
+
+  rename(from: string, to: string): Change {
+    fs.renameSync(this.at(from), this.at(to));
+    return { kind: 'tree', paths: [this.at(from), this.at(to)] };
+  }
+}
+
+/** Returns a column of the files of one glob, by their path below its root. */
+async function stored(client: Client, label = 'x', column = 'CAST(data AS TEXT)'): Promise<Record<string, unknown>> {
+  const sql = `SELECT name, ${column} AS value FROM file JOIN content USING (hash) WHERE name LIKE ?`;
+  const rows = await client.query<{ name: string; value: unknown }>(sql, [`${label}=/%`]);
+  return Object.fromEntries(rows.map(({ name, value }) => [name.slice(`${label}=/`.length), value]));
+}
+
+test('replicated files', async suite => {
+  const address = `127.0.0.1:${await freePort()}`;
+  await serve(suite, { address, directory: `${temporaryDirectory(suite)}/node` });
+  const open = (database: string): Promise<Client> => connect({ servers: [address], database });
+  let databases = 0;
+  const newClient = async (t: TestContext): Promise<Client> => {
+    const client = await open(`files-${++databases}`);
+    t.after(() => client.close({ timeoutMs: 0 }));
+    await createTables(client);
+    return client;
+  };
+
+  async function uploading(t: TestContext, files: Record<string, string>) {
+    const [disk, client] = [new Disk(t, files), await newClient(t)];
+    const store = await FileStore.open(client, address);
+    /** The cluster's files after each commit, which is what a failover would find. */
+    const states: Record<string, unknown>[] = [];
+    const hooks = { afterWork: (): void => {} };
+    const uploader = new Uploader(
+      disk.globs('x'),
+      async work => {
+        const result = await work(store);
+        states.push(await stored(client));
+        hooks.afterWork();
+        return result;
+      },
+      () => {},
+    );
+    await uploader.scan(true);
+    states.length = 0;
+    return { disk, client, store, uploader, states, hooks };
+  }
+
+  await suite.test('a commit that overlaps a rename stores both of its sides', async t => {
+    const { disk, uploader, states } = await uploading(t, { a: 'a', 'd/e': 'e' });
+    const touch = (name: string): Promise<void> => uploader.commit({ kind: 'entry', paths: [disk.at(name)] });
+    const holds = [uploader.hold(disk.rename('a', 'b')), uploader.hold(disk.rename('b', 'c'))];
+    await touch('a');
+    assert.deepEqual(states.splice(0), [{ c: 'a', 'd/e': 'e' }]);
+    for (const hold of holds) uploader.release(hold);
+    // The second request is still queued during the first.
+    const renaming = disk.rename('d', 'f');
+    await Promise.all([touch('d/e'), uploader.commit(renaming)]);
+    assert.deepEqual(states[0], { c: 'a', 'f/e': 'e' });
+  });
+});
