@@ -101,4 +101,31 @@ test('replicated files', async suite => {
     await Promise.all([touch('d/e'), uploader.commit(renaming)]);
     assert.deepEqual(states[0], { c: 'a', 'f/e': 'e' });
   });
+
+  await suite.test('the scan keeps a file that another program has moved until it stores the new name', async t => {
+    for (const scansBefore of [0, 1, 2]) {
+      const { disk, uploader, states } = await uploading(t, { a: 'a' });
+      const scanWhileWriting = async (name: string, scans: number): Promise<void> => {
+        for (let i = 0; i < scans; i++) {
+          fs.appendFileSync(disk.at(name), '+');
+          await uploader.scan(false);
+        }
+      };
+      await scanWhileWriting('a', scansBefore);
+      disk.rename('a', 'b');
+      await scanWhileWriting('b', 3);
+      for (const state of states) assert.notDeepEqual(state, {});
+      assert.deepEqual(Object.keys(states.at(-1)!), ['b']);
+    }
+  });
+
+  await suite.test('the scan keeps a file that is moved after it was listed', async t => {
+    const { disk, uploader, states, hooks } = await uploading(t, { a: 'a' });
+    fs.writeFileSync(disk.at('a'), 'new');
+    await uploader.scan(false);
+    hooks.afterWork = () => fs.existsSync(disk.at('a')) && disk.rename('a', 'b');
+    for (let i = 0; i < 3; i++) await uploader.scan(false);
+    for (const state of states) assert.notDeepEqual(state, {});
+    assert.deepEqual(states.at(-1), { b: 'new' });
+  });
 });

@@ -134,11 +134,14 @@ export class Uploader {
     const before = this.#changed;
     this.#changed = new Map();
     const paths = [];
-    for (const [file, signature] of signatures) {
-      if (signature === this.#signatures.get(file)) continue;
-      const { signature: last, scans = 1 } = before.get(file) ?? {};
-      // Another program may be in the middle of writing a file that has just changed.
-      const isDue = isLast || signature === last || scans >= MAX_SCANS;
+    const changed = [...signatures].filter(([file, signature]) => signature !== this.#signatures.get(file));
+    const isStable = (file: string): boolean => signatures.get(file) === before.get(file)?.signature;
+    const areAllStable = changed.every(([file]) => isStable(file));
+    for (const [file, signature] of changed) {
+      const isMissing = signature === 'missing';
+      const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
+      // Another program may still be writing a file that has just changed, and that may be the new name of a missing one.
+      const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_SCANS;
       if (isDue) paths.push(file);
       this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
     }
@@ -187,7 +190,7 @@ export class Uploader {
         const endMs = performance.now() + OVERWRITE_MS;
         while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
           await sleep(1);
-        if (!reported.has(file) && !this.#mayScan(file)) continue;
+        if (!reported.has(file) && (!this.#mayScan(file) || this.#hasJustVanished(file))) continue;
         const outcome = await this.#compare(store, file, changes);
         if (outcome.exists !== outcomes.get(file)?.exists) fresh.push(file);
         outcomes.set(file, outcome);
@@ -284,6 +287,11 @@ export class Uploader {
       ({ kind, paths, startMs }) =>
         (kind === 'content' || (kind === 'stream' && startMs > sinceMs)) && paths.includes(file),
     );
+  }
+
+  /** If another program has moved a file since the scan listed it, the scan does not have its new name. */
+  #hasJustVanished(file: string): boolean {
+    return this.#changed.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
   }
 
   /** The scan leaves a file to the call that is changing it, so that both sides of a rename are in one transaction. */
