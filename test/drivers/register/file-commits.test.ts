@@ -6,6 +6,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
 import { CoverageRecord } from '../../../src/drivers/register/files/coverage.ts';
+import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
 import { Uploader, type Change } from '../../../src/drivers/register/files/uploader.ts';
@@ -127,5 +128,16 @@ test('replicated files', async suite => {
     for (let i = 0; i < 3; i++) await uploader.scan(false);
     for (const state of states) assert.notDeepEqual(state, {});
     assert.deepEqual(states.at(-1), { b: 'new' });
+  });
+
+  await suite.test('renaming a file over the limit keeps the last version that fit', async t => {
+    const { disk, client, uploader } = await uploading(t, { 'd/a': 'fits', old: 'old', part: 'part' });
+    for (const name of ['d/a', 'part']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);
+    await uploader.commit(disk.rename('d/a', 'd/b'));
+    await uploader.commit(disk.rename('d', 'e'));
+    // A temporary file's earlier version is incomplete.
+    await uploader.commit(disk.rename('part', 'old'));
+    assert.deepEqual(await stored(client), { 'e/b': 'fits', old: 'old' });
+    assert.deepEqual([...uploader.flaws.keys()], [disk.at('e/b'), disk.at('old')]);
   });
 });

@@ -7,7 +7,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { syncDirectory } from '../copy-record.ts';
 import type { ReplicatedFiles } from '../patterns.ts';
-import { flawOf, list, read, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
+import { flawOf, identityOf, list, read, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
 import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 
 /** What was on disk when the application first started here without replicating the paths. */
@@ -29,14 +29,9 @@ export interface Coverage {
 
 type Stored = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
 
-function identityOf(directory: string): string | undefined {
-  const stats = statsOf(directory);
-  return stats && `${stats.ino} ${stats.birthtimeMs}`;
-}
-
 /** Whether the glob's directory has been removed, unmounted or recreated, so that a missing file proves nothing. */
 export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
-  Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(root) !== identity);
+  Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
 
 export class CoverageRecord {
   readonly #file: string;
@@ -85,7 +80,7 @@ export class CoverageRecord {
           if ((error as NodeJS.ErrnoException).code !== 'EACCES') throw error;
         }
       }
-      const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, identityOf(root)]));
+      const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, identityOf(statsOf(root))]));
       coverage.baseline = { hashes, roots };
       this.save();
     }

@@ -113,6 +113,10 @@ export function signatureOf(stats: fs.Stats | undefined): string {
   return stats.isDirectory() ? String(mode) : [ino, mode, size, mtimeMs, ctimeMs].join();
 }
 
+/** Returns a value that survives a rename, and that differs for a file that is created again. */
+export const identityOf = (stats: fs.Stats | undefined): string | undefined =>
+  stats && `${stats.ino} ${stats.birthtimeMs}`;
+
 /** Whether every later change will change the signature. */
 export const isSettled = (stats: fs.Stats): boolean =>
   stats.isDirectory() || Math.abs(Date.now() - stats.ctimeMs) > TIMESTAMP_MS;

@@ -9,6 +9,7 @@ import {
   find,
   flawOf,
   hasLinkedParent,
+  identityOf,
   isSettled,
   list,
   read,
@@ -53,7 +54,8 @@ interface Request extends Hold {
 }
 
 interface Outcome {
-  readonly exists: boolean;
+  /** Undefined if the path is missing or is a symbolic link. */
+  readonly identity: string | undefined;
   /** Undefined unless the same signature will prove that the path is unchanged. */
   readonly signature: string | undefined;
   readonly flaw: Flaw | undefined;
@@ -76,6 +78,8 @@ export class Uploader {
   readonly #holds = new Set<Hold>();
   /** By path: the signature of what the cluster has. */
   readonly #signatures = new Map<string, string>();
+  /** By path: which file was there at its last commit. */
+  readonly #identities = new Map<string, string>();
   /** By path: what the last scan found changed, and how many scans in a row have. */
   #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
   readonly #paths = new WeakMap<Entry, string | undefined>();
@@ -192,20 +196,34 @@ export class Uploader {
           await sleep(1);
         if (!reported.has(file) && (!this.#mayScan(file) || this.#hasJustVanished(file))) continue;
         const outcome = await this.#compare(store, file, changes);
-        if (outcome.exists !== outcomes.get(file)?.exists) fresh.push(file);
+        if (!outcomes.has(file) || !outcome.identity !== !outcomes.get(file)!.identity) fresh.push(file);
         outcomes.set(file, outcome);
       }
       // A concurrent rename may have moved these files, and one side of it must not be committed without the other.
       const renames = this.#pending.filter(one => one.paths.length === 2 && fresh.some(file => covers(one, file)));
       reported = await this.#affectedBy(store, renames);
     }
+    this.#followOversized(store, outcomes, changes);
     await store.commit(changes);
     this.#committed([...changes.values()].flatMap(entry => entry?.hash ?? []));
-    for (const [file, { signature, flaw }] of outcomes) {
+    for (const [file, { identity, signature, flaw }] of outcomes) {
+      if (identity === undefined) this.#identities.delete(file);
+      else this.#identities.set(file, identity);
       if (flaw === undefined) this.flaws.delete(file);
       else this.flaws.set(file, flaw);
       if (signature === undefined) this.#signatures.delete(file);
       else this.#signatures.set(file, signature);
+    }
+  }
+
+  /** The last version that fit follows a file over the limit to its new name, unless the cluster has that name. */
+  #followOversized(store: FileStore, outcomes: Map<string, Outcome>, changes: Map<string, Entry | undefined>): void {
+    for (const [file, { identity, flaw }] of outcomes) {
+      const name = flaw === 'size' ? this.#globs.nameOf(file, false) : undefined;
+      if (name === undefined || store.entries.has(name)) continue;
+      const source = [...outcomes.keys()].find(other => this.#identities.get(other) === identity);
+      const row = source === undefined ? undefined : store.entries.get(this.#globs.nameOf(source, false) ?? '');
+      if (row?.hash) changes.set(name, { ...row, name });
     }
   }
 
@@ -265,7 +283,7 @@ export class Uploader {
     const flaw = found && flawOf(found.stats);
     // This may be the second comparison for one commit.
     for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
-    if (flaw === 'size') return { exists: true, signature, flaw };
+    if (flaw === 'size') return { identity: identityOf(found?.stats), signature, flaw };
     const { entry, content } = (found !== undefined && flaw === undefined ? read(found) : undefined) ?? {};
     for (const isDirectory of [false, true]) {
       const name = this.#globs.nameOf(file, isDirectory);
@@ -273,12 +291,12 @@ export class Uploader {
       if (stored !== undefined && (stored.hash === null) === isDirectory && name !== entry?.name)
         changes.set(name!, undefined);
     }
-    if (entry === undefined) return { exists: false, signature: flaw && signature, flaw };
+    if (entry === undefined) return { identity: undefined, signature: flaw && signature, flaw };
     const stored = store.entries.get(entry.name);
     if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
       changes.set(entry.name, entry);
     if (content !== undefined && stored?.hash !== entry.hash) await store.stage(entry.hash!, content);
-    return { exists: true, signature, flaw };
+    return { identity: identityOf(found?.stats), signature, flaw };
   }
 
   /** A descriptor that was opened before `sinceMs` may be the one that is waiting for this commit. */
