@@ -140,4 +140,19 @@ test('replicated files', async suite => {
     assert.deepEqual(await stored(client), { 'e/b': 'fits', old: 'old' });
     assert.deepEqual([...uploader.flaws.keys()], [disk.at('e/b'), disk.at('old')]);
   });
+
+  await suite.test('sends a content only if the cluster does not have it', async t => {
+    const { disk, client, uploader } = await uploading(t, { a: 'content' });
+    await client.batch([
+      'CREATE TABLE sent (hash)',
+      'CREATE TRIGGER sending BEFORE INSERT ON content BEGIN INSERT INTO sent VALUES (new.hash); END',
+    ]);
+    await uploader.commit(disk.rename('a', 'b'));
+    assert.deepEqual(await client.query('SELECT * FROM sent'), []);
+    for (const content of ['other', 'content']) {
+      fs.writeFileSync(disk.at('b'), content);
+      await uploader.commit({ kind: 'entry', paths: [disk.at('b')] });
+      assert.deepEqual(await stored(client), { b: content });
+    }
+  });
 });

@@ -114,6 +114,8 @@ export class FileStore {
   /** The address of the machine that was the writer before. */
   readonly previous: string | null;
   readonly #client: Client;
+  /** By hash: how many entries have the content. */
+  readonly #uses = new Map<string, number>();
   #version: number;
   #contents: BatchStatement[] = [];
   #contentBytes = 0;
@@ -138,6 +140,14 @@ export class FileStore {
     this.#version = version;
     this.previous = previous;
     this.entries = entries;
+    for (const entry of entries.values()) this.#count(entry, 1);
+  }
+
+  #count(entry: Entry | undefined, change: number): void {
+    if (!entry?.hash) return;
+    const uses = (this.#uses.get(entry.hash) ?? 0) + change;
+    if (uses === 0) this.#uses.delete(entry.hash);
+    else this.#uses.set(entry.hash, uses);
   }
 
   /** Returns the contents by their hash. */
@@ -147,6 +157,7 @@ export class FileStore {
 
   /** Adds a content for the next `commit`. Large amounts are sent ahead, and no file refers to them until then. */
   async stage(hash: string, content: Uint8Array): Promise<void> {
+    if (this.#uses.has(hash)) return;
     if (this.#contentBytes >= BATCH_BYTES || this.#contents.length >= BATCH_FILES) await this.#write([]);
     this.#contents.push(insertContent(hash, content));
     this.#contentBytes += content.length;
@@ -175,6 +186,8 @@ export class FileStore {
       ),
     ]);
     for (const [name, entry] of changes) {
+      this.#count(this.entries.get(name), -1);
+      this.#count(entry, 1);
       if (entry === undefined) this.entries.delete(name);
       else this.entries.set(name, entry);
     }

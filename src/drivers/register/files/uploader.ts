@@ -295,7 +295,7 @@ export class Uploader {
     const stored = store.entries.get(entry.name);
     if (stored?.hash !== entry.hash || stored.mode !== entry.mode || stored.modifiedMs !== entry.modifiedMs)
       changes.set(entry.name, entry);
-    if (content !== undefined && stored?.hash !== entry.hash) await store.stage(entry.hash!, content);
+    if (content !== undefined) await store.stage(entry.hash!, content);
     return { identity: identityOf(found?.stats), signature, flaw };
   }
 
