@@ -7,6 +7,7 @@ import { test, type TestContext } from 'node:test';
 import { connect, type Client } from '../../../src/client/index.ts';
 import { CoverageRecord } from '../../../src/drivers/register/files/coverage.ts';
 import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
+import { importStep, retireOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
 import { Uploader, type Change } from '../../../src/drivers/register/files/uploader.ts';
@@ -154,5 +155,35 @@ test('replicated files', async suite => {
       await uploader.commit({ kind: 'entry', paths: [disk.at('b')] });
       assert.deepEqual(await stored(client), { b: content });
     }
+  });
+
+  async function importing(t: TestContext, files: Record<string, string>) {
+    const disks = [new Disk(t, files), new Disk(t, files)] as const;
+    const client = await newClient(t);
+    const join = disks.map(({ root }) => root);
+    const step = (disk: Disk, label: string): Promise<string | undefined> =>
+      importStep(
+        { database: 'files', client, globs: disk.globs(label), record: disk.record, wasWaiting: true },
+        { node: { address: disk.root, join }, isMember: () => true, connect: open },
+      );
+    const importAs = async (label: string, order: readonly Disk[] = disks): Promise<void> => {
+      for (const disk of [...order, ...order]) await step(disk, label);
+      for (const disk of order) assert.equal(await step(disk, label), undefined);
+      await retireOtherGlobs(client, disks[0].globs(label));
+    };
+    const startWithoutFiles = async (disk: Disk): Promise<void> => {
+      await retireOtherGlobs(client, undefined);
+      await disk.record.recordBaselines(undefined);
+    };
+    await importAs('x');
+    return { disks, client, step, importAs, startWithoutFiles };
+  }
+
+  await suite.test('renaming a glob and back keeps added permissions', async t => {
+    const { client, importAs } = await importing(t, { a: 'a' });
+    await importAs('y');
+    await client.exec("UPDATE file SET mode = ? WHERE name = 'y=/a'", [0o755]);
+    await importAs('x');
+    assert.deepEqual(await stored(client, 'x', 'mode'), { a: 0o755 });
   });
 });

@@ -115,7 +115,7 @@ async function offerAndImport(
   }
   if (rows.some(row => row.address === address && row.isImported === 0)) {
     const accepted = own.filter(({ claim }) => offers.accepts(claim));
-    await importItems(client, accepted, clients, address);
+    await importItems(client, accepted, offers.modes, clients, address);
     // A return to the former name of the application needs an import too.
     for (const [former, other] of clients)
       if (other !== client && own.some(({ source }) => source === former)) await retireOtherGlobs(other, undefined);
@@ -169,12 +169,13 @@ async function coverageTest({ client, globs }: ImportSubject): Promise<OfferOpti
 async function importItems(
   client: Client,
   items: readonly Item[],
+  modes: ReadonlyMap<string, number>,
   clients: ReadonlyMap<string, Client>,
   address: string,
 ): Promise<void> {
   const deleted = items.flatMap(({ claim: [name, hash] }) => (hash === DELETED ? name : []));
   if (deleted.length > 0) await importDeletions(client, deleted, address);
-  const present = items.flatMap(({ entry, source }) => (entry === undefined ? [] : { entry, source }));
+  const present = items.flatMap(({ entry, ...item }) => (entry === undefined ? [] : { ...item, entry }));
   for (const batch of batchesOf(present)) {
     const files: Parameters<typeof importEntries>[1][number][] = batch.flatMap(({ source }) =>
       typeof source === 'object' ? (read(source) ?? []) : [],
@@ -185,6 +186,12 @@ async function importItems(
       const contents = from === client || hashes.length === 0 ? undefined : await contentsIn(from, hashes);
       files.push(...entries.map(entry => ({ entry, content: contents?.get(entry.hash!) })));
     }
-    await importEntries(client, files, address);
+    const agreed = files.map(({ entry, content }) => ({
+      entry: { ...entry, mode: modes.get(entry.name) ?? entry.mode },
+      content,
+    }));
+    // The other kinds are newer than any row that has their name.
+    const exact = batch.flatMap(({ claim: [name, , kind] }) => (kind === 'new' || kind === 'copy' ? [] : name));
+    await importEntries(client, agreed, exact, address);
   }
 }

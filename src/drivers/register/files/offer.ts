@@ -16,8 +16,8 @@ type Kind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 /** The hash of a file that must not exist. */
 export const DELETED = 'deleted';
 
-/** A name, its hash, and the kind. Version 0.7.0 omits the kind. A conflict has its advice instead of a hash. */
-export type Claim = readonly [name: string, hash: string | null, kind?: Kind];
+/** Older supervisors omit the kind or the mode of the local file. A conflict has its advice instead of a hash. */
+export type Claim = readonly [name: string, hash: string | null, kind?: Kind, mode?: number];
 
 export interface Item {
   readonly claim: Claim;
@@ -75,7 +75,7 @@ export async function offerOf(options: OfferOptions): Promise<Item[]> {
       if (entry === undefined) continue;
       const kind = coverage !== undefined || mayBeCopy(name, isDirectory) ? 'copy' : 'new';
       if (target !== undefined && target.hash !== entry.hash) items.push(conflict(name, database, target));
-      else items.push({ claim: [name, entry.hash, kind], entry, source: found });
+      else items.push({ claim: [name, entry.hash, kind, entry.mode], entry, source: found });
       continue;
     }
     const row = stored.get(coverage!.database)!.entries.get(formerName);
@@ -121,7 +121,7 @@ function changeOf({ file, name, found, row, coverage, record }: Replicated): Ite
     return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
   if (entry.hash === before) return [{ claim: [name, before, 'kept'] }];
   if (row === undefined || row.hash === before || row.hash === entry.hash)
-    return [{ claim: [name, entry.hash, 'changed'], entry, source: found }];
+    return [{ claim: [name, entry.hash, 'changed', entry.mode], entry, source: found }];
   if (before !== undefined) {
     // The operator may now move the file away, which must not count as a deletion.
     Reflect.deleteProperty(baseline.hashes, file);
@@ -142,10 +142,13 @@ const isLocalContent = ({ hash, kind }: Claimed): boolean =>
 /** The claims of all machines. */
 export class Offers {
   readonly #byName = new Map<string, Claimed[]>();
+  /** By name. If machines disagree about a mode, each permission needs all of them. */
+  readonly modes: Map<string, number> = new Map();
   readonly #haveCopies = new Set<string>();
 
   add(address: string, claims: readonly Claim[]): void {
-    for (const [name, hash, kind = 'new'] of claims) {
+    for (const [name, hash, kind = 'new', mode] of claims) {
+      if (mode !== undefined) this.modes.set(name, mode & (this.modes.get(name) ?? mode));
       this.#byName.set(name, [...(this.#byName.get(name) ?? []), { address, hash, kind }]);
       if (kind === 'copy') this.#haveCopies.add(address);
     }

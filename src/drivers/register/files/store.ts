@@ -84,18 +84,20 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
   if (batch.length > 0) yield batch;
 }
 
-/** Stores files during an import. If machines disagree about a mode, each permission needs all of them. */
+/** Stores files during an import. Unless its name is in `exact`, a file only removes permissions from an equal one. */
 export async function importEntries(
   client: Client,
   files: readonly { readonly entry: Entry; readonly content?: Uint8Array | undefined }[],
+  exact: readonly string[],
   address: string,
 ): Promise<void> {
   const sql = `INSERT INTO file ${ROWS} WHERE ${IS_IMPORTING}
-    ON CONFLICT DO UPDATE SET mode = iif(hash IS excluded.hash, mode & excluded.mode, excluded.mode),
+    ON CONFLICT DO UPDATE SET
+      mode = excluded.mode & iif(hash IS excluded.hash AND name NOT IN (SELECT value FROM json_each(?)), mode, -1),
       modified_ms = excluded.modified_ms, size = excluded.size, hash = excluded.hash`;
   await client.batch([
     ...files.flatMap(({ entry, content }) => (content === undefined ? [] : insertContent(entry.hash!, content))),
-    { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address] },
+    { sql, parameters: [JSON.stringify(files.map(({ entry }) => entry)), address, JSON.stringify(exact)] },
   ]);
 }
 
