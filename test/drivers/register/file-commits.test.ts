@@ -186,4 +186,22 @@ test('replicated files', async suite => {
     await importAs('x');
     assert.deepEqual(await stored(client, 'x', 'mode'), { a: 0o755 });
   });
+
+  await suite.test('imports a chmod that was made while the path was not replicated', async t => {
+    for (const label of ['x', 'y']) {
+      const files = { script: '1', key: '2', both: '3', edited: '4', same: '5' };
+      const { disks, client, importAs, startWithoutFiles } = await importing(t, files);
+      const [a, b] = disks;
+      // An outdated mode is not a change.
+      fs.chmodSync(b.at('same'), 0o600);
+      for (const disk of disks) await startWithoutFiles(disk);
+      const modes = { script: 0o755, key: 0o600, both: 0o640, edited: 0o600 };
+      for (const [name, mode] of Object.entries(modes)) fs.chmodSync(a.at(name), mode);
+      fs.chmodSync(b.at('both'), 0o604);
+      fs.writeFileSync(b.at('edited'), 'edited');
+      await importAs(label, [b, a]);
+      assert.deepEqual(await stored(client, label, 'mode'), { ...modes, both: 0o600, same: 0o644 });
+      assert.deepEqual(await stored(client, label), { ...files, edited: 'edited' });
+    }
+  });
 });

@@ -14,6 +14,8 @@ import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 interface Baseline {
   /** By path. Null for a directory. */
   readonly hashes: Record<string, string | null>;
+  /** By path. Missing in the records of older supervisors. */
+  readonly modes?: Record<string, number>;
   /** By path: the identity of each root. */
   readonly roots: Record<string, string | undefined>;
 }
@@ -69,19 +71,20 @@ export class CoverageRecord {
     for (const coverage of this.#all) {
       if (coverage.globs === current || coverage.baseline !== undefined) continue;
       const hashes: Baseline['hashes'] = {};
+      const modes: Record<string, number> = {};
       // The operator may have excluded a path because it cannot be read.
       for (const found of (await list(coverage.globs, '/', true)).values()) {
         await yieldIfDue();
         if (flawOf(found.stats) !== undefined || this.of(found.file, found.stats.isDirectory()) !== coverage) continue;
         try {
           const entry = read(found)?.entry;
-          if (entry !== undefined) hashes[found.file] = entry.hash;
+          if (entry !== undefined) [hashes[found.file], modes[found.file]] = [entry.hash, entry.mode];
         } catch (error) {
           if ((error as NodeJS.ErrnoException).code !== 'EACCES') throw error;
         }
       }
       const roots = Object.fromEntries(coverage.globs.roots.map(root => [root, identityOf(statsOf(root))]));
-      coverage.baseline = { hashes, roots };
+      coverage.baseline = { hashes, modes, roots };
       this.save();
     }
   }

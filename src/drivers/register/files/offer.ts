@@ -119,7 +119,12 @@ function changeOf({ file, name, found, row, coverage, record }: Replicated): Ite
   const before = baseline.hashes[file];
   if (entry === undefined)
     return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
-  if (entry.hash === before) return [{ claim: [name, before, 'kept'] }];
+  if (entry.hash === before) {
+    // A chmod is not `changed`, because it does not conflict with another machine's new content.
+    const isChmod = entry.mode !== (baseline.modes?.[file] ?? entry.mode) && !isRootReplaced(baseline, file);
+    if (!isChmod || row?.hash !== before) return [{ claim: [name, before, 'kept'] }];
+    return [{ claim: [name, before, 'kept', entry.mode], entry: { ...row, name }, source: database }];
+  }
   if (row === undefined || row.hash === before || row.hash === entry.hash)
     return [{ claim: [name, entry.hash, 'changed', entry.mode], entry, source: found }];
   if (before !== undefined) {
@@ -190,9 +195,9 @@ export class Offers {
   }
 
   /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
-  accepts([name, hash, kind]: Claim): boolean {
+  accepts([name, hash, kind, mode]: Claim): boolean {
     const all = this.#byName.get(name) ?? [];
-    if (kind === 'kept') return false;
+    if (kind === 'kept') return mode !== undefined && !all.some(one => isLocalContent(one));
     if (kind !== 'renamed' && hash !== DELETED) return true;
     return !all.some(one => isLocalContent(one) || (kind === 'renamed' && one.kind === 'changed'));
   }
