@@ -204,4 +204,20 @@ test('replicated files', async suite => {
       assert.deepEqual(await stored(client, label), { ...files, edited: 'edited' });
     }
   });
+
+  await suite.test('a machine that fails at the end of its import keeps its changes', async t => {
+    const { disks, client, step, importAs, startWithoutFiles } = await importing(t, { a: 'old', b: 'b' });
+    const [a, b] = disks;
+    await startWithoutFiles(a);
+    fs.writeFileSync(a.at('a'), 'new');
+    fs.rmSync(a.at('b'));
+    await step(b, 'y');
+    await client.exec(
+      "CREATE TRIGGER failing BEFORE UPDATE ON offer WHEN new.is_imported BEGIN SELECT raise(ABORT, 'failed'); END",
+    );
+    await assert.rejects(step(a, 'y'), /failed/);
+    await client.exec('DROP TRIGGER failing');
+    await importAs('y');
+    assert.deepEqual(await stored(client, 'y'), { a: 'new' });
+  });
 });

@@ -35,6 +35,9 @@ type Stored = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
 export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
   Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
 
+const isSame = (one: Coverage, database: string, globs: FileGlobs): boolean =>
+  one.database === database && JSON.stringify(one.globs.settings) === JSON.stringify(globs.settings);
+
 export class CoverageRecord {
   readonly #file: string;
   #all: Coverage[];
@@ -56,13 +59,17 @@ export class CoverageRecord {
     return this.#all.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
   }
 
+  /** Whether `adopt` was the last change, and had these arguments. */
+  isAdopted(database: string, id: string, globs: FileGlobs): boolean {
+    const [latest] = this.#all;
+    return latest?.id === id && latest.baseline === undefined && isSame(latest, database, globs);
+  }
+
   /** Must be called when the cluster has this machine's files for these globs. */
   adopt(database: string, id: string, globs: FileGlobs): void {
-    const isSame = (one: Coverage): boolean =>
-      one.database === database && JSON.stringify(one.globs.settings) === JSON.stringify(globs.settings);
     const [latest] = this.#all;
     if (latest?.globs === globs && latest.id === id) return;
-    this.#all = [{ database, id, globs }, ...this.#all.filter(one => !isSame(one))];
+    this.#all = [{ database, id, globs }, ...this.#all.filter(one => !isSame(one, database, globs))];
     this.save();
   }
 

@@ -94,13 +94,16 @@ async function offerAndImport(
   clients: ReadonlyMap<string, Client>,
   options: ImportOptions,
 ): Promise<string | undefined> {
-  const { client, globs } = subject;
+  const { database, client, globs, record } = subject;
   const { address, join = [address] } = options.node;
   const [entries, exceptions] = [JSON.stringify(globs.entries), JSON.stringify(globs.exceptions)];
   const key = entries + exceptions;
-  // The other machines rely on an offer that has been imported, and it cannot be computed again.
-  const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND is_imported';
-  const own = (await client.query(done, [address, key])).length > 0 ? [] : await offer(subject, clients, address, key);
+  // The other machines rely on an offer that has been imported, and it cannot be computed again. The record shows
+  // the import first, and the machine may have failed before it marked the offer.
+  const id = (await idOf(client))!;
+  const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND (is_imported OR ?)';
+  const isDone = (await client.query(done, [address, key, Number(record.isAdopted(database, id, globs))])).length > 0;
+  const own = isDone ? [] : await offer(subject, clients, address, key);
   const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
   const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
   const offers = new Offers();
@@ -120,7 +123,7 @@ async function offerAndImport(
     for (const [former, other] of clients)
       if (other !== client && own.some(({ source }) => source === former)) await retireOtherGlobs(other, undefined);
     // This machine may never see the end of the import, after which its files become outdated.
-    subject.record.adopt(subject.database, (await idOf(client))!, globs);
+    record.adopt(database, id, globs);
     await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
   }
   const late = rows.find(row => row.isImported === 0 && row.address !== address);
