@@ -113,7 +113,7 @@ export class RunFiles {
       const fileGlobs =
         globs.length === 0 ? undefined : new FileGlobs(parseGlobs(globs, databases.local, reserved), databases);
       const service = fileGlobs && new FileService(fileGlobs);
-      const setup = new Setup({ ...launch, files: databases, globs: fileGlobs });
+      const setup = new Setup({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new RunFiles(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';

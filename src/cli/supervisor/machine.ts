@@ -1,7 +1,7 @@
 /** Connects a supervisor with this machine: the application's processes, its ports, and signals. */
 
 import { within, type Host, type Logger } from '../../base/host/index.ts';
-import type { Concern } from '../../protocol/lease/index.ts';
+import type { Concern, MachineStatus } from '../../protocol/lease/index.ts';
 import { ApplicationProcess, type ProcessOptions } from './application-process.ts';
 import { addressText, type Endpoint } from './endpoint.ts';
 import { Forwarder } from './forwarder.ts';
@@ -23,6 +23,8 @@ export interface MachineOptions extends Pick<
   readonly version: string | undefined;
   /** Contains the directory of each instance. */
   readonly instancesDirectory: string;
+  /** Compares this machine with the others. */
+  readonly review: (machines: readonly MachineStatus[]) => readonly Concern[];
   /** Whether the machine is still waiting for the first import. */
   readonly isWaiting: () => boolean;
   /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
@@ -137,7 +139,10 @@ export class Machine {
         this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });
         return this.#process;
       },
-      changed: () => routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs()),
+      changed: () => {
+        routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs());
+        this.report('setup', options.review(supervisor.lease?.machines ?? []));
+      },
     }));
     const exit = await supervisor.finished;
     // Connections that this machine has accepted continue to the next active machine.

@@ -2,10 +2,10 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import type { MachineSetup } from '../../protocol/lease/index.ts';
+import { MAX_VARIABLES, type Concern, type MachineSetup, type MachineStatus } from '../../protocol/lease/index.ts';
 import { hashOf, unlessMissing } from './files/disk.ts';
-import type { FileGlobs } from './files/globs.ts';
-import type { ReplicatedFiles } from './patterns.ts';
+import { isWithin, type FileGlobs } from './files/globs.ts';
+import { canonical, LABEL, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
@@ -20,6 +20,20 @@ export interface SetupOptions {
   readonly command: readonly string[];
   /** The node's data directory. */
   readonly directory: string;
+  readonly env: NodeJS.ProcessEnv;
+}
+
+/** Returns a digest of the replicated data that a variable points to, which is the same on every machine. */
+function targetOf(name: string, { files, globs, env }: SetupOptions): string | undefined {
+  const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
+  // A word such as a host name may happen to be the name of a directory.
+  if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
+  const file = canonical(path.resolve(value));
+  const roots = [...files.paths.map(text => canonical(text.replace(LABEL, '$2'))), ...(globs?.roots ?? [])];
+  const inside = roots.flatMap((root, i) => (isWithin(root, file) ? i : []));
+  const entry = files.entryOf(file);
+  if (entry !== undefined) return digestOf([entry, entry.includes('*') && path.basename(file)]);
+  return inside.length > 0 ? digestOf(inside) : globs?.nameOf(file, false) && digestOf('file');
 }
 
 export class Setup {
@@ -27,18 +41,36 @@ export class Setup {
   readonly #file: string;
   /** What the file contains if the application has used this setup. */
   readonly #digest: string;
+  readonly #env: NodeJS.ProcessEnv;
+  /** By variable: see `targetOf`. */
+  readonly #targets = new Map<string, string | undefined>();
+  /** Digests of the variables that differ from another machine's, and with which the application has run here. */
+  #accepted: string;
+  /** Whether the application has used the replicated paths with the environment of this process. */
+  #isProven = false;
 
-  constructor({ files, globs, command, directory }: SetupOptions) {
+  constructor(options: SetupOptions) {
+    const { files, globs, command, directory, env } = options;
+    this.#env = env;
     const cwd = process.cwd();
     const paths = [...files.paths, ...(globs?.namedRoots ?? [])];
     const relative = (text: string): string => (text === cwd ? '.' : text.replaceAll(`${cwd}/`, './'));
     // A variable such as HOME can lead the application to a directory that only happens to be the working directory.
-    const variables = Object.entries(process.env).flatMap(([name, value = '']) =>
+    const variables = Object.entries(env).flatMap(([name, value = '']) =>
       relative(value) === value || SHELL_VARIABLES.test(name) ? [] : `${name}=${relative(value)}`,
     );
     this.#file = path.join(directory, 'verified-setup');
     this.#digest = digestOf([cwd, paths, command]);
+    this.#accepted = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8')) ?? '';
+    for (const name of Object.keys(env).toSorted())
+      if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
+        this.#targets.set(name, targetOf(name, options));
+    // Many variables name the working directory or one of its parents.
+    const pointers = [...this.#targets].filter(
+      ([name, target]) => target && !isWithin(cwd, canonical(path.resolve(env[name]!))),
+    );
     this.#report = {
+      variables: pointers.slice(0, MAX_VARIABLES).map(pointer => pointer.join('=')),
       databases: digestOf([files.entries, files.exceptions]),
       paths: [digestOf([cwd, paths]), digestOf([paths.map(relative), variables.toSorted()])],
       command: [digestOf(command), digestOf(command.map(relative))],
@@ -50,15 +82,44 @@ export class Setup {
     return this.#report;
   }
 
+  /** Compares this machine's variables with those of the machines that have run the application. */
+  concerns(machines: readonly MachineStatus[]): Concern[] {
+    const env = this.#env;
+    const known = machines.filter(
+      ({ state, setup }) => setup?.databases === this.#report.databases && (state === 'running' || setup.isVerified),
+    );
+    const pointers = known.flatMap(({ setup }) => setup!.variables ?? []).map(pointer => pointer.split('='));
+    const keyOf = (name: string): string => digestOf([this.#digest, name, env[name]]);
+    const names = [...new Set(pointers.map(([name]) => name!))].filter(
+      name =>
+        !pointers.some(([other, target]) => other === name && target === this.#targets.get(name)) &&
+        !this.#accepted.includes(keyOf(name)),
+    );
+    if (names.length === 0) return [];
+    if (this.#isProven) {
+      this.#accepted += names.map(name => `${keyOf(name)}\n`).join('');
+      store(`${this.#file}-variables`, this.#accepted);
+      return [];
+    }
+    const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once with "dqlite-node move"`;
+    // Without the variable, the application may get the same path from its settings.
+    return [{ severity: names.some(name => env[name]) ? 'problem' : 'warning', message }];
+  }
+
   /** Records what an instance on this machine has shown. */
   setVerified(isVerified: boolean): void {
+    this.#isProven = isVerified;
     if (isVerified === this.#report.isVerified) return;
     this.#report = { ...this.#report, isVerified };
-    try {
-      if (isVerified) fs.writeFileSync(this.#file, this.#digest);
-      else fs.rmSync(this.#file, { force: true });
-    } catch {
-      // A full disk must not stop the application.
-    }
+    store(this.#file, isVerified ? this.#digest : undefined);
+  }
+}
+
+function store(file: string, text: string | undefined): void {
+  try {
+    if (text === undefined) fs.rmSync(file, { force: true });
+    else fs.writeFileSync(file, text, { mode: 0o600 });
+  } catch {
+    // A full disk must not stop the application.
   }
 }

@@ -8,6 +8,7 @@ export {
   type LeaseAnswer,
   type LeaseRequest,
   type MachineSetup,
+  MAX_VARIABLES,
   type MachineState,
   type MachineStatus,
   type Renewal,

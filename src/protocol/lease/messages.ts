@@ -39,6 +39,8 @@ export interface MachineSetup {
   readonly command: readonly string[];
   /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
   readonly isVerified: boolean;
+  /** The environment variables that point to replicated data, as `NAME=digest`. Missing before version 0.9.0. */
+  readonly variables?: readonly string[] | undefined;
 }
 
 export interface Concern {
@@ -94,6 +96,7 @@ const MAX_TEXT_LENGTH = 500;
 const MAX_MESSAGE_LENGTH = 2000;
 const MAX_CONCERNS = 10;
 const MAX_DIGESTS = 4;
+export const MAX_VARIABLES = 20;
 
 const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc}+/gu, ' ').slice(0, length);
 
@@ -117,10 +120,14 @@ const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
 const isConcern = (value: Partial<Concern> | null): boolean =>
   isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
 const isFlag = (value: unknown): boolean => typeof value === 'boolean';
-const isDigests = (value: unknown): boolean =>
-  Array.isArray(value) && value.length <= MAX_DIGESTS && value.every(digest => isText(digest));
+const isDigests = (value: unknown, limit = MAX_DIGESTS): boolean =>
+  Array.isArray(value) && value.length <= limit && value.every(digest => isText(digest));
 const isSetup = (value: Partial<MachineSetup> | null): boolean =>
-  isText(value?.databases) && isDigests(value?.paths) && isDigests(value?.command) && isFlag(value?.isVerified);
+  isText(value?.databases) &&
+  isDigests(value?.paths) &&
+  isDigests(value?.command) &&
+  isFlag(value?.isVerified) &&
+  isDigests(value?.variables ?? [], MAX_VARIABLES);
 const isOptionalText = (value: unknown): boolean => value === undefined || isText(value);
 
 const FIELDS: Readonly<Record<LeaseRequest['kind'], Readonly<Record<string, (value: unknown) => boolean>>>> = {

@@ -222,3 +222,25 @@ test('changing the replicated file options on three machines is safe', async t =
     }
   });
 });
+
+test('status exits with 1 while a standby has another database path in its environment', async t => {
+  const machines = [await Machine.create(t), await Machine.create(t)] as const;
+  const options = ['--join', machines.map(({ address }) => address).join(), '--replicate', 'app.db'];
+  const script = `new (require('node:sqlite').DatabaseSync)('app.db'); console.log('ready'); ${IDLE}`;
+  for (const machine of machines) {
+    machine.env = { DATABASE_PATH: 'app.db' };
+    machine.start(['-e', script], options);
+  }
+  await until(() => machines.some(({ supervisor }) => supervisor.stdout !== ''), 'the start', START_MS);
+  const [active, standby] = machines[0].supervisor.stdout === '' ? [machines[1], machines[0]] : machines;
+  await standby.kill();
+  standby.env = { DATABASE_PATH: 'other.db' };
+  standby.start(['-e', script], options);
+  const command = (...args: string[]): ReturnType<typeof run> =>
+    run(t, process.execPath, [MAIN, ...args, '-s', active.address]);
+  await active.shows(new RegExp(`${standby.address}: these variables point to replicated data.*: DATABASE_PATH`));
+  assert.equal((await command('status')).code, 1);
+  // The application ignores the variable, which only a start can show.
+  await until(async () => (await command('move', standby.address)).code === 0, 'the move', START_MS);
+  await active.shows(/^(?![^]*DATABASE_PATH)/);
+});

@@ -19,6 +19,8 @@ export class Machine {
   readonly directory: string;
   readonly address: string;
   supervisor!: Child;
+  /** More variables for the next start. */
+  env: NodeJS.ProcessEnv = {};
   readonly #t: TestContext;
 
   static async create(t: TestContext): Promise<Machine> {
@@ -46,7 +48,8 @@ export class Machine {
 
   start(command: readonly string[], options: readonly string[] = GLOBS): Child {
     const args = [MAIN, 'run', '--address', this.address, ...options, '--', process.execPath, ...command];
-    return (this.supervisor = new Child(this.#t, process.execPath, args, { cwd: this.directory }));
+    const env = { ...process.env, ...this.env };
+    return (this.supervisor = new Child(this.#t, process.execPath, args, { cwd: this.directory, env }));
   }
 
   /** Resolves when the application has run a script, after which it stays alive. */

@@ -1,0 +1,57 @@
+import assert from 'node:assert/strict';
+import fs from 'node:fs';
+import { test } from 'node:test';
+import { temporaryDirectory } from '../../../test/support/temporary.ts';
+import { FileGlobs, parseGlobs } from './files/globs.ts';
+import { ReplicatedFiles } from './patterns.ts';
+import { Setup } from './setup.ts';
+
+test('compares the variables that point to replicated paths', async t => {
+  const directory = fs.realpathSync(temporaryDirectory(t));
+  fs.symlinkSync(`${directory}/data`, `${directory}/link`);
+  const files = new ReplicatedFiles([`${directory}/data/*.db`, 'db/app.sqlite']);
+  const globs = new FileGlobs(parseGlobs([`${directory}/keys/**`], [], []), files);
+  const setupOf = (env: NodeJS.ProcessEnv): Setup => new Setup({ files, globs, command: [], directory, env });
+  const machinesWith = (env: NodeJS.ProcessEnv): Parameters<Setup['concerns']>[0] => [
+    { address: 'a:1', state: 'running', setup: setupOf(env).report },
+  ];
+  const database = `${directory}/data/a.db`;
+
+  for (const [name, active, standby, expected] of [
+    ['DB', database, `${directory}/old/a.db`, 'problem'],
+    ['DB', database, `${directory}/data/b.db`, 'problem'],
+    ['DB', `file:${database}?mode=rwc`, 'file:./dev.db', 'problem'],
+    ['DB', `sqlite://${database}`, 'postgres://db/app', 'problem'],
+    ['DATA_DIR', 'db', 'other', 'problem'],
+    ['STATE', directory, '/nonexistent', 'problem'],
+    ['KEYS', `${directory}/keys`, `${directory}/data`, 'problem'],
+    ['KEY', `${directory}/keys/a.pem`, '/etc/a.pem', 'problem'],
+    ['DB', database, undefined, 'warning'],
+    ['DB', database, `file:${directory}/link/a.db`, undefined],
+    ['DATA_DIR', 'db', `${process.cwd()}/db/`, undefined],
+    ['HOSTNAME', 'db', 'db2', undefined],
+    ['HOME', process.cwd(), '/nonexistent', undefined],
+    ['OLDPWD', directory, '/nonexistent', undefined],
+    ['LOG', `${directory}/a.log`, '/nonexistent/b.log', undefined],
+  ] as const) {
+    const concerns = setupOf({ [name]: standby }).concerns(machinesWith({ [name]: active }));
+    assert.equal(concerns[0]?.severity, expected, `${name}: ${active} and ${standby}`);
+  }
+
+  await t.test('accepts a value with which the application has run, also after a restart', () => {
+    const machines = machinesWith({ DB: database });
+    const setup = setupOf({ DB: '/unused' });
+    setup.setVerified(true);
+    assert.deepEqual(setup.concerns(machines), []);
+    assert.deepEqual(setupOf({ DB: '/unused' }).concerns(machines), []);
+    assert.equal(setupOf({ DB: '/other' }).concerns(machines).length, 1);
+  });
+
+  await t.test('ignores a machine of version 0.8.0, and one that has not run the application', () => {
+    const { variables: _, ...older } = setupOf({ DB: database }).report;
+    const setup = setupOf({ DB: '/other' });
+    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'running', setup: older }]), []);
+    const unproven = { ...setupOf({ DB: database }).report, isVerified: false };
+    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'standby', setup: unproven }]), []);
+  });
+});
