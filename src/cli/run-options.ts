@@ -44,7 +44,7 @@ export const RUN_OPTIONS: OptionTable<
 type RunValues = Values<typeof RUN_OPTIONS>;
 type ApplicationOptions = Omit<
   MachineOptions,
-  'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting'
+  'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting' | 'review'
 >;
 
 /** `address` is that of the node. Throws UsageError. */

@@ -87,7 +87,7 @@ export async function run(args: string[]): Promise<number> {
     ...{ host, logger, command, env, times },
     files: files?.digest,
     setup: () => files?.setup.report ?? NO_SETUP,
-    review: machines => files?.setup.concerns(machines) ?? [],
+    review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
     instancesDirectory: path.join(options.directory, 'instances'),
     isWaiting: () => files?.isWaiting === true,
   });

@@ -24,7 +24,7 @@ export interface MachineOptions extends Pick<
   /** Contains the directory of each instance. */
   readonly instancesDirectory: string;
   /** Compares this machine with the others. */
-  readonly review: (machines: readonly MachineStatus[]) => readonly Concern[];
+  readonly review: (machines: readonly MachineStatus[], isRunning: boolean) => readonly Concern[];
   /** Whether the machine is still waiting for the first import. */
   readonly isWaiting: () => boolean;
   /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
@@ -141,7 +141,7 @@ export class Machine {
       },
       changed: () => {
         routes?.update(supervisor.state, supervisor.lease, host.clock.monotonicMs());
-        this.report('setup', options.review(supervisor.lease?.machines ?? []));
+        this.report('setup', options.review(supervisor.lease?.machines ?? [], supervisor.state === 'running'));
       },
     }));
     const exit = await supervisor.finished;

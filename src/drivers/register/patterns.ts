@@ -191,6 +191,11 @@ export class ReplicatedFiles {
       : databaseIn(pattern, file);
   }
 
+  /** The path must be canonical. Unlike `find`, this never throws. */
+  isReplicated(file: string): boolean {
+    return this.#nameOf(file) !== undefined;
+  }
+
   #isLocal(file: string): boolean {
     return this.#local.some(pattern => databaseIn(pattern, file) !== undefined);
   }

@@ -9,7 +9,9 @@ import { Setup } from './setup.ts';
 test('compares the variables that point to replicated paths', async t => {
   const directory = fs.realpathSync(temporaryDirectory(t));
   fs.symlinkSync(`${directory}/data`, `${directory}/link`);
-  const files = new ReplicatedFiles([`${directory}/data/*.db`, 'db/app.sqlite']);
+  const files = new ReplicatedFiles([`${directory}/data/*.db`, 'db/app.sqlite'], process.cwd(), [
+    `${directory}/data/cache.db`,
+  ]);
   const globs = new FileGlobs(parseGlobs([`${directory}/keys/**`], [], []), files);
   const setupOf = (env: NodeJS.ProcessEnv): Setup => new Setup({ files, globs, command: [], directory, env });
   const machinesWith = (env: NodeJS.ProcessEnv): Parameters<Setup['concerns']>[0] => [
@@ -19,13 +21,16 @@ test('compares the variables that point to replicated paths', async t => {
 
   for (const [name, active, standby, expected] of [
     ['DB', database, `${directory}/old/a.db`, 'problem'],
-    ['DB', database, `${directory}/data/b.db`, 'problem'],
+    ['DB', database, `${directory}/data/b.db`, undefined],
     ['DB', `file:${database}?mode=rwc`, 'file:./dev.db', 'problem'],
     ['DB', `sqlite://${database}`, 'postgres://db/app', 'problem'],
     ['DATA_DIR', 'db', 'other', 'problem'],
-    ['STATE', directory, '/nonexistent', 'problem'],
-    ['KEYS', `${directory}/keys`, `${directory}/data`, 'problem'],
-    ['KEY', `${directory}/keys/a.pem`, '/etc/a.pem', 'problem'],
+    ['APP_DATA', directory, '/nonexistent', 'problem'],
+    ['HOME', directory, '/nonexistent', 'warning'],
+    ['LOG_DIR', `${directory}/data`, '/nonexistent', 'warning'],
+    ['CACHE_DB', `${directory}/data/cache.db`, '/nonexistent/cache.db', undefined],
+    ['DATA_DIR', directory, `${directory}/data`, undefined],
+    ['KEY', `${directory}/keys/a.pem`, '/nonexistent/a.pem', 'warning'],
     ['DB', database, undefined, 'warning'],
     ['DB', database, `file:${directory}/link/a.db`, undefined],
     ['DATA_DIR', 'db', `${process.cwd()}/db/`, undefined],
@@ -34,7 +39,7 @@ test('compares the variables that point to replicated paths', async t => {
     ['OLDPWD', directory, '/nonexistent', undefined],
     ['LOG', `${directory}/a.log`, '/nonexistent/b.log', undefined],
   ] as const) {
-    const concerns = setupOf({ [name]: standby }).concerns(machinesWith({ [name]: active }));
+    const concerns = setupOf({ [name]: standby }).concerns(machinesWith({ [name]: active }), false);
     assert.equal(concerns[0]?.severity, expected, `${name}: ${active} and ${standby}`);
   }
 
@@ -42,16 +47,31 @@ test('compares the variables that point to replicated paths', async t => {
     const machines = machinesWith({ DB: database });
     const setup = setupOf({ DB: '/unused' });
     setup.setVerified(true);
-    assert.deepEqual(setup.concerns(machines), []);
-    assert.deepEqual(setupOf({ DB: '/unused' }).concerns(machines), []);
-    assert.equal(setupOf({ DB: '/other' }).concerns(machines).length, 1);
+    assert.deepEqual(setup.concerns(machines, false), []);
+    assert.deepEqual(setupOf({ DB: '/unused' }).concerns(machines, false), []);
+    assert.equal(setupOf({ DB: '/other' }).concerns(machines, false)[0]?.severity, 'problem');
+  });
+
+  await t.test('only warns about a standby that version 0.8.0 has verified', () => {
+    fs.rmSync(`${directory}/verified-setup-variables`);
+    assert.equal(setupOf({ DB: '/other' }).concerns(machinesWith({ DB: database }), false)[0]?.severity, 'warning');
+  });
+
+  await t.test('reports nothing on the machine that runs the application', () => {
+    assert.deepEqual(setupOf({ DB: '/other' }).concerns(machinesWith({ DB: database }), true), []);
+  });
+
+  await t.test('publishes nothing that depends on a secret part of a value', () => {
+    const reportOf = (secret: string): unknown =>
+      setupOf({ A: `file:${database}?key=${secret}`, B: `${directory}/data/${secret}.db`, C: secret }).report;
+    assert.deepEqual(reportOf('one.secret'), reportOf('another.secret'));
   });
 
   await t.test('ignores a machine of version 0.8.0, and one that has not run the application', () => {
     const { variables: _, ...older } = setupOf({ DB: database }).report;
     const setup = setupOf({ DB: '/other' });
-    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'running', setup: older }]), []);
+    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'running', setup: older }], false), []);
     const unproven = { ...setupOf({ DB: database }).report, isVerified: false };
-    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'standby', setup: unproven }]), []);
+    assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'standby', setup: unproven }], false), []);
   });
 });

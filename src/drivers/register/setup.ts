@@ -9,6 +9,11 @@ import { canonical, LABEL, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
+/** HOME or LOG_DIR can lead to replicated data by chance, but a variable with such a name rarely does. */
+const DATA_VARIABLES = /(?:^|_)(?:DATA|DATABASE|DB|SQLITE)(?:DIR|PATH)?(?:_|$)/i;
+/** The target of a variable that names a file of `--replicate-files`, or a directory above a replicated path. */
+const OTHER_DATA = 'other';
+
 const digestOf = (value: unknown): string => hashOf(JSON.stringify(value)).slice(0, 16);
 
 /** The setup of a machine that replicates nothing. */
@@ -23,17 +28,15 @@ export interface SetupOptions {
   readonly env: NodeJS.ProcessEnv;
 }
 
-/** Returns a digest of the replicated data that a variable points to, which is the same on every machine. */
-function targetOf(name: string, { files, globs, env }: SetupOptions): string | undefined {
+/** Identifies the replicated data that a variable points to. It is public, so it must reveal nothing else of the value. */
+function pointedTo(name: string, { files, globs, env }: SetupOptions): string | undefined {
   const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
   // A word such as a host name may happen to be the name of a directory.
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
   const file = canonical(path.resolve(value));
+  if (files.isReplicated(file)) return digestOf(files.entryOf(file));
   const roots = [...files.paths.map(text => canonical(text.replace(LABEL, '$2'))), ...(globs?.roots ?? [])];
-  const inside = roots.flatMap((root, i) => (isWithin(root, file) ? i : []));
-  const entry = files.entryOf(file);
-  if (entry !== undefined) return digestOf([entry, entry.includes('*') && path.basename(file)]);
-  return inside.length > 0 ? digestOf(inside) : globs?.nameOf(file, false) && digestOf('file');
+  return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA : undefined;
 }
 
 export class Setup {
@@ -42,10 +45,13 @@ export class Setup {
   /** What the file contains if the application has used this setup. */
   readonly #digest: string;
   readonly #env: NodeJS.ProcessEnv;
-  /** By variable: see `targetOf`. */
+  /** By variable: see `pointedTo`. */
   readonly #targets = new Map<string, string | undefined>();
-  /** Digests of the variables that differ from another machine's, and with which the application has run here. */
-  #accepted: string;
+  /**
+   * Digests of the variables that differ from another machine's, and with which the application has run here.
+   * Undefined until it has run under a supervisor that compares variables.
+   */
+  #accepted: string | undefined;
   /** Whether the application has used the replicated paths with the environment of this process. */
   #isProven = false;
 
@@ -61,10 +67,10 @@ export class Setup {
     );
     this.#file = path.join(directory, 'verified-setup');
     this.#digest = digestOf([cwd, paths, command]);
-    this.#accepted = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8')) ?? '';
+    this.#accepted = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
-        this.#targets.set(name, targetOf(name, options));
+        this.#targets.set(name, pointedTo(name, options));
     // Many variables name the working directory or one of its parents.
     const pointers = [...this.#targets].filter(
       ([name, target]) => target && !isWithin(cwd, canonical(path.resolve(env[name]!))),
@@ -83,7 +89,7 @@ export class Setup {
   }
 
   /** Compares this machine's variables with those of the machines that have run the application. */
-  concerns(machines: readonly MachineStatus[]): Concern[] {
+  concerns(machines: readonly MachineStatus[], isRunning: boolean): Concern[] {
     const env = this.#env;
     const known = machines.filter(
       ({ state, setup }) => setup?.databases === this.#report.databases && (state === 'running' || setup.isVerified),
@@ -93,17 +99,23 @@ export class Setup {
     const names = [...new Set(pointers.map(([name]) => name!))].filter(
       name =>
         !pointers.some(([other, target]) => other === name && target === this.#targets.get(name)) &&
-        !this.#accepted.includes(keyOf(name)),
+        !this.#accepted?.includes(keyOf(name)),
     );
-    if (names.length === 0) return [];
-    if (this.#isProven) {
-      this.#accepted += names.map(name => `${keyOf(name)}\n`).join('');
+    if (this.#isProven && (names.length > 0 || this.#accepted === undefined)) {
+      this.#accepted = (this.#accepted ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
       store(`${this.#file}-variables`, this.#accepted);
-      return [];
     }
-    const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once with "dqlite-node move"`;
+    // A running instance shows which files it opens.
+    if (names.length === 0 || this.#isProven || isRunning) return [];
+    const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once: declare any local databases with --local, and run "dqlite-node move"`;
     // Without the variable, the application may get the same path from its settings.
-    return [{ severity: names.some(name => env[name]) ? 'problem' : 'warning', message }];
+    const isLikely = pointers.some(
+      ([name = '', target]) =>
+        names.includes(name) && env[name] && (target !== OTHER_DATA || DATA_VARIABLES.test(name)),
+    );
+    // An older supervisor may have verified these very values.
+    const mayBeVerified = this.#report.isVerified && this.#accepted === undefined;
+    return [{ severity: isLikely && !mayBeVerified ? 'problem' : 'warning', message }];
   }
 
   /** Records what an instance on this machine has shown. */

@@ -39,7 +39,7 @@ export interface MachineSetup {
   readonly command: readonly string[];
   /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
   readonly isVerified: boolean;
-  /** The environment variables that point to replicated data, as `NAME=digest`. Missing before version 0.9.0. */
+  /** The environment variables that point to replicated data, as `NAME=target`. Missing before version 0.9.0. */
   readonly variables?: readonly string[] | undefined;
 }
 
