@@ -83,8 +83,7 @@ export async function run(args: string[]): Promise<number> {
   if (files === undefined)
     logger.warn({}, "without --replicate, only databases of dqlite-node's own drivers are replicated");
   const machine = new Machine({
-    ...application,
-    ...{ host, logger, command, env, times },
+    ...{ ...application, host, logger, command, env, times },
     files: files?.digest,
     setup: () => files?.setup.report ?? NO_SETUP,
     review: (machines, isRunning) => files?.setup.concerns(machines, isRunning) ?? [],
