@@ -177,10 +177,13 @@ export class PublishedFile {
     const { record } = this;
     const directory = path.dirname(this.#file);
     fs.mkdirSync(directory, { recursive: true });
+    const requireKnown = (): void => {
+      if (record.state === 'unknown') throw this.#changed(false);
+    };
     const replace = (temporary: string, copy: Copy): void => {
       // A process that began later may have finished first.
       if (this.includes(token)) return;
-      if (record.state === 'unknown') throw this.#changed(false);
+      requireKnown();
       const previous = record.read();
       const present = isStub(this.#file) ? undefined : fs.statSync(this.#file, { throwIfNoEntry: false });
       const mode = present?.mode ?? record.mode;
@@ -188,6 +191,8 @@ export class PublishedFile {
       const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
       record.markFormerPath();
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
+      // Writing the record waits for the disk, and another program may have written the file meanwhile.
+      requireKnown();
       fs.renameSync(temporary, this.#file);
       syncDirectory(directory);
       record.write({ token, atMs, copies: [copy] });

@@ -355,7 +355,14 @@ export class FilePublisher {
       await this.#followDeletions();
       return this.#entries.get(entry.database) !== entry;
     };
-    if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
+    try {
+      if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
+    } catch (error) {
+      if (!(error instanceof FileChanged)) throw error;
+      // Only the file's time may have changed during the export.
+      await file.verify(this.#catalog);
+      await file.publish(token, atMs, isDeleted);
+    }
     entry.version = version;
   }
 

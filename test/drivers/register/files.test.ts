@@ -5,6 +5,9 @@ import { spawnSync } from 'node:child_process';
 import fs from 'node:fs';
 import { test } from 'node:test';
 import { exportDatabase } from '../../../src/recovery/index.ts';
+import { CopyRecord, type Published } from '../../../src/drivers/register/copy-record.ts';
+import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
+import { FilePublisher } from '../../../src/drivers/register/publisher.ts';
 import { connect } from '../../../src/client/index.ts';
 import { nodeHost } from '../../../src/base/host/index.ts';
 import { serve } from '../../support/cluster/serve.ts';
@@ -140,4 +143,35 @@ test('a copy fails instead of hanging when the leader freezes', async t => {
   const copy = exportDatabase({ ...target, stallMs: 1000, onProgress: () => child.signal('SIGSTOP') });
   await assert.rejects(copy, /stopped sending the database "app\.db"/).finally(() => child.signal('SIGCONT'));
   assert.deepEqual(fs.readdirSync(directory), ['node']);
+});
+
+test('replacing a copy tolerates a concurrent touch, and keeps a concurrent write', async t => {
+  const [address, directory] = [await freeAddress(), fs.realpathSync(temporaryDirectory(t))];
+  const [node, file] = [{ address, directory: `${directory}/node` }, `${directory}/app.db`];
+  await serve(t, node);
+  await using client = await connect({ servers: [address], database: 'app.db' });
+  await client.exec('CREATE TABLE t (a)');
+  const publisher = await FilePublisher.open({
+    ...{ node, files: new ReplicatedFiles([file]), maxAgeMs: 1000, report: () => {}, onChanged: () => {} },
+    connect: database => connect({ servers: [address], database }),
+  });
+  const refreshDuring = async (interfere: () => void): Promise<void> => {
+    await client.exec('INSERT INTO t VALUES (1)');
+    const write = t.mock.method(CopyRecord.prototype, 'write', function (this: CopyRecord, published: Published) {
+      write.mock.restore();
+      this.write(published);
+      interfere();
+    });
+    await publisher.refresh();
+  };
+  try {
+    await publisher.refreshFile({ database: 'app.db', file });
+    await refreshDuring(() => fs.utimesSync(file, 1, 1));
+    assert.deepEqual(valuesIn(file), [1]);
+    const overwrite = (): void => fs.writeFileSync(file, fileWith('stray'));
+    await assert.rejects(refreshDuring(overwrite), { name: 'FileChanged' });
+    assert.deepEqual(valuesIn(file), ['stray']);
+  } finally {
+    await publisher.close();
+  }
 });
