@@ -64,6 +64,10 @@ test('imports a template, keeps the file current for the application, and stops 
     await fs.promises.cp('data', 'three', { recursive: true });
     assert.equal(fs.statSync('data/app.db').ino, fs.statSync('data/app.db').ino);
     assert.throws(() => fs.unlinkSync('data/app.db'), { code: 'EROFS' });
+    fs.utimesSync('data/app.db', 5, 5);
+    assert.throws(() => fs.unlinkSync('data/app.db'), { code: 'EROFS' });
+    await fs.promises.utimes('data/app.db', 6, 6);
+    assert.throws(() => fs.writeFileSync('data/app.db', ''), { code: 'EROFS' });
     assert.throws(() => fs.renameSync('data', 'old'), { code: 'EROFS' });
     assert.throws(() => fs.rmSync('data', { recursive: true }), { code: 'EROFS' });
     fs.mkdirSync('data/uploads');

@@ -34,6 +34,7 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   truncate: ['change'],
   writeFile: ['change'],
   appendFile: ['change'],
+  utimes: [],
 };
 
 const ON_DIRECTORIES: ReadonlySet<Use> = new Set(['tree', 'remove', 'merge']);
@@ -267,6 +268,12 @@ function guardedClose(keeper: Keeper, original: FileFunction, style: Style): Fil
   });
 }
 
+/** Returns the file if the path has our copy. */
+function copyAt(keeper: Keeper, given: string | undefined): ReplicatedFile | undefined {
+  const one = given && keeper.files.mayMatch(given) ? keeper.inside(() => keeper.files.find(given)) : undefined;
+  return one && keeper.stateOf(one) === 'ours' ? one : undefined;
+}
+
 /** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
 function guarded(keeper: Keeper, name: string, original: FileFunction, style: Style): FileFunction {
   return new Proxy(original, {
@@ -276,7 +283,9 @@ function guarded(keeper: Keeper, name: string, original: FileFunction, style: St
       if (keeper.isInside || (isInvalid && ['unlink', 'rm', 'rmdir'].includes(name)))
         return Reflect.apply(target, self, values);
       let isReplicated = false;
+      let touched: ReplicatedFile | undefined;
       try {
+        if (name === 'utimes') touched = copyAt(keeper, pathOf(values[0]));
         if (name === 'cp') guardFilter(keeper, values);
         for (const [i, use] of USES[name]!.entries()) {
           const file = pathOf(values[i]);
@@ -294,6 +303,8 @@ function guarded(keeper: Keeper, name: string, original: FileFunction, style: St
       // Some functions call others, which need not update the file again.
       const apply = (): unknown => Reflect.apply(target, self, values);
       const call = (): unknown => (isReplicated && name !== 'cp' ? keeper.inside(apply) : apply());
+      // With its new time, the copy looks like a foreign file, which the application may delete.
+      if (touched !== undefined) return followed(style, values, call, () => keeper.recheck([touched]));
       const file = isReplicated && keeper.mayDelete ? writtenBy(name, values) : undefined;
       if (file === undefined) return call();
       const done = (result: unknown): void =>

@@ -164,7 +164,12 @@ export class Keeper {
    * backup: that stops the application, or imports the file if the database was deleted.
    */
   afterChild(): void {
-    for (const one of this.#recent.values()) {
+    this.recheck(this.#recent.values());
+  }
+
+  /** Verifies those of the files that do not look like our copies. */
+  recheck(files: Iterable<ReplicatedFile>): void {
+    for (const one of files) {
       try {
         if (this.stateOf(one) === 'unknown') this.#call('prepare', one, false);
       } catch (error) {
