@@ -24,7 +24,14 @@ import {
 import type { Node } from '../node/index.ts';
 import type { Values } from './options.ts';
 import type { RUN_OPTIONS } from './run-options.ts';
-import { addressText, probe, type Endpoint, type Machine, type Oversight, type Start } from './supervisor/index.ts';
+import {
+  addressText,
+  probe,
+  type Endpoint,
+  type Machine,
+  type Oversight,
+  type InstanceStart,
+} from './supervisor/index.ts';
 import { durationOption } from './units.ts';
 import { UsageError } from './usage.ts';
 
@@ -72,7 +79,7 @@ const storeOptionsOf = (
 });
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
-export async function prepareWithoutFiles(context: PlainContext, { epoch, signal }: Start): Promise<undefined> {
+export async function prepareWithoutFiles(context: PlainContext, { epoch, signal }: InstanceStart): Promise<undefined> {
   await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
 
@@ -173,7 +180,7 @@ export class RunFiles {
   }
 
   /** Runs before each start of the application. */
-  async prepare(start: Start): Promise<Oversight> {
+  async prepare(start: InstanceStart): Promise<Oversight> {
     const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);

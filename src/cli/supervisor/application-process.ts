@@ -13,7 +13,7 @@ import type { Exit, Instance } from './supervisor.ts';
 import { killInstance, processesOf, send } from './survivors.ts';
 
 /** What the supervisor knows about one start. */
-export interface Start {
+export interface InstanceStart {
   /** An empty directory that is removed after the instance. Its processes find it in DQLITE_INSTANCE. */
   readonly directory: string;
   /** Undefined if the application runs on every machine. */
@@ -46,7 +46,7 @@ export interface ProcessOptions {
   readonly guard: Guard;
   readonly logger: Logger;
   /** Runs before the command. If it rejects, the start has failed. */
-  readonly prepare: (start: Start) => Promise<Oversight | undefined>;
+  readonly prepare: (start: InstanceStart) => Promise<Oversight | undefined>;
 }
 
 const POLL_MS = 20;
@@ -129,7 +129,7 @@ export class ApplicationProcess implements Instance {
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
-    const start: Start = {
+    const start: InstanceStart = {
       directory,
       epoch: env['DQLITE_EPOCH'],
       signal: this.#ending.signal,

@@ -10,7 +10,7 @@ import { MAX_FILE_BYTES } from '../../../src/drivers/register/files/disk.ts';
 import { importStep, retireOtherGlobs } from '../../../src/drivers/register/files/first-import.ts';
 import { FileGlobs, parseGlobs } from '../../../src/drivers/register/files/globs.ts';
 import { createTables, FileStore } from '../../../src/drivers/register/files/store.ts';
-import { Uploader, type Change } from '../../../src/drivers/register/files/uploader.ts';
+import { Uploader, type FileChange } from '../../../src/drivers/register/files/uploader.ts';
 import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
 import { serve } from '../../support/cluster/serve.ts';
 import { freePort } from '../../support/ports.ts';
@@ -45,7 +45,7 @@ class Disk {
     return new CoverageRecord(this.nodeDirectory, NO_DATABASES);
   }
 
-  rename(from: string, to: string): Change {
+  rename(from: string, to: string): FileChange {
     fs.renameSync(this.at(from), this.at(to));
     return { kind: 'tree', paths: [this.at(from), this.at(to)] };
   }

@@ -19,7 +19,7 @@ import { importStep, retireOtherGlobs, type ImportOptions } from './first-import
 import type { FileGlobs, GlobSettings } from './globs.ts';
 import { FileSession, flawConcerns } from './session.ts';
 import { databaseOf } from './store.ts';
-import type { Change, Hold } from './uploader.ts';
+import type { FileChange, Hold } from './uploader.ts';
 
 /** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
 const STANDBY_MS = 5000;
@@ -38,7 +38,7 @@ export interface ServiceSettings extends GlobSettings {
 }
 
 /** `begin` announces a change. `commit` completes one, and `begun` is the id of its `begin`. */
-export interface Message extends Change {
+export interface Message extends FileChange {
   readonly id: number;
   readonly step: 'begin' | 'commit';
   readonly begun?: number | undefined;

@@ -30,7 +30,7 @@ const OVERWRITE_MS = 250;
 const MAX_SCANS = 3;
 
 /** What a call of the application does to its paths. */
-export interface Change {
+export interface FileChange {
   readonly paths: readonly string[];
   /**
    * - `entry`: a call changes it in one step.
@@ -43,7 +43,7 @@ export interface Change {
 }
 
 /** A change that has begun. */
-export interface Hold extends Change {
+export interface Hold extends FileChange {
   readonly startMs: number;
 }
 
@@ -64,7 +64,7 @@ interface Outcome {
 /** Runs work on the store, and repeats it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
 
-const covers = ({ paths, kind }: Change, file: string): boolean =>
+const covers = ({ paths, kind }: FileChange, file: string): boolean =>
   paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
 
 export class Uploader {
@@ -97,7 +97,7 @@ export class Uploader {
   }
 
   /** Must be called before a change, so that the scan does not commit half of it. */
-  hold(change: Change): Hold {
+  hold(change: FileChange): Hold {
     const hold = { ...change, startMs: performance.now() };
     if (change.kind !== 'open') this.#holds.add(hold);
     return hold;
@@ -115,11 +115,11 @@ export class Uploader {
   }
 
   /** Resolves when the cluster has what is at the paths now, or something newer. */
-  commit(change: Change, hold?: Hold): Promise<void> {
+  commit(change: FileChange, hold?: Hold): Promise<void> {
     return this.#request(change, hold?.startMs ?? Infinity, false);
   }
 
-  #request(change: Change, startMs: number, isScan: boolean): Promise<void> {
+  #request(change: FileChange, startMs: number, isScan: boolean): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#queue.push({ ...change, startMs, isScan, resolve, reject });
       if (!this.#isBusy) void this.#drain();
@@ -250,7 +250,7 @@ export class Uploader {
   }
 
   /** Adds the paths that a change at `top` can affect. */
-  async #expand(store: FileStore, top: string, kind: Change['kind'], paths: Set<string>): Promise<void> {
+  async #expand(store: FileStore, top: string, kind: FileChange['kind'], paths: Set<string>): Promise<void> {
     const globs = this.#globs;
     const isStored = (directory: string): boolean => store.entries.get(globs.nameOf(directory, true)!)?.hash === null;
     paths.add(top);

@@ -7,7 +7,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { FileGlobs } from '../files/globs.ts';
 import type { Reply, ServiceSettings } from '../files/service.ts';
-import type { Change } from '../files/uploader.ts';
+import type { FileChange } from '../files/uploader.ts';
 import { canonical } from '../patterns.ts';
 import { CommitLink } from './commit-link.ts';
 import { pathOf, truncates } from './file-guard.ts';
@@ -19,7 +19,7 @@ type Style = 'sync' | 'callback' | 'promise';
 type FileFunction = (...values: unknown[]) => unknown;
 
 /** The kind of each function's change, and the arguments that it changes. */
-const CHANGES: Readonly<Record<string, readonly [Change['kind'], ...Argument[]]>> = {
+const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...Argument[]]>> = {
   writeFile: ['content', 'target'],
   appendFile: ['content', 'target'],
   copyFile: ['content', undefined, 'target'],
@@ -44,7 +44,7 @@ const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes'
 /** What happens around one call. */
 interface Plan {
   /** Committed after the call, even if it fails, because it may have done a part of its work. */
-  readonly change?: Change | undefined;
+  readonly change?: FileChange | undefined;
   /** The id of the message that has announced the change. */
   readonly begun?: number | undefined;
   /** Called with the result of a successful call. Returns false if there is nothing to commit yet. */
@@ -83,7 +83,7 @@ function descriptorOf(value: unknown): number | undefined {
   return typeof descriptor === 'number' ? descriptor : undefined;
 }
 
-function errorOf({ error }: Reply, name: string, { paths }: Change): Error | undefined {
+function errorOf({ error }: Reply, name: string, { paths }: FileChange): Error | undefined {
   const message = `${error?.code}: ${name} cannot replicate ${paths.join(' and ')}: ${error?.message}`;
   return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
 }
@@ -166,19 +166,19 @@ class Commits {
     return fs.readlinkSync(`/proc/self/fd/${descriptor}`).replace(/ \(deleted\)$/, '');
   }
 
-  #affected(kind: Change['kind'], files: readonly (string | undefined)[]): Change | undefined {
+  #affected(kind: FileChange['kind'], files: readonly (string | undefined)[]): FileChange | undefined {
     const paths = files.filter((file): file is string => file !== undefined && this.#globs.isAffectedBy(file));
     return paths.length === 0 ? undefined : { kind, paths };
   }
 
   /** Throws if this machine must not change the files. */
-  #begin(name: string, change: Change): number {
+  #begin(name: string, change: FileChange): number {
     const reply = this.#linked.call({ ...change, step: 'begin' });
     if (reply.error !== undefined) throw errorOf(reply, name, change)!;
     return reply.id;
   }
 
-  #change(name: string, kind: Change['kind'], files: readonly (string | undefined)[]): Plan | undefined {
+  #change(name: string, kind: FileChange['kind'], files: readonly (string | undefined)[]): Plan | undefined {
     const change = this.#affected(kind, files);
     return change && { change, begun: this.#begin(name, change) };
   }
