@@ -27,10 +27,10 @@ const spill = (route: string, threadOf?: string): ExecutionPath =>
 export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a shared connection': path('inline', 'core/engine/session/shared-read', 'streamRead'),
   'read on a dedicated connection': path('inline', 'core/engine/session/statement-step', 'stream'),
-  'read in an optimistic transaction': path('optimistic', 'core/engine/session/concurrent-transaction', '#execute'),
+  'read in an optimistic transaction': path('optimistic', 'core/engine/session/optimistic-transaction', '#execute'),
   'read on a runner': path('runners', 'core/engine/runners/read-program', '#start'),
   'read in a transaction, on a runner': path('runners', 'core/engine/session/transaction-read', 'run'),
-  'read in the thread of a client': path('local-reads', 'core/engine/runners/local-reader', '#run'),
+  'read in the thread of a client': path('local-reads', 'core/engine/runners/in-process-reader', '#run'),
   'read in the thread of the synchronous driver': path('sync', 'drivers/sync/replicated/local-connection', 'rows'),
   'read on a mirror': path('sync-mirror', 'drivers/sync/thread/mirror', '#applyUpdate'),
   'read on a partial mirror': path('sync-partial-mirror', 'drivers/sync/thread/mirror-pages', '#fetch'),
@@ -98,12 +98,12 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   ),
   'optimistic transaction, replayed in a group': path(
     'optimistic',
-    'core/engine/session/concurrent-transaction',
+    'core/engine/session/optimistic-transaction',
     'runInGroup',
   ),
   'optimistic transaction, replayed alone': path(
     'optimistic',
-    'core/engine/session/concurrent-transaction',
+    'core/engine/session/optimistic-transaction',
     'takeOver',
   ),
   'transaction that ships pages': path('sync', 'core/engine/session/shipped-pages', 'shipPages'),
@@ -139,6 +139,6 @@ export const SHARED: readonly string[] = [
   'core/engine/database/database',
   'core/engine/database/write-group',
   'core/engine/rows/bind',
-  'core/engine/session/lent-pages',
+  'core/engine/session/runner-pages',
   'drivers/sync/replicated/local-statements',
 ];
