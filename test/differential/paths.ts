@@ -29,13 +29,13 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'read on a dedicated connection': path('inline', 'core/engine/session/statement-step', 'stream'),
   'read in an optimistic transaction': path('optimistic', 'core/engine/session/optimistic-transaction', '#execute'),
   'read on a runner': path('runners', 'core/engine/runners/read-program', '#start'),
-  'read in a transaction, on a runner': path('runners', 'core/engine/session/transaction-read', 'run'),
+  'read in a transaction, on a runner': path('runners', 'core/engine/session/statement-step', 'run'),
   'read in the thread of a client': path('local-reads', 'core/engine/runners/in-process-reader', '#run'),
   'read in the thread of the synchronous driver': path('sync', 'drivers/sync/replicated/local-connection', 'rows'),
   'read on a mirror': path('sync-mirror', 'drivers/sync/thread/mirror', '#applyUpdate'),
   'read on a partial mirror': path('sync-partial-mirror', 'drivers/sync/thread/mirror-pages', '#fetch'),
   'read that is stopped and moves to a runner': path('handover', 'core/engine/runners/read-program', '#start'),
-  'live query': path('live', 'core/engine/live/run', 'runHere'),
+  'live query': path('live', 'core/engine/live/run', 'runLocally'),
   'live query on a runner': path('live', 'core/engine/live/run', 'runRemotely'),
   'read over HTTP, on a runner': path('http-runners', 'core/engine/runners/read-program', '#start'),
 
@@ -53,7 +53,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),
   'lazy transaction': path('lazy', 'core/server/dispatcher', '#beginAndExecute'),
-  'early answer': path('early-answers', 'core/engine/session/response', 'answerEarly'),
+  'early answer': path('early-answers', 'core/engine/session/response', 'respondEarly'),
   'read of a lock holder on an uncommitted version': path(
     'early-answers',
     'core/engine/session/statement-step',
@@ -61,11 +61,11 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   ),
   'write on a shadow connection': path('early-answers', 'core/engine/database/shadow', 'write'),
   'read at the lock barrier': path('early-answers', 'core/engine/session/shared-read', 'readBeforeBarrier'),
-  'transaction in one text': path('one-text', 'core/engine/session/text-transaction', 'mayMove'),
+  'transaction in one text': path('one-text', 'core/engine/session/moved-write', 'ScriptTransaction'),
   'transaction in one text, on a runner': path('one-text-runners', 'core/engine/runners/write-program', 'needsClient'),
   'transaction in one text that is stopped and moves': path(
     'one-text-handover',
-    'core/engine/session/text-transaction',
+    'core/engine/session/moved-write',
     'rollBack',
   ),
   'transaction on a runner': path('runners', 'core/engine/runners/hosted-transaction', '#execute'),

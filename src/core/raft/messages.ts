@@ -1,5 +1,5 @@
 /**
- * The messages between members, as plain values. `protocol/peer` encodes them (raft and disk spec section 2). They do
+ * The messages between members, as plain values. `peers/protocol` encodes them (raft and disk spec section 2). They do
  * not name the sender: the connection does.
  */
 
