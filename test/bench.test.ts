@@ -111,7 +111,7 @@ test('a results update removes the tables of another version or machine', t => {
   assert.equal(sectionsOf(page()).get('sync'), 'Not measured: run `npm run bench -- --only sync`.');
 });
 
-test('a results update is rejected if the machine was busy or may have been, or if its marker is missing', t => {
+test('rejects benchmark results unless the machine was idle and the page has their marker', t => {
   const { root, page, readme } = documents(t);
   const before = page() + readme();
   for (const interference of [{ ...IDLE, others: 0.2 }, { ...IDLE, steal: 0.2 }, undefined]) {

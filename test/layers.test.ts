@@ -140,6 +140,17 @@ test('every function over the length limit in .oxlintrc.json documents the reaso
   );
 });
 
+test('no exported type shares its name with another, except in the APIs that imitate other packages', () => {
+  const names = [...sources]
+    .filter(([file]) => !/^drivers\/(?:sync\/(?:index|libsql\/|(?:better-)?sqlite3\/)|drizzle\/types-1)/.test(file))
+    .flatMap(([, text]) => [...new Set(text.match(/(?<=^export (?:abstract )?(?:type|interface|class) )\w+/gm))]);
+  assert.ok(names.length > 0);
+  assert.deepEqual(
+    names.filter((name, i) => names.indexOf(name) !== i),
+    [],
+  );
+});
+
 test('each mutant of test/stress/mutants.ts applies to the compiled Raft core', () => {
   for (const mutant of MUTANTS) patched({ ...mutant, file: `core/raft/${mutant.file}` });
 });

@@ -76,7 +76,7 @@ function hostWith(replacements: (files: Files) => Partial<Files>): Host {
   return { ...host, files: Object.assign(nodeHost().files, replacements(host.files)) };
 }
 
-test('convert works after a crash, and has nothing to do the second time', async t => {
+test('convert succeeds after a crash and is idempotent', async t => {
   const directory = copy(t);
   const first = await dqliteNode('convert', directory);
   assert.deepEqual([first.code, first.stdout], [0, `Converted ${directory} to the snapshot format of C dqlite.\n`]);

@@ -252,7 +252,7 @@ test('keeps a row under its new key if its old key is taken', async () => {
 const PEOPLE =
   "CREATE TABLE t (id INTEGER PRIMARY KEY, name, v); INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)";
 
-test('keeps a row that got a new key and new values, until its old key is free', async () => {
+test('skips a row with a changed key while its original key is taken', async () => {
   const scene = await play(PEOPLE, 'UPDATE t SET id = id + 100, v = v + 1', "INSERT INTO t VALUES (1, 'x', 0)");
   assert.match((await scene.revert()).join('\n'), /in use: id 1\n.*earlier keys.*run undo again.*: id 101$/);
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|x|0', '2|b|2', '3|c|3', '101|a|2']);

@@ -44,7 +44,7 @@ async function start(t: Scope): Promise<{ readonly nodes: Node[]; readonly clien
   return { nodes, clients: clients as [Client, Client] };
 }
 
-test('locks are mutually exclusive between old and new clients, and each takes over from dead owners', async t => {
+test('locks are mutually exclusive between clients of different releases, which take over expired locks', async t => {
   const { clients } = await start(t);
   const leaseMs = 2000;
   let inside = 0;

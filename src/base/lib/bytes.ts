@@ -270,3 +270,5 @@ export class Writer {
     this.offset = 0;
   }
 }
+
+export const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);

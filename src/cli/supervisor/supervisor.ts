@@ -5,14 +5,15 @@
 
 import type { ClientHost } from '../../client/internal.ts';
 import type { Logger, Timer } from '../../base/host/index.ts';
-import { epochText, withinLimits } from '../../protocol/lease/index.ts';
-import type {
-  Concern,
-  LeaseAnswer,
-  LeaseTimes,
-  MachineSetup,
-  MachineState,
-  Renewal,
+import {
+  epochText,
+  withinLimits,
+  type Concern,
+  type LeaseAnswer,
+  type LeaseTimes,
+  type MachineSetup,
+  type MachineState,
+  type Renewal,
 } from '../../protocol/lease/index.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';

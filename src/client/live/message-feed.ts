@@ -6,8 +6,7 @@
 import { isTransient } from '../coordination/index.ts';
 import { MESSAGE_TABLE } from '../../base/lib/helper-tables.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { ChangeEvent } from '../types.ts';
-import type { Parameter } from '../types.ts';
+import type { ChangeEvent, Parameter } from '../types.ts';
 
 const MAX_BUFFER_BYTES = 4 * 1024 * 1024;
 const MESSAGE_BYTES = 100;

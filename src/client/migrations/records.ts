@@ -47,7 +47,7 @@ export class Recorder {
   claim(migration: Migration): string {
     const { name, checksum } = migration;
     const outdated = `DELETE FROM ${RECORDS} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
-    const conditions = this.#targets.map(target => isRecordedIn(target, migration));
+    const conditions = this.#targets.map(target => isRecordedSql(target, migration));
     return [
       isRepeatable(migration) ? outdated : '',
       ownRecord(migration, ''),
@@ -91,7 +91,7 @@ function foreignRecord({ tool, table }: Target, migration: Migration): string {
   return key === undefined ? '' : `${tool.record(table, migration, key)};`;
 }
 
-function isRecordedIn({ tool, table }: Target, migration: Migration): string {
+function isRecordedSql({ tool, table }: Target, migration: Migration): string {
   const key = tool.keyOf(migration);
   if (key === undefined) return '0';
   return (

@@ -235,7 +235,7 @@ function existsInSuccessor({ table, columns, content }: Key, n: number, conditio
       WHEN ${isAssigned} OR ${differs} THEN 'chosen' END AS reuse
     FROM ${quoteName(table)} AS n CROSS JOIN ${STATE}_${n} AS f
     WHERE ${each(columns, ' AND ', (name, i) => `f.k${i} = +n.${name}`)}`;
-  // A column that the new table does not have resolves to the NULL of the outer query.
+  // The outer query supplies NULL for columns that the new table does not have.
   const nulls = each([...columns, ...content], ', ', name => `NULL AS ${name}`);
   return `(SELECT EXISTS (SELECT 1 FROM (${pairs}) WHERE ${condition}) FROM (SELECT ${nulls}) AS n)`;
 }

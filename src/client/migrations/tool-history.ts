@@ -18,7 +18,7 @@ export interface ToolMatches {
   readonly failed: readonly string[];
 }
 
-/** `recorded` holds the migrations that dqlite-node has recorded. `names` holds the names in all of its records. */
+/** Matches another tool's history to the migrations. `recorded` and `names` come from dqlite-node's own records. */
 export function matchHistory(
   history: ToolHistory,
   migrations: readonly Migration[],

@@ -20,7 +20,7 @@ import {
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { Plan, type Bound } from '../query/plan.ts';
+import { Plan, impliedStatus, type Bound } from '../query/plan.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';
@@ -31,7 +31,6 @@ import { expectKind, type WireConnection } from './connection.ts';
 import { committedAfter, failureError, notSent, RetryElsewhere, withOutcome, type SentStatement } from './failure.ts';
 import { notifyIfFenced, sendEpoch, type Fencing } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
-import { impliedStatus } from '../query/plan.ts';
 
 /** The maximum number of prepared statements per connection. The oldest is evicted first. */
 const MAX_PREPARED = 100;

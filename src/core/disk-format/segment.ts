@@ -5,7 +5,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { DecodeError, WORD_SIZE } from '../../base/lib/bytes.ts';
+import { DecodeError, viewOf, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { smallBytes } from '../../base/lib/small-bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 
@@ -111,8 +111,4 @@ export function decodeDescriptors(header: Uint8Array, dataOffset: number): Store
     nextDataOffset += dataSize;
   }
   return entries;
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

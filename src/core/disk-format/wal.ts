@@ -4,7 +4,7 @@
  * checks.
  */
 
-import { DecodeError } from '../../base/lib/bytes.ts';
+import { DecodeError, viewOf } from '../../base/lib/bytes.ts';
 
 export const WAL_HEADER_SIZE = 32;
 export const WAL_FRAME_HEADER_SIZE = 24;
@@ -71,8 +71,4 @@ export class WalReader {
   #matches(view: DataView, offset: number): boolean {
     return view.getInt32(offset) === this.#sum1 && view.getInt32(offset + 4) === this.#sum2;
   }
-}
-
-function viewOf(bytes: Uint8Array): DataView {
-  return new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -55,7 +55,7 @@ export class StepComparison {
     return number < this.#first;
   }
 
-  /** Returns a part, or undefined if the time slice ended first. Throws if a page is malformed or unreadable. */
+  /** Returns a batch of changed rows, or undefined if the time slice ends first. Throws if a page is unreadable. */
   part(number: number): SharedPart | undefined {
     if (this.#failure !== undefined) throw this.#failure.error;
     const parts = this.#parts;

@@ -5,8 +5,7 @@
  */
 
 import { allocateCache, PageCache } from './page-cache.ts';
-import { NOTICES, cellOf, settle, SIZE, VERSION } from './shared-table.ts';
-import type { HeldVersion, TableNotice } from './shared-table.ts';
+import { NOTICES, cellOf, settle, SIZE, VERSION, type HeldVersion, type TableNotice } from './shared-table.ts';
 import { NOTHING_STORED } from './stored-version.ts';
 
 const MAX_STAMP = 2 ** 31 - 1;

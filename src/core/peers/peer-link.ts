@@ -68,7 +68,7 @@ export class PeerLink {
   #silenceFactor = 1;
   #queue: LinkMessage[] = [];
   /** When the newest message was queued. */
-  #queuedMs = 0;
+  #lastQueuedMs = 0;
   #failures = 0;
   #notBeforeMs = 0;
   #closed = false;
@@ -106,7 +106,7 @@ export class PeerLink {
     // Drop the oldest: the newest messages matter most.
     if (this.#queue.length >= MAX_QUEUED) this.#queue.shift();
     this.#queue.push(message);
-    this.#queuedMs = this.#options.clock.monotonicMs();
+    this.#lastQueuedMs = this.#options.clock.monotonicMs();
     if (!this.#connecting) this.#connect();
   }
 
@@ -193,7 +193,7 @@ export class PeerLink {
         this.#lost();
         // Dial again for the newest message. A candidate asks for votes only once in several seconds, so its request
         // must go out as soon as the network is back.
-        if (this.#closed || newest === undefined || clock.monotonicMs() - this.#queuedMs > 2 * silenceMs) return;
+        if (this.#closed || newest === undefined || clock.monotonicMs() - this.#lastQueuedMs > 2 * silenceMs) return;
         this.#queue = [newest];
         this.#connect();
       },

@@ -13,23 +13,23 @@ import { assert } from '../../base/lib/assert.ts';
 import { leadershipLost, type ProposedCommand, type Engine, type Replicator } from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
-import { findServer } from '../raft/index.ts';
-import type {
-  AppendEntries,
-  MembershipChange,
-  Configuration,
-  RaftEntry,
-  Index,
-  RaftInput,
-  InstallSnapshot,
-  RaftMessage,
-  RaftOutput,
-  RaftPeer,
-  Raft,
-  RaftRole,
-  PeerSender,
-  ServerId,
-  Term,
+import {
+  findServer,
+  type AppendEntries,
+  type MembershipChange,
+  type Configuration,
+  type RaftEntry,
+  type Index,
+  type RaftInput,
+  type InstallSnapshot,
+  type RaftMessage,
+  type RaftOutput,
+  type RaftPeer,
+  type Raft,
+  type RaftRole,
+  type PeerSender,
+  type ServerId,
+  type Term,
 } from '../raft/index.ts';
 import type { Finding } from '../../base/lib/finding.ts';
 import { Queue } from '../../base/lib/queue.ts';

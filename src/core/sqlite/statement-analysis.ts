@@ -27,7 +27,7 @@ export class StatementAnalysis {
   readonly #sqlite: Sqlite;
   readonly #virtualTables: VirtualTables;
   /** Whether statements that use or change the state of a connection are rejected. */
-  readonly #isShared: boolean;
+  readonly #isSharedConnection: boolean;
   #sqlFlags = 0;
   /** The statement may write outside temporary tables. */
   #writesDatabase = false;
@@ -43,7 +43,7 @@ export class StatementAnalysis {
   constructor(sqlite: Sqlite, virtualTables: VirtualTables, isShared: boolean) {
     this.#sqlite = sqlite;
     this.#virtualTables = virtualTables;
-    this.#isShared = isShared;
+    this.#isSharedConnection = isShared;
   }
 
   /** STMT_* */
@@ -74,7 +74,7 @@ export class StatementAnalysis {
       if (trigger === 0) this.#noteChange(first);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
-    return this.#isShared && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
+    return this.#isSharedConnection && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
   }
 
   addFlag(flag: number): void {

@@ -4,8 +4,7 @@ import { openLocation, updateRecord, type ArchivedCluster } from '../../recovery
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Log, ReceivedSnapshot } from '../../core/log/index.ts';
 import { newClusterId } from '../../core/replica/index.ts';
-import type { IdFile, Identity } from '../../core/replica/id-file.ts';
-import { RESTORING } from '../../core/replica/id-file.ts';
+import { RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
 import { restoredNotes } from '../../recovery/directory/restored-identity.ts';
 import { checkArchive, type CheckContext } from './archive-check.ts';
 

@@ -28,7 +28,7 @@ export interface StatementRequest {
   readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }
 
-export interface WriteResult {
+export interface StatementEffect {
   /** Whether the statement has columns. Without columns, nothing is written to the output. */
   readonly hasRows: boolean;
   readonly affectedRows: number;
@@ -46,12 +46,12 @@ export function run(
   clock: Clock,
   request: StatementRequest,
   output: JsonOutput,
-): Promise<WriteResult> {
+): Promise<StatementEffect> {
   return new Promise((resolve, reject) => {
     const { mode, parameters, style, compiled } = request;
     const form = { parameters, style, compiled };
     const before = session.counters.totalChanges;
-    const effect = (hasRows: boolean): WriteResult => {
+    const effect = (hasRows: boolean): StatementEffect => {
       const { totalChanges, changes, lastInsertId } = session.counters;
       return { hasRows, affectedRows: totalChanges === before ? 0 : changes, lastInsertId };
     };

@@ -12,8 +12,11 @@ import {
   rootsOf,
   SegmentReader,
   SnapshotStore,
+  type DamagedPages,
+  type LogContent,
+  type SegmentIndex,
+  type Snapshot,
 } from '../../core/log/index.ts';
-import type { DamagedPages, LogContent, SegmentIndex, Snapshot } from '../../core/log/index.ts';
 import type { RaftEntry, Index } from '../../core/raft/index.ts';
 import {
   surveySegments,

@@ -9,10 +9,10 @@ import {
   type ArchivedPart,
   type ReplayBatch,
   type ReplayEnd,
+  type FeedTask,
 } from '../../core/feed/index.ts';
 import { realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import type { FeedTask } from '../../core/feed/index.ts';
 import { PageHints } from '../../core/row-diff/index.ts';
 import { spoolFor } from './history.ts';
 import { archiveOf, type PastOptions } from './locate.ts';

@@ -12,8 +12,8 @@ export interface ParentVerdict {
   /** The parent row in the state that the child row was read from. */
   readonly parent: RowId | undefined;
   /**
-   * In the other state, the key is `absent` or may belong to a `different` row. If it is `unproven`, the row is the same
-   * unless an AUTOINCREMENT counter was lowered in between.
+   * What the parent key refers to in the version being compared: no row (`absent`), possibly another row (`different`),
+   * or the same row unless an AUTOINCREMENT counter was lowered in between (`unproven`).
    */
   readonly parentIs: 'absent' | 'different' | 'unproven';
 }

@@ -99,7 +99,7 @@ test('after each part of a large transaction, other writers get as much time as 
   world.close();
 });
 
-test('a leader that is deposed between the parts applies the rest as a follower', async () => {
+test('a leader deposed during a multi-entry transaction applies the rest as a follower', async () => {
   // The same transaction twice: once to its end, to have the parts that the next leader commits.
   const { world: whole, client: first } = await prepared();
   const { world, client } = await prepared();

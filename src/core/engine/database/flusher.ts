@@ -32,7 +32,7 @@ export class Flusher {
   #isStopped = false;
   /** The fewest images in use since the last flush of all databases. */
   #floor = 0;
-  /** The images in use at the end of the last step. */
+  /** The number of page images in use after the previous flush step. */
   #usedBefore = Infinity;
   #pagesInTurn = 0;
   #unsyncedPages = 0;

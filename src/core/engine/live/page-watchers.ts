@@ -27,12 +27,12 @@ export const watchBytes = (pages: Uint32Array | undefined): number =>
 export class PageWatchers<Watcher> {
   readonly #byPage = new Map<number, Set<Watcher>>();
   readonly #indexed = new Map<Watcher, Uint32Array>();
-  readonly #searched = new Map<Watcher, Uint32Array | undefined>();
+  readonly #unindexed = new Map<Watcher, Uint32Array | undefined>();
 
   /** The watcher must not be watching yet. */
   add(watcher: Watcher, pages: Uint32Array | undefined): void {
     if (pages === undefined || !isIndexed(pages)) {
-      this.#searched.set(watcher, pages);
+      this.#unindexed.set(watcher, pages);
       return;
     }
     this.#indexed.set(watcher, pages);
@@ -46,7 +46,7 @@ export class PageWatchers<Watcher> {
       if (watchers.size === 0) this.#byPage.delete(page);
     }
     this.#indexed.delete(watcher);
-    this.#searched.delete(watcher);
+    this.#unindexed.delete(watcher);
   }
 
   /** Returns the watchers of any of these pages. */
@@ -55,8 +55,8 @@ export class PageWatchers<Watcher> {
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
     // After a large commit, each query looks up its own pages. Searching for all changed ones would block the node.
     const set = new PageSet();
-    if (changed.length > MAX_INDEXED_PAGES && this.#searched.size > 0) for (const page of changed) set.add(page);
-    for (const [watcher, pages] of this.#searched) {
+    if (changed.length > MAX_INDEXED_PAGES && this.#unindexed.size > 0) for (const page of changed) set.add(page);
+    for (const [watcher, pages] of this.#unindexed) {
       const isShorter = pages !== undefined && pages.length < set.size;
       if (isShorter ? pages.some(page => set.has(page)) : changed.some(page => hasPage(pages, page)))
         found.add(watcher);

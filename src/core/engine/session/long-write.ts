@@ -104,7 +104,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.#pages = new RunnerPages(client);
   }
 
-  /** Runs the write when everything before it is committed. The client must have passed its write lock to it. */
+  /** Starts the write once all earlier writes are committed. This object must hold the write lock. */
   begin(): void {
     const { database, engine } = this.#client;
     // The thread reads pages for a long time, so they must not be undone.

@@ -1,11 +1,12 @@
 /** What the parts of the witness's driver share: the node, its setting, its stores, and a way to run background work. */
 
-import { FileError, sleep, type Clock, type Random } from '../../../base/host/index.ts';
+import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
 import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
 import type { CoreLoop } from '../core-loop.ts';
 import type { Finished } from '../core-requests.ts';
+import type { LeaderWatchOptions } from '../leader-watch.ts';
 import { decodeSetting, encodeSetting, isNewer, SETTING, type NoteFile, type Setting } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
@@ -29,14 +30,6 @@ export interface WitnessedNode extends CoreLoop {
   confirmLeadership(confirmed: (leads: boolean) => void): void;
 }
 
-export interface NodeTraits {
-  readonly heartbeatMs: number;
-  readonly electionTimeoutMs: number;
-  readonly random: Random;
-  /** See `Host.accepts`. */
-  readonly accepts: (address: string, timeoutMs: number) => Promise<boolean>;
-}
-
 /** The interval of routine checks. It is above a minute, so that no minute has two of them. */
 export const CHECK_MS = 61_000;
 /** For work that needs the store. */
@@ -47,12 +40,12 @@ const IDENTITY_TICKS = 6;
 
 export class WitnessContext {
   readonly node: WitnessedNode;
-  readonly options: WitnessOptions & NodeTraits;
+  readonly options: WitnessOptions & LeaderWatchOptions;
   setting: Setting | undefined;
   /** By location, the least recently used first. */
   readonly #stores = new Map<string, WitnessStore>();
 
-  constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
+  constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
     this.node = node;
     this.options = options;
     this.setting = decodeSetting(options.file.note(SETTING));

@@ -11,12 +11,12 @@ import { within } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type RaftPeer, type ServerId } from '../../raft/index.ts';
 import { Arming } from './arming.ts';
+import type { LeaderWatchOptions } from '../leader-watch.ts';
 import {
   WitnessContext,
   problemOf,
   STORE_BACKOFF,
   BackgroundTask,
-  type NodeTraits,
   type WitnessedNode,
   type WitnessOptions,
 } from './context.ts';
@@ -52,7 +52,7 @@ export class WitnessDriver {
     undefined;
 
   /** Throws DqliteError CONFIGURATION if the node's file is invalid. */
-  constructor(node: WitnessedNode, options: WitnessOptions & NodeTraits) {
+  constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
     const context = (this.#context = new WitnessContext(node, options));
     const exchange = (this.#exchange = new WitnessExchange(context));
     const arming = (this.#arming = new Arming(context, exchange));

@@ -43,8 +43,7 @@ import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
 import { afterCommit, endedError, behindError, busy, withReason, onlyLocal, readOnly, tooManyRows } from './errors.ts';
 import { route, type ReplicaRead, type Route, type RouteStep } from './route.ts';
 import { joined, statementsOf, type SqlPart } from './script.ts';
-import { PragmaState } from './settings.ts';
-import { withSchemaEdits } from './settings.ts';
+import { PragmaState, withSchemaEdits } from './settings.ts';
 
 export interface OpenSettings extends ClusterOptions {
   readonly isReadOnly: boolean;

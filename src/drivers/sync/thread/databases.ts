@@ -13,7 +13,7 @@ import { Replicas, type ReplicasAccess } from './replicas.ts';
 import { callErrorOf } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { LinkHost } from './leader-link.ts';
-import type { Pin, DriverReplica } from './driver-replica.ts';
+import type { ReplicaPin, DriverReplica } from './driver-replica.ts';
 import { DriverSession } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
@@ -47,7 +47,7 @@ interface OpenDatabase {
   readonly database: string;
   readonly isAsync: boolean;
   /** The version that is pinned for the application's transaction. */
-  pinned: Pin | undefined;
+  pinned: ReplicaPin | undefined;
 }
 
 export class OpenDatabases {

@@ -4,7 +4,7 @@ import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { HeldVersion } from '../../../core/in-process/index.ts';
 
 /** A version that is pinned for the application's transaction until `release` is called. */
-export interface Pin extends HeldVersion {
+export interface ReplicaPin extends HeldVersion {
   /** The last log index that the version includes. */
   readonly index: number;
   readonly release: () => void;
@@ -28,6 +28,6 @@ export interface DriverReplica {
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Pins the newest version of a database. */
-  hold(database: string): Pin | undefined;
+  hold(database: string): ReplicaPin | undefined;
   close(): Promise<void>;
 }

@@ -22,13 +22,13 @@ export interface HistoryReader {
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
 export async function handleHistory(
   { user, response }: Exchange,
-  { permissions: rights }: Engine,
+  { permissions }: Engine,
   past: HistoryReader | undefined,
   database: string,
   fields: Fields,
 ): Promise<void> {
   const task = taskOf(database, fields);
-  rights.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
+  permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
   if (past === undefined) {
     throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }

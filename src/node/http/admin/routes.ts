@@ -1,9 +1,9 @@
 /** Routes the administrative requests of the console and of scripts. */
 
-import { Activities } from '../../../core/engine/index.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
+import { Activities, type Engine } from '../../../core/engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
 import { handleApplications, moveApplication } from './applications.ts';
-import { handleDatabases } from './databases.ts';
 import { withJson } from '../body.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
@@ -12,6 +12,7 @@ import type { HttpMemory } from '../memory.ts';
 import { handleRunning, cancelRunning } from './running.ts';
 import { handleStatements, resetStatements } from './statements.ts';
 import type { Fields } from '../shape.ts';
+import { sendable } from '../statement.ts';
 
 /** What the administrative routes need from the node. */
 export interface AdminNode extends LeadershipNode {
@@ -101,3 +102,11 @@ export class AdminRoutes {
 
 const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
 const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('node') ?? '';
+
+/** Lists the databases that the client may read. */
+async function handleDatabases(exchange: Exchange, engine: Engine): Promise<void> {
+  await new Promise<void>(resolve => engine.whenCurrent(resolve));
+  const readable = engine.readableBy(exchange.user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
+  await sendable(engine);
+  sendText(exchange, 200, JSON.stringify(readable), 'application/json');
+}

@@ -7,18 +7,18 @@ import { text, type Fields } from '../shape.ts';
 
 const CAUSE = 'an operator canceled it';
 
-export function handleRunning(exchange: Exchange, { permissions: rights }: Engine, activities: Activities): void {
-  rights.check(exchange.user, '', 'admin');
+export function handleRunning(exchange: Exchange, { permissions }: Engine, activities: Activities): void {
+  permissions.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
 
 export function cancelRunning(
   exchange: Exchange,
-  { permissions: rights }: Engine,
+  { permissions }: Engine,
   activities: Activities,
   fields: Fields,
 ): void {
-  rights.check(exchange.user, '', 'admin');
+  permissions.check(exchange.user, '', 'admin');
   const outcome = activities.end(text(fields, 'end'), CAUSE);
   if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
   if (outcome === 'committing') {

@@ -29,8 +29,8 @@ export async function handleStatements(exchange: Exchange, engine: Engine, addre
   sendText(exchange, 200, JSON.stringify(report), 'application/json');
 }
 
-export async function resetStatements(exchange: Exchange, { permissions: rights, statistics }: Engine): Promise<void> {
-  rights.check(exchange.user, '', 'admin');
+export async function resetStatements(exchange: Exchange, { permissions, statistics }: Engine): Promise<void> {
+  permissions.check(exchange.user, '', 'admin');
   if (new URLSearchParams(exchange.request.url?.split('?')[1]).has('database')) {
     throw new Failure('REQUEST_INVALID', 'a reset applies to all databases: remove "database"');
   }

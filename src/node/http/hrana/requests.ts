@@ -22,7 +22,7 @@ import { entriesOf, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultOf } from './style.ts
 import { decodeBase64 } from '../base64.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, run, type WriteResult, type JsonOutput, type StatementRequest } from '../statement.ts';
+import { NO_PARAMETERS, run, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
 import type { HttpMemory } from '../memory.ts';
 import { StoredTexts } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
@@ -313,7 +313,7 @@ export class HranaStream {
     json(output.writer, { type: 'describe', result });
   }
 
-  #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<WriteResult> {
+  #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
     return this.#run({ mode: 'query', sql: this.#textOf(statement), parameters, style }, output);
   }
@@ -321,7 +321,7 @@ export class HranaStream {
   async #run(
     request: Omit<StatementRequest, 'parameters'> & { readonly parameters?: Parameters },
     output: JsonOutput,
-  ): Promise<WriteResult> {
+  ): Promise<StatementEffect> {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
       return NOTHING;
     try {
@@ -389,7 +389,7 @@ function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
   return new StreamLost(code, state === 'settings' ? message + settings : message, status);
 }
 
-const NOTHING: WriteResult = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+const NOTHING: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
 const wantsRows = (statement: Fields): boolean => flagOrTrue(statement, 'want_rows');
 

@@ -1,6 +1,6 @@
 /**
  * The index of a large chunk (docs/internals/archive-format.md, "Chunk indexes"). It has the format of a merged
- * object's index, with the whole chunk as its only block. The commit table follows it, where version 0.5.0 ignores it.
+ * object's index, with the whole chunk as its only block. The commit table comes last, so 0.5.0 readers skip it.
  */
 
 import { Reader } from '../../../base/lib/bytes.ts';
