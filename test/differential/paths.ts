@@ -53,14 +53,14 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 
   'locked transaction': path('inline', 'core/engine/rows/run-statement', 'inSavepoint'),
   'lazy transaction': path('lazy', 'core/server/dispatcher', '#beginAndExecute'),
-  'early answer': path('early-answers', 'core/engine/session/response', 'respondEarly'),
+  'early response': path('early-responses', 'core/engine/session/response', 'respondEarly'),
   'read of a lock holder on an uncommitted version': path(
-    'early-answers',
+    'early-responses',
     'core/engine/session/statement-step',
     'readEarly',
   ),
-  'write on a shadow connection': path('early-answers', 'core/engine/database/shadow', 'write'),
-  'read at the lock barrier': path('early-answers', 'core/engine/session/shared-read', 'readBeforeBarrier'),
+  'write on a shadow connection': path('early-responses', 'core/engine/database/shadow', 'write'),
+  'read at the lock barrier': path('early-responses', 'core/engine/session/shared-read', 'readBeforeBarrier'),
   'transaction in one text': path('one-text', 'core/engine/session/moved-write', 'ScriptTransaction'),
   'transaction in one text, on a runner': path('one-text-runners', 'core/engine/runners/write-program', 'needsClient'),
   'transaction in one text that is stopped and moves': path(
