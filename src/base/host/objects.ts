@@ -5,7 +5,7 @@ import type { Clock, Objects, ObjectsLocation } from './types.ts';
 
 let openBorrowed: ((directory: string) => Objects) | undefined;
 
-/** Replaces how this thread opens directories: see `lent-directories.ts`. */
+/** Replaces how this thread opens directories: see `shared-directories.ts`. */
 export function openDirectoriesWith(open: (directory: string) => Objects): void {
   openBorrowed = open;
 }

@@ -1,5 +1,5 @@
 /**
- * Verifies once a day that the databases can be restored (`trial.ts`). To keep this load off the leader, it runs on
+ * Verifies once a day that the databases can be restored (`verification.ts`). To keep this load off the leader, it runs on
  * followers, unless the leader is the only voter.
  */
 
