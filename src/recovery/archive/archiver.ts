@@ -1,6 +1,6 @@
 /**
- * Keeps a cluster's archive up to date. The leader, or its deputy (`writer-role.ts`), archives committed entries within a
- * second. Any other node archives entries that are still missing after a minute. Maintenance (`maintenance.ts`) runs
+ * Keeps a cluster's archive up to date. The leader, or its deputy (`writer-role.ts`), archives committed entries within
+ * a second. Any other node archives entries that are still missing after a minute. Maintenance (`maintenance.ts`) runs
  * concurrently on another thread and never delays these writes.
  *
  * Entries are read from the log on disk. If the archive is unreachable, the log acts as a queue for as long as it

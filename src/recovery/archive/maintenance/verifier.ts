@@ -1,6 +1,6 @@
 /**
- * Verifies once a day that the databases can be restored (`verification.ts`). To keep this load off the leader, it runs on
- * followers, unless the leader is the only voter.
+ * Verifies once a day that the databases can be restored (`verification.ts`). To keep this load off the leader, it runs
+ * on followers, unless the leader is the only voter.
  */
 
 import type { ArchiveVerification } from '../../../client/index.ts';
