@@ -22,7 +22,7 @@ export const S3_OPTIONS: OptionTable<S3Values> = section(HEADING, {
   's3-sts-endpoint': text('URL')`STS server that accepts the token (or AWS_ENDPOINT_URL_STS; default: AWS STS)`,
 });
 
-/** Two authentication methods. A command-line option for either one overrides the other's environment variables. */
+/** The options of the two authentication methods. A flag for one method disables the environment variables of the other. */
 const KEYS = ['s3-keys-file', 's3-profile'] as const;
 const WEB_IDENTITY = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 
@@ -39,7 +39,7 @@ export function archiveLocationOf<To extends string | undefined>(to: To, values:
     to,
     endpoint: values['s3-endpoint'] ?? targetVariable('DQLITE_S3_ENDPOINT'),
     region: setting('s3-region'),
-    // Checked when the bucket is opened.
+    // The value is validated when the bucket is opened.
     addressing: setting('s3-addressing') as S3Options['addressing'],
     keysFile: setting('s3-keys-file'),
     profile: setting('s3-profile'),

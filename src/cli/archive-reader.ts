@@ -15,7 +15,7 @@ export const READER_OPTIONS: typeof S3_OPTIONS & OptionTable<{ from: string; clu
 
 type ReaderValues = Values<typeof READER_OPTIONS & typeof CONNECTION_OPTIONS>;
 
-/** Throws UsageError. */
+/** Builds the options for opening the restore point `at` from the command line. Throws UsageError. */
 export function readerOptionsOf(values: ReaderValues, at: PastOptions['at']): PastOptions {
   return {
     ...clientProtectionOf(values),
@@ -28,7 +28,7 @@ export function readerOptionsOf(values: ReaderValues, at: PastOptions['at']): Pa
 
 /** Opens a restore point while showing a progress bar. The caller must close it. */
 export async function openRestorePoint(options: PastOptions): Promise<Past> {
-  // It loads most of the server, which the shell needs only for --at.
+  // Import on demand: this module loads most of the server, and the shell needs it only for --at.
   const { openPast } = await import('../recovery/point-in-time/index.ts');
   const past = await withProgress('opening', update =>
     openPast({ ...options, onProgress: (entry, last, share) => update(share, 1, `entry ${entry} of ${last}`) }),

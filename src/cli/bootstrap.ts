@@ -17,7 +17,7 @@ archive holds data from an earlier cluster (docs/operations/disaster-recovery.md
 
 ${optionsHelp(CONNECTION_OPTIONS)}`;
 
-/** The timeout for each response. The node first contacts all other nodes and reads its archive. */
+/** The timeout for a bootstrap request. It is long because the node first contacts all other nodes and reads its archive. */
 const ANSWER_MS = 60_000;
 /** How long to wait for nodes that are still starting. */
 const WAIT_MS = 60_000;
@@ -49,7 +49,7 @@ export async function run(args: string[]): Promise<number> {
     return 0;
   }
   console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
-  // A node without --join bootstraps its own cluster.
+  // A node that starts without --join bootstraps a single-node cluster, which the user may not have intended.
   const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
   if (members.length === 1) {
     console.log(`${members[0]!.address} is the only member of the cluster so far. To add nodes, start every node with the same

@@ -9,10 +9,10 @@ import {
   type PastOptions,
 } from '../recovery/point-in-time/index.ts';
 
-/** Enough to fill one screen. */
+/** The number of changes to list, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
 
-/** `option` is the flag that selects a restore point in the calling command. */
+/** Prints recent changes and returns the exit code. `option` is the calling command's flag for a restore point. */
 export async function showChanges(
   options: PastOptions,
   database: string,

@@ -70,7 +70,7 @@ export function protectionOf(values: ProtectionValues & { readonly 'tls-member-c
   return { secret: secret === '' ? undefined : secret };
 }
 
-/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. Not for `serve`: it would change who can connect. */
+/** Like `protectionOf`, but falls back to DQLITE_SECRET_FILE. `serve` does not, because that would change who can connect. */
 export function clientProtectionOf(values: ClientValues): Protection {
   const protection = protectionOf(values);
   if (Object.values(protection).some(value => value !== undefined)) return protection;

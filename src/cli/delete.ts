@@ -31,7 +31,7 @@ export async function run(args: string[]): Promise<number> {
   const { address } = await access.cluster.leader();
   const absent = await absentDatabase(access.cluster, database);
   if (absent !== undefined) throw absent;
-  // C dqlite does not list its databases.
+  // Ignore errors, because C dqlite cannot list its databases.
   const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);
   if (values.yes !== true) {
     const size = listed === undefined ? '' : ` (${bytesText(listed.bytes)})`;
@@ -56,7 +56,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** Older versions of C dqlite ignore the pragma without an error. */
+/** Throws if the database still has a schema. Older versions of C dqlite silently ignore `PRAGMA delete_database`. */
 async function checkEmpty(session: SqlSession, database: string): Promise<void> {
   let count = 0;
   for await (const rows of (await session.query('SELECT 1 FROM sqlite_master LIMIT 1')).batches) count += rows.length;

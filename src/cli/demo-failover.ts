@@ -73,7 +73,7 @@ export class FailoverWatch {
         await this.#client.exec('INSERT INTO written VALUES (?)', [id], { timeoutMs: WRITE_MS });
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code === 'CLOSED') throw error;
-        // Only a lost response leaves the outcome in doubt.
+        // Count the write as unconfirmed unless the error proves that it did not commit.
         if (error.committed !== false) this.#unconfirmed++;
         await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
         continue;

@@ -7,7 +7,7 @@ const OPENERS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
   win32: ['cmd', '/c', 'start', ''],
 };
 
-/** Returns whether there is a display, and so probably a browser. Over SSH, the display is on another machine. */
+/** Launches a browser. Returns false, without launching one, if there is no display or this is an SSH session. */
 export function openPage(url: string): boolean {
   const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env;
   const hasScreen = Boolean(DISPLAY) || Boolean(WAYLAND_DISPLAY);
@@ -15,7 +15,7 @@ export function openPage(url: string): boolean {
   if (opener === undefined || Boolean(SSH_CONNECTION)) return false;
   const [program, ...args] = opener;
   const child = spawn(program!, [...args, url], { stdio: 'ignore', detached: true });
-  // The URL was printed, so the user can open it manually.
+  // Ignore a failure: the URL was printed, so the user can open it manually.
   child.on('error', () => {});
   child.unref();
   return true;

@@ -4,7 +4,7 @@ import { DqliteError, type Client } from '../client/index.ts';
 
 const PAUSE_MS = 100;
 
-/** Runs until the client is closed. */
+/** Writes and reads in a loop until the client is closed. */
 export async function simulateVisitors(client: Client): Promise<void> {
   const insert = 'INSERT INTO visit (planet, at) SELECT id, datetime() FROM planet ORDER BY random() LIMIT 1';
   const popular = 'SELECT name, count(*) AS visits FROM visit JOIN planet ON planet.id = visit.planet GROUP BY name';
@@ -13,7 +13,7 @@ export async function simulateVisitors(client: Client): Promise<void> {
       await client.exec(insert);
       await client.query(popular);
     } catch (error) {
-      // Other errors are expected while there is no leader.
+      // Stop once the client is closed. Ignore other errors, which are expected while the cluster has no leader.
       if (error instanceof DqliteError && error.code === 'CLOSED') return;
     }
     await new Promise(resolve => setTimeout(resolve, PAUSE_MS));

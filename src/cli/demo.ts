@@ -145,7 +145,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** `stopped` resolves when the user ends the demo. */
+/** Starts the nodes, loads sample data and demonstrates a failover. `stopped` resolves when the user ends the demo. */
 async function runDemo(
   nodes: readonly DemoNode[],
   directory: string,
@@ -180,7 +180,7 @@ async function runDemo(
   }
 }
 
-/** Does not keep the process alive; the nodes do. */
+/** Sleeps without keeping the process alive. The child processes of the nodes keep it alive. */
 const pause = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
 async function waitForVoters(client: Client, count: number): Promise<void> {

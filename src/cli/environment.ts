@@ -3,10 +3,10 @@
 import { addressList, decisive, optional } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
-/** The synchronous driver's variables are also read, so that commands work in an application's environment. */
+/** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
 const DRIVER_SERVERS = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
 
-/** Throws DqliteError CONFIGURATION. */
+/** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
 function checked<T>(read: () => T): T {
   try {
     return read();
@@ -29,7 +29,7 @@ export function serversVariable(): { readonly name: string; readonly servers: re
  * application's environment may target an unencrypted cluster, and would fail if it used the application's secret.
  */
 export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
-  // Not validated: a malformed variable must not fail a command that does not need it.
+  // Parse without validation, because a malformed variable must not fail a command that does not need it.
   const listed = (name: string): string[] =>
     optional(process.env, name)
       ?.split(/[\s,"']+/)

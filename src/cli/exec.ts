@@ -33,14 +33,14 @@ interface Settings {
   readonly needsSecret: boolean;
 }
 
-/** The application's environment may have secrets in other variables, so the file has only these. */
+/** The variables that always come from the supervisor. Other variables may hold secrets, so `exec.json` omits them. */
 const FIXED = /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE)$/;
-/** The caller's environment overrides these. */
+/** The variables that come from the supervisor unless the caller's environment sets them. */
 const DEFAULTS = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
 
 const settingsFile = (directory: string): string => path.join(directory, 'exec.json');
 
-/** Lets `exec` use a supervisor's data directory. Without `env`, ends that. */
+/** Writes the settings file that `dqlite-node exec` reads. If `env` is undefined, removes the file. */
 export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefined, logger: Logger): void {
   const file = settingsFile(directory);
   try {
@@ -50,12 +50,12 @@ export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefi
     fs.writeFileSync(`${file}.new`, JSON.stringify(settings), { mode: 0o600 });
     fs.renameSync(`${file}.new`, file);
   } catch (error) {
-    // A full disk must not cost the cluster a voter.
+    // Only warn: exiting because of a full disk would cost the cluster a voter.
     logger.warn({ reason: messageOf(error) }, '"dqlite-node exec" will not work until this supervisor restarts');
   }
 }
 
-/** Rejects with DqliteError unless a supervisor is ready. */
+/** Returns the environment for the command. Rejects with DqliteError unless a supervisor is ready in `directory`. */
 async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
   const fail = (reason: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot use the data directory ${directory}: ${reason}`, { hint });
@@ -92,7 +92,7 @@ export async function run(args: string[]): Promise<number> {
     const PATH = pathWithShim(shims, env) ?? env['PATH'];
     const child = spawn(program, words, { env: { ...env, PATH }, stdio: 'inherit' });
     for (const signal of ['SIGTERM', 'SIGHUP', 'SIGINT'] as const) {
-      // A terminal sends Ctrl-C to the command too.
+      // Forward signals, except SIGINT on a terminal, which sends Ctrl-C to the command itself.
       process.on(signal, () => (signal === 'SIGINT' && process.stdin.isTTY) || child.kill(signal));
     }
     return await new Promise(resolve => {

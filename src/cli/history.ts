@@ -48,7 +48,7 @@ The helper tables dqlite_lock, dqlite_message and dqlite_once are shown only wit
 
 ${optionsHelp(OPTIONS)}`;
 
-/** Enough to fill one screen. */
+/** The default of `--limit`, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
 const VALUE_CHARACTERS = 60;
 
@@ -107,7 +107,7 @@ async function showCommits(
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }
 
-/** The bar is erased before each window is yielded. */
+/** Yields the history window by window, and shows a progress bar while each window is computed. */
 async function* windowsWithProgress(
   options: PastOptions,
   database: HistoryDatabases,
@@ -129,7 +129,7 @@ async function* windowsWithProgress(
   }
 }
 
-/** Returns nothing if the commit changed only helper tables, or too few other rows. */
+/** Removes helper tables from a commit. Returns `[]` if it changed only those, or fewer than `minRows` other rows. */
 function withoutHelpers(entry: HistoryEntry, { minRows = 0 }: HistoryOptions): HistoryEntry | [] {
   const tables = entry.tables.filter(({ table }) => !HELPER_TABLES.has(table));
   const schema = entry.schema.filter(table => !HELPER_TABLES.has(table));
@@ -179,7 +179,7 @@ function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): strin
 function shortened(value: EntryRow['key'][string]): string {
   if (value instanceof Uint8Array) return `<blob of ${counted(value.length, 'byte')}>`;
   if (typeof value !== 'string') return value === null ? 'NULL' : String(value);
-  // Stored text must not break the line or control the terminal.
+  // Replace control characters, so that stored text cannot break the line or control the terminal.
   const text = `'${value.slice(0, VALUE_CHARACTERS)}'`.replaceAll(/\p{Cc}/gu, ' ');
   return value.length > VALUE_CHARACTERS ? `${text}...` : text;
 }

@@ -17,7 +17,7 @@ type Configuration = Survey['configurations'][number]['configuration'];
 
 const MAX_PAGES_SHOWN = 8;
 
-/** Labels that replace a file's `what` in the text report. `what` cannot be reworded, because `--json` prints it. */
+/** Labels for the text report, by file name. They replace the `what` field, whose values are fixed because `--json` prints them. */
 const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
   [/^dqlite-lock$/, 'the file that C dqlite or dqlite-node locks while it runs'],
   [/^dqlite-node-id$/, 'identifies the node that owns this directory'],
@@ -37,7 +37,7 @@ const FILE_LABELS: readonly (readonly [name: RegExp, label: string])[] = [
 const fileLabel = (file: string, what: string): string =>
   FILE_LABELS.find(([name]) => name.test(file))?.[1] ?? what.replace('not a file of dqlite', 'not a dqlite file');
 
-/** `entries` holds lines returned by `entryText`. */
+/** Formats the whole report. `entries` holds the lines that `entryText` returned. */
 export function inspectText(report: Survey, state: DirectoryState, entries: readonly string[] | undefined): string {
   return [
     [
@@ -89,7 +89,7 @@ const CONVERT_LINES = [
   'This directory uses the page file. Run "dqlite-node convert" before you start C dqlite or a version before 0.5.0 on it.',
 ];
 
-/** Whether the newest snapshot has damaged pages that a start would not look for. */
+/** Returns whether the newest snapshot has damaged pages that a node would not detect at startup. */
 function hasUncheckedDamage({ snapshots, otherFiles }: Survey): boolean {
   return snapshots.at(-1)?.damagedPages !== undefined && otherFiles.every(({ file }) => file !== 'pages-suspect');
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-/** The entry point. It checks the Node version first, because old versions cannot parse the other files. */
+/** The entry point. It checks the Node version first, because old versions cannot parse the other modules. */
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
 

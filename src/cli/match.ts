@@ -13,21 +13,21 @@ export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> 
 };
 
 const INTERRUPTED_EXIT = 130;
-/** Without a terminal, progress is a line at this interval. */
+/** How often to print a progress line if stderr is not a terminal. */
 const LINE_MS = 5000;
 
 interface Task<T> {
   /** The label of the progress bar. */
   readonly title: string;
-  /** How to finish an incomplete run. */
+  /** Tells the user how to finish an incomplete run. */
   readonly resume: string;
   readonly run: (options: EachOptions<T>) => Promise<Map<string, T>>;
-  /** Returns the lines for standard output. */
+  /** Formats the result for one database as lines for standard output. */
   readonly linesOf: (result: T) => readonly string[];
   readonly summary: (results: readonly T[]) => string;
 }
 
-/** Returns the pattern, if there is one. Throws UsageError. */
+/** Returns the `--match` pattern, if given. Throws UsageError. */
 export function matchOption({ match, concurrency }: Values<typeof MATCH_OPTIONS>): string | undefined {
   if (match === '') throw new UsageError('--match requires a pattern');
   if (match === undefined && concurrency !== undefined) throw new UsageError('--concurrency requires --match');
@@ -40,12 +40,12 @@ export function printLine(print: (line: string) => void, line: string): void {
   print(line);
 }
 
-/** Returns the exit code. */
+/** Runs a task on all matching databases, and returns the exit code. */
 export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task: Task<T>): Promise<number> {
   const { match = '', concurrency } = values;
   const controller = new AbortController();
   const interrupt = (): void => controller.abort();
-  // A second signal ends the process at once.
+  // Use `once`, so that a second signal terminates the process immediately.
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt);
   let lineMs = performance.now();
   try {

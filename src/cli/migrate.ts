@@ -67,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
     warning: message => console.error(`dqlite-node: warning: ${message}`),
   });
   if (dryRun && names.length > 0) {
-    // Scripts read the names from standard output.
+    // Print the summary to stderr, because scripts read the migration names from stdout.
     const count = counted(names.length, 'migration');
     console.error(`Dry run: would ${baseline ? `mark ${count} as applied` : `apply ${count}`}. Nothing was changed.`);
   }
@@ -76,7 +76,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** Without this check, a forgotten --match would create a database with the pattern as its name, and succeed. */
+/** Throws if `name` looks like a pattern without --match. The command would otherwise create a database with that name. */
 async function rejectPattern(name: string, options: Omit<ConnectOptions, 'database'>): Promise<void> {
   await using databases = await connectMany(options);
   const matching = await databases.list(name);

@@ -52,7 +52,7 @@ export async function run(args: string[]): Promise<number> {
     clock.monotonicMs() < endMs;
     await sleep(clock, POLL_MS, true)
   ) {
-    // Leadership follows the application, so a request can fail meanwhile.
+    // Ignore a failed request: leadership moves along with the application, so the leader may be changing.
     const json = await atLeader(requestReport).catch(() => undefined);
     const status = json === undefined ? undefined : readReport(json).applications?.find(one => one.name === name);
     if (status === undefined || !hasArrived(status, address, epoch)) continue;
@@ -64,7 +64,7 @@ export async function run(args: string[]): Promise<number> {
 
 const HINT = 'check "dqlite-node status" and the log of that machine';
 
-/** `firstEpoch` is the epoch before the move. Throws DqliteError if the move has failed. */
+/** Returns whether the application runs on `address`. `firstEpoch` precedes the move. Throws DqliteError if the move failed. */
 function hasArrived(
   { name, epoch, active, movingTo, machines }: ApplicationStatus,
   address: string,

@@ -149,7 +149,7 @@ const ALL = {
 };
 type AllValues = Values<typeof ALL>;
 
-/** The options that commands read themselves. Only this module reads the others. */
+/** The node options that `serve` and `run` read directly. The remaining options are private to this module. */
 export interface NodeValues extends ProtectionValues {
   readonly address?: string | undefined;
   readonly dir?: string | undefined;

@@ -13,23 +13,23 @@ export interface Option<Value> {
   readonly type: 'string' | 'boolean';
   readonly short?: string;
   readonly multiple?: boolean;
-  /** Stands for the value in the help. */
+  /** The name of the value in the help text, such as FILE. */
   readonly placeholder?: string;
-  /** Empty for an option that is accepted but not listed. */
+  /** The help text. If it is empty, the option is accepted but not listed. */
   readonly help: string;
   readonly section?: string;
-  /** Throws UsageError. */
+  /** Parses the option's value. Throws UsageError. */
   readonly parse?: (name: string, text: string) => Value;
 }
 
 type Table = Readonly<Record<string, Option<unknown>>>;
 
-/** The parsed options. Those that are not on the command line are missing. */
+/** The parsed option values. An option that is not on the command line is undefined. */
 export type Values<T extends Table> = {
   readonly [Name in keyof T]?: (T[Name] extends Option<infer Value> ? Value : never) | undefined;
 };
 
-/** The type of a table that parses to `V`. Exported tables need one. */
+/** The type of an option table that parses to `V`. Exported tables need this explicit annotation. */
 export type OptionTable<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
 
 type Row<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
@@ -51,7 +51,7 @@ export const repeated = (placeholder: string): Row<string[]> => row({ type: 'str
 export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): Row<number> =>
   parsed('N', (name, value) => numberOption(name, value, [min, max])!);
 
-/** The value and the range have the unit that ends the option's name. */
+/** A duration option. Its value, `min` and `max` use the unit in the option's name, such as seconds for `--hold-seconds`. */
 export const duration = (min: number, max: number): Row<number> =>
   parsed('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
 

@@ -13,7 +13,7 @@ const CLIENT = /^(?:(?:key|token):[0-9a-f]{64}|shared|everybody)$/;
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/;
 const TOKEN = /^\S{16,}$/;
 
-/** Throws DqliteError USAGE. */
+/** Validates a permission name. Throws DqliteError USAGE. */
 export function permissionNamed(name: string): Permission {
   if (!PERMISSIONS.includes(name))
     throw new DqliteError('USAGE', `invalid permission "${name}": expected one of ${PERMISSIONS.join(', ')}`);

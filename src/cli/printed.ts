@@ -1,6 +1,6 @@
-/** Output of any length. */
+/** Writes to standard output with backpressure. */
 
-/** Waits for a slow reader. Resolves with false once the reader is gone, as after `| head`. */
+/** Resolves once the line is written, or with false if the pipe is closed, as after `| head`. */
 export function writeLine(line: string): Promise<boolean> {
   return new Promise(resolve => process.stdout.write(`${line}\n`, error => resolve(!error)));
 }

@@ -1,9 +1,9 @@
-/** A progress bar on stderr, if that is a terminal. */
+/** Draws a progress bar on stderr if stderr is a terminal. */
 
 const INTERVAL_MS = 100;
 const BAR_WIDTH = 24;
 
-/** `done` and `total` have the same unit. `detail` is shown after the bar. */
+/** Updates the progress bar. `done` and `total` have the same unit, and `detail` is shown after the bar. */
 type Update = (done: number, total: number, detail: string) => void;
 
 /** Shows a progress bar while `work` runs, and erases it afterwards. */

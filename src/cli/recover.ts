@@ -95,7 +95,7 @@ Next:
 ${commands.join('\n')}`;
 }
 
-/** Throws UsageError if these members cannot form a cluster. */
+/** Parses the `--member` options. Throws UsageError if the members cannot form a cluster. */
 function configurationOf(texts: readonly string[]): Configuration {
   if (texts.length === 0) throw new UsageError('--member is required, once for each member of the new cluster');
   const servers = texts.map(memberOf);

@@ -4,10 +4,10 @@ import { parseRestorePoint, timeText } from '../base/host/index.ts';
 import type { Moment } from '../recovery/index.ts';
 import { asUsage } from './usage.ts';
 
-/** Larger numbers look like Unix times (2001 or later). Few clusters have that many log entries. */
+/** An entry number of this size may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
 const LIKE_UNIX_TIME = 1e9;
 
-/** Throws UsageError. */
+/** Parses an option that specifies a restore point. Throws UsageError. */
 export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
   return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs));
 }

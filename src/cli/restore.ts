@@ -91,7 +91,7 @@ function databasesText(names: readonly string[]): string {
   return internal === 0 ? others : `${others} and ${counted(internal, 'internal database')}`;
 }
 
-/** With --join, the node does not bootstrap a second cluster if it loses its disk. */
+/** Returns instructions for starting the restored node. --join keeps it from bootstrapping a second cluster after a disk loss. */
 function startText(dir: string, address: string, secretFile: string | undefined): string {
   const secret = secretFile === undefined ? [] : ['--secret-file', secretFile];
   return `Start the node: ${commandText(['serve', ...secret, '--join', address, '--dir', dir, '--address', address])}

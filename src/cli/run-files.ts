@@ -1,4 +1,4 @@
-/** The files of `dqlite-node run --replicate`: the application's hook, the first import, and the copies at their paths. */
+/** Implements `dqlite-node run --replicate`: loads the hook into the application, imports its files, and keeps local copies. */
 
 import { nodeHost, within, type Logger } from '../base/host/index.ts';
 import { optional } from '../base/lib/environment.ts';
@@ -36,11 +36,11 @@ import { durationOption } from './units.ts';
 import { UsageError } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
-/** A failover waits only this long for current copies. The hook updates a copy when the application inspects it. */
+/** How long a start waits for the database copies to be refreshed. The hook also refreshes a copy that the application inspects. */
 const REFRESH_MS = 200;
-/** How long a machine keeps its lease to store a suspension. Without a leader, it stores it later. */
+/** How long the machine keeps its lease after the application exits, to record a suspension. On timeout, it is recorded later. */
 const SUSPEND_MS = 10_000;
-/** An application that has not loaded the hook after this time is reported. */
+/** How long the application may take to load the hook before the supervisor reports a problem. */
 const HOOK_MS = 2000;
 
 export interface RunContext {
@@ -59,7 +59,7 @@ interface Launch {
   readonly command: readonly string[];
   /** The node's data directory. */
   readonly directory: string;
-  /** No glob matches these paths. */
+  /** The node's own files, which no glob may match. */
   readonly reserved: readonly string[];
 }
 
@@ -88,7 +88,7 @@ export class RunFiles {
   readonly env: NodeJS.ProcessEnv;
   readonly setup: Setup;
   readonly #files: ReplicatedFiles;
-  /** Undefined without `--replicate-files`. */
+  /** Replicates files that are not databases. Undefined without `--replicate-files`. */
   readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodeHost().clock;
@@ -96,7 +96,7 @@ export class RunFiles {
     | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: WithoutFilesOptions }
     | undefined = undefined;
 
-  /** Resolves with undefined if no file is named. Rejects with UsageError. */
+  /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
   static async open(
     values: Values<typeof RUN_OPTIONS>,
     { reserved, ...launch }: Launch,
@@ -143,7 +143,7 @@ export class RunFiles {
     this.#maxAgeMs = fileAgeOf(this.env);
   }
 
-  /** Whether the first import is still to come. */
+  /** Whether the first import is still pending. */
   get isWaiting(): boolean {
     return (this.#running?.supervised.isWaiting ?? true) || this.#service?.isWaiting === true;
   }
@@ -185,7 +185,7 @@ export class RunFiles {
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
     const session = await this.#service?.begin(start.epoch!, start.signal);
-    // The publisher reports errors itself, at its next check.
+    // Ignore errors, because the publisher reports them at its next check.
     await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
     await supervised.reveal();
     const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
@@ -211,7 +211,7 @@ export class RunFiles {
     };
   }
 
-  /** Updates the copies after the application has stopped, because operators then back them up. Never rejects. */
+  /** Refreshes the database copies after the application has stopped, so that they are current for a backup. Never rejects. */
   async refreshAtExit(limitMs: number, logger: Logger): Promise<void> {
     const done = this.#running?.supervised.publisher?.refreshAtExit().then(() => '', messageOf) ?? Promise.resolve('');
     const reason = (await within(this.#clock, limitMs, done)) ?? 'copying takes longer than --stop-timeout-seconds';

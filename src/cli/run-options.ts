@@ -47,7 +47,7 @@ type ApplicationOptions = Omit<
   'host' | 'logger' | 'command' | 'env' | 'times' | 'instancesDirectory' | 'isWaiting' | 'review'
 >;
 
-/** `address` is that of the node. Throws UsageError. */
+/** Validates the options that describe the application. `address` is the node's address. Throws UsageError. */
 export function applicationOf(values: RunValues, address: string, isClustered: boolean): ApplicationOptions {
   const { name = 'app', all = false } = values;
   if (!isApplicationName(name)) {
@@ -74,8 +74,8 @@ export function applicationOf(values: RunValues, address: string, isClustered: b
 }
 
 /**
- * Returns undefined for the node's default. Applications keep a transaction open while they migrate or hash passwords,
- * and a single instance blocks nobody but itself. Throws UsageError.
+ * Returns the idle timeout for transactions, or undefined for the node's default. Without `--all` the default is long:
+ * applications keep a transaction open while they migrate or hash passwords, and a single instance blocks only itself.
  */
 export function transactionIdleMsOf(values: RunValues): number | undefined {
   const seconds = values['transaction-idle-seconds'];
@@ -96,7 +96,7 @@ const isAnyHost = (endpoint: Endpoint): boolean => endpoint.host === undefined |
 function advertised(listen: Endpoint, address: string, hasStandbys: boolean): string {
   const node = parseAddress(address);
   if (isAnyHost(listen)) return addressText({ host: node.kind === 'tcp' ? node.host : 'localhost', port: listen.port });
-  // Each machine would forward connections to itself, without end.
+  // With a loopback address, each standby machine would forward connections to itself in an endless loop.
   if (hasStandbys && isLoopback(addressText(listen)) && !isLoopback(address)) {
     throw new UsageError(`the other machines cannot reach --listen ${addressText(listen)}: use :${listen.port}`);
   }

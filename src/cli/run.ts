@@ -58,7 +58,7 @@ type Prepare = Parameters<Machine['run']>[1];
 /** How long one attempt to bootstrap the cluster waits for the other nodes. */
 const BOOTSTRAP_MS = 3000;
 const POLL_MS = 50;
-/** How often a spare asks for the leader. */
+/** How often a spare asks the other members for the leader's address. */
 const SPARE_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
@@ -71,7 +71,7 @@ export async function run(args: string[]): Promise<number> {
     supervisedApplication: application.application,
     directory: path.resolve(served.directory),
     engine: { ...served.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
-    // Forwarded traffic must not delay heartbeats.
+    // Run the node on a worker thread, so that forwarded traffic cannot delay heartbeats.
     thread: true,
   };
   const protection = protectionOf(values);
@@ -101,7 +101,7 @@ export async function run(args: string[]): Promise<number> {
     started = await startNode(values, options, logger);
     void started.failed.then(fail);
     const { node } = started;
-    // A tool that opens a database before the first import would create it empty.
+    // Enable `exec` only after the first import. A tool that opened a database earlier would create it empty.
     const onReady = (): void => shareSettings(options.directory, env, logger);
     shareSettings(options.directory, undefined, logger);
     await joinCluster(node, options, host, logger, machine.stopping);
@@ -201,13 +201,13 @@ async function joinCluster(
   if (isNew && !signal.aborted) await findVotingOnly(node, join!, host, logger);
 }
 
-/** Asks the nodes of a new cluster whether they only vote. Never rejects: without the record, an import waits for them. */
+/** Records which nodes of a new cluster run no application, so that the first import does not wait for them. Never rejects. */
 async function findVotingOnly(node: Node, join: readonly string[], host: Host, logger: Logger): Promise<void> {
   try {
     const voters = (await survey(host, join, undefined)).flatMap(({ address: listed, report }) =>
       report?.isStandalone === true ? { listed, address: report.address } : [],
     );
-    // Otherwise the operator may be switching the machines from `serve` to `run`, one at a time.
+    // If half or more of the nodes run `serve`, the operator may be switching them to `run` one at a time.
     if (2 * voters.length >= join.length) return;
     await recordVotingOnly(database => node.connect(database), voters);
   } catch (error) {

@@ -53,10 +53,7 @@ export async function run(args: string[]): Promise<number> {
 
 const readFile = (file: string): SecretKeys => readSecret(fileText(file), file);
 
-/**
- * Prints the secret. If the output is redirected to a file, restricts its permissions, which usually allow anyone to
- * read it.
- */
+/** Prints the secret. If stdout is a file, first makes the file readable only by its owner. */
 function print(secret: string): void {
   if (fstatSync(process.stdout.fd).isFile()) fchmodSync(process.stdout.fd, 0o600);
   process.stdout.write(secret);

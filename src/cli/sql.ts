@@ -47,7 +47,7 @@ The shell history is stored in ~/.dqlite_node_history, or in the file specified 
 
 const INTERRUPTED_EXIT = 130;
 
-/** Detects SQL or a dot-command passed as the database name. To open a database with such a name, pass SQL too. */
+/** Matches SQL or a dot-command passed by mistake as the database name. The check is skipped if an SQL argument follows. */
 const LIKE_SQL =
   /^\s*(?:(?:ALTER|ANALYZE|CREATE|DELETE|DROP|EXPLAIN|INSERT|PRAGMA|REINDEX|REPLACE|SELECT|UPDATE|VACUUM|VALUES|WITH)(?:[\s;(]|$)|\.[a-z]+(?:\s|$))/i;
 
@@ -107,7 +107,7 @@ function chosenMode(values: Values<typeof OPTIONS>): Mode | undefined {
 async function runScript(shell: Shell, text: string | undefined): Promise<number> {
   let isInterrupted = false;
   const interrupt = (): void => {
-    // No statement is running: the command is waiting for input.
+    // If no statement is running, the shell is waiting for input, so exit immediately.
     if (!shell.interrupt()) process.exit(INTERRUPTED_EXIT);
     isInterrupted = true;
   };

@@ -58,8 +58,8 @@ export function statusText(status: ClusterStatus): string {
   ];
   if (members.length === 0) return joinLines(lines.slice(0, -1));
   const forMs = leader?.forMs;
-  // A leader that reports no version also does not report how long it has been the leader. `forMs` is then a lower
-  // bound from another node.
+  // If the leader reports no version, it does not report its time as leader either. `forMs` is then a lower bound that
+  // another node observed.
   const isLeast = members.some(({ state, version }) => state === 'leader' && version === undefined);
   const leads =
     leader === undefined
@@ -72,7 +72,7 @@ export function statusText(status: ClusterStatus): string {
     ['encryption', encryptionText(members)],
     ['permissions', permissionsText(status)],
   ];
-  // C dqlite does not report this.
+  // A C dqlite leader reports neither its version nor its role management settings.
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
     facts.push(['roles', rolesText(status)]);
   }
@@ -92,7 +92,7 @@ function applicationLines({ name, isEverywhere, epoch, active, movingTo, machine
   const place = active === undefined ? 'no active machine' : `active on ${active}`;
   const move = movingTo === undefined ? '' : `, moving to ${movingTo}`;
   const rows = machines.map(({ address, state, listen, failure, concerns }) => {
-    // The list of problems has the whole message.
+    // Show only the start of the message, because the list of problems has the full text.
     const obstacle = concerns?.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
     return [address, state, listen ?? '', obstacle ?? failure ?? ''];
   });
@@ -135,7 +135,7 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
   if (!hasAnswered && state !== 'gone') parts.push('not reachable from this machine');
   if (lag !== undefined && lag.entries > 0) {
     const entries = counted(lag.entries, 'entry', 'entries');
-    // Under load, a member that keeps up always has some entries on their way.
+    // Under load, even an up-to-date member always has some entries in flight.
     parts.push(
       `${entries} ${state === 'upToDate' ? 'in flight' : 'behind'} (${bytesText(lag.bytes)}, ${durationText(lag.ms)})`,
     );

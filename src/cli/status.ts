@@ -33,7 +33,8 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values, () => isChangingOver);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
-    // A member reports that the cluster is switching to encryption. The others use plaintext until they restart.
+    // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted
+    // yet.
     isChangingOver = true;
     status = await clusterStatus(host, servers);
   }

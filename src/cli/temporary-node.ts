@@ -39,7 +39,7 @@ export async function startTemporaryNode({ servers, ...options }: TemporaryNodeO
   return () => node.close();
 }
 
-/** Returns undefined if another process keeps the directory locked. */
+/** Starts the node, retrying while its directory is locked. Returns undefined if another process keeps the lock. */
 async function startWhenUnlocked(directory: string, start: () => Promise<Node>): Promise<Node | undefined> {
   const { clock } = nodeHost();
   const startMs = clock.monotonicMs();

@@ -136,7 +136,7 @@ function statementTable(statements: readonly StatementStatistics[], screenWidth:
   return table(['#', ...TOTAL_HEADS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
 }
 
-/** The last `textColumns` are aligned left. */
+/** Formats a table. The last `textColumns` columns are left-aligned, and the others are right-aligned. */
 function table(heads: string[], rows: readonly string[][], textColumns: number, screenWidth = Infinity): string[] {
   if (rows.length === 0) return [];
   const all = [heads, ...rows];
@@ -151,7 +151,7 @@ function table(heads: string[], rows: readonly string[][], textColumns: number, 
   });
 }
 
-/** Without `showsPlan`, only a statement with advice has details. */
+/** Formats a statement's plan and index advice. Unless `showsPlan` is set, returns nothing if there is no advice. */
 function detailLines(statement: StatementStatistics, rank: number, showsPlan: boolean): string[] {
   const { database, sql, sorts, autoIndexRows, explanation: { plan = [], advice = [], error } = {} } = statement;
   if (!showsPlan && advice.length === 0) return [];

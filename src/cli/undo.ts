@@ -76,7 +76,7 @@ export async function run(args: string[]): Promise<number> {
       return await revert(opened, database, { tables, merge, trustKeys, force }, command).finally(() => opened.close());
     }
     const past = await openRestorePoint(readerOptionsOf(values, to));
-    // A relative time such as "10 minutes ago" would mean a different point when the command is rerun.
+    // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
     const command = commandText(['undo', ...withValue(args, '--to', String(restorePointText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
@@ -89,7 +89,7 @@ export async function run(args: string[]): Promise<number> {
   }
 }
 
-/** Rewrites option names in messages that are shared with the API and with the commands that take `--at`. */
+/** Rewrites API option names, and `--at`, to the flags of `undo` in an error message or note. */
 const withFlags = (text: string): string =>
   text
     .replaceAll(
@@ -98,7 +98,7 @@ const withFlags = (text: string): string =>
     )
     .replaceAll(/--at\b/g, '--to');
 
-/** `command` is set if the user must confirm. It is the equivalent command line with `--yes`. */
+/** Previews and runs an undo. `command`, the same command line with `--yes`, is set if the user must confirm. */
 async function undo(past: Past, database: string, options: UndoOptions, command: string | undefined): Promise<number> {
   const { tables, missing = false } = options;
   const { differences, notes, refusal } = await past.preview(database, options);
@@ -138,7 +138,7 @@ async function undo(past: Past, database: string, options: UndoOptions, command:
   return 0;
 }
 
-/** Like `undo`, for one commit. */
+/** Previews and reverts one commit. See `undo` for `command`. */
 async function revert(
   commit: PastEntry,
   database: string,
@@ -166,7 +166,8 @@ async function revert(
 
 function showNotes(notes: readonly string[], shown: Set<string>): void {
   for (const note of notes) {
-    // On a busy database, the rows of this warning differ between the preview and the undo.
+    // Deduplicate this warning without its row list, which can differ between the preview and the undo on a busy
+    // database.
     const identity = / would refer to (.*? may have been reused)/.exec(note)?.[1] ?? note;
     if (!shown.has(identity)) console.log(`note: ${withFlags(note)}`);
     shown.add(identity);

@@ -22,7 +22,7 @@ function parse(text: string, units: Readonly<Record<string, number>>, bare: numb
 /** Returns a size in bytes; undefined if the option is missing. Throws UsageError. */
 export function sizeOption(name: string, text: string | undefined): number | undefined {
   if (text === undefined) return undefined;
-  // Rounds up, because 0 turns a limit off.
+  // Round up, so that a tiny size does not become 0, which disables a limit.
   const bytes = Math.ceil(parse(text, BYTES, 1));
   if (Number.isSafeInteger(bytes)) return bytes;
   throw new UsageError(`--${name} must be a size such as 500MB or 2GiB, or a number of bytes, not "${text}"`);

@@ -107,7 +107,7 @@ export function choiceOption<T extends string>(name: string, text: string, choic
   throw new UsageError(`--${name} must be one of ${choices.join(', ')}, not "${text}"`);
 }
 
-/** Returns undefined if the option is missing. Throws UsageError. */
+/** Parses a time. Returns undefined if the option is missing. Throws UsageError. */
 export function timeOption(name: string, text: string | undefined): Date | undefined {
   return text === undefined ? undefined : asUsage(() => parseTime(text, `--${name}`));
 }

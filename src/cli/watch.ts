@@ -41,7 +41,7 @@ export async function run(args: string[]): Promise<number> {
   return 0;
 }
 
-/** A misspelled name would otherwise look like a quiet table. */
+/** Warns of unknown names, because a misspelled table would otherwise look like a table without changes. */
 async function warnOfMissingTables(db: Client, database: string, tables: readonly string[]): Promise<void> {
   const absent = await absentDatabase(db.cluster, database);
   if (absent !== undefined) return console.error(`${absent.message} (${absent.hint}): waiting for it to be created`);
@@ -53,7 +53,7 @@ async function warnOfMissingTables(db: Client, database: string, tables: readonl
   }
 }
 
-/** The format of the server-sent events. */
+/** Formats an event as JSON, in the same format as the server-sent events of the HTTP API. */
 function lineOf({ changes, ...event }: ChangeEvent): string {
   const rows = changes.map(change => ({ ...change, before: change.before ?? null, after: change.after ?? null }));
   return jsonOf({ ...event, changes: rows });

@@ -10,7 +10,7 @@ import { witnessLocationError } from '../base/lib/witness-location.ts';
 import { witnessText } from './status-text.ts';
 import { UsageError } from './usage.ts';
 
-/** A standby that is up to date becomes a voter within this time. */
+/** How long to wait for the witness to take effect. An up-to-date standby becomes a voter within this time. */
 const PROTECTED_MS = 15_000;
 const POLL_MS = 200;
 
@@ -20,7 +20,7 @@ interface Target {
   readonly servers: readonly string[];
 }
 
-/** `argument` is a location, `off`, or undefined to change nothing. */
+/** Runs the command. `argument` is a location, `off`, or undefined to only show the witness. */
 export async function runWitness(argument: string | undefined, target: Target, isJson: boolean): Promise<void> {
   if (argument !== undefined) {
     const error = argument === 'off' ? undefined : witnessLocationError(argument);
@@ -37,7 +37,7 @@ export async function runWitness(argument: string | undefined, target: Target, i
   if (witness?.state === 'waiting') console.log(problems.join('\n'));
 }
 
-/** Waits for the promotion that follows a new witness, so that the command shows the outcome. */
+/** Returns the status after the promotion that a new witness triggers, so that the command shows the final state. */
 async function settledStatus({ host, servers }: Target): Promise<ClusterStatus> {
   const { clock } = host;
   for (const endMs = clock.monotonicMs() + PROTECTED_MS; ; await sleep(clock, POLL_MS, true)) {

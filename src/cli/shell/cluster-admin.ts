@@ -16,7 +16,7 @@ export interface TextTable {
 
 const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerRole[];
 
-/** Throws DqliteError USAGE. */
+/** Parses a role name. Throws DqliteError USAGE. */
 export function serverRole(name: string): ServerRole {
   const role = name === 'stand-by' ? 'standby' : name;
   if (!ROLES.includes(role))
@@ -24,7 +24,7 @@ export function serverRole(name: string): ServerRole {
   return role as ServerRole;
 }
 
-/** Throws DqliteError USAGE. */
+/** Parses a decimal or hexadecimal server id. Throws DqliteError USAGE. */
 export function serverId(text: string): bigint {
   const id = /^(\d+|0x[0-9a-fA-F]+)$/.test(text) ? BigInt(text) : 0n;
   if (id === 0n || id >= 1n << 64n)

@@ -34,7 +34,7 @@ interface Command {
   readonly more?: readonly string[];
   /** The minimum and maximum number of arguments. */
   readonly count: readonly [min: number, max: number];
-  /** The names of its flags. If undefined, every word is an argument. */
+  /** The names of the command's flags. If undefined, words that start with a dash are ordinary arguments. */
   readonly options?: readonly string[];
   readonly run: (shell: Shell, args: readonly string[], options: ReadonlySet<string>) => Promise<void> | void;
 }
@@ -236,7 +236,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   schema: {
     usage: '[PATTERN]',
     help: 'print the CREATE statements of all tables, or of those that match a LIKE pattern',
-    // SQLite's internal tables are always omitted.
+    // --nosys is accepted but has no effect, because SQLite's internal tables are always omitted.
     options: ['nosys'],
     count: [0, 1],
     run: async (shell, patterns) => {
@@ -358,7 +358,7 @@ async function showTable(shell: Shell, { columns, rows }: TextTable): Promise<vo
   await shell.show({ columns, batches: asyncItems(rows) });
 }
 
-/** Prints names from the schema: in columns on a terminal, one per line for programs. */
+/** Prints the names of the matching schema objects: in columns on a terminal, otherwise one per line. */
 async function showNames(shell: Shell, condition: string): Promise<void> {
   const rows = await texts(
     shell.query,

@@ -17,7 +17,7 @@ export type Completions = [candidates: string[], word: string];
 const BEFORE_TABLES = /^(?:FROM|JOIN|INTO|UPDATE|TABLE|VIEW|REFERENCES)$/i;
 /** Commands that take table names as arguments. */
 const OF_TABLES = /^(?:dump|import|indexes|schema|tables)$/;
-/** A longer wait would make the terminal seem frozen. */
+/** The timeout for completion queries. A longer wait would make the terminal seem frozen. */
 const PATIENCE_MS = 1000;
 
 const SCHEMA = `SELECT t.name, c.name FROM sqlite_schema AS t LEFT JOIN pragma_table_info(t.name) AS c
@@ -105,7 +105,7 @@ export class Completion {
   async #names(): Promise<Names> {
     const shell = this.#shell;
     const names = new Map<string, string[]>();
-    // A write transaction may have created tables that other sessions cannot see.
+    // Use the shell's session if it has uncommitted changes, because other sessions cannot see its new tables.
     const isOwn = shell.hasUnsaved && !shell.isRunning;
     const { batches } = isOwn ? await shell.query(SCHEMA) : await (await this.#open()).query(SCHEMA);
     for await (const rows of batches) {

@@ -61,7 +61,7 @@ export async function* csvRecords(
     fields = [];
     return record;
   };
-  /** A quote or carriage return at the end of a chunk cannot be interpreted without the next chunk. */
+  /** Parses the buffered text. A trailing quote or carriage return stays buffered, because its meaning depends on the next chunk. */
   const records = function* (isLast: boolean): Generator<CsvRecord> {
     let position = 0;
     while (position < text.length) {

@@ -12,7 +12,7 @@ import { COMPUTED_MODULES, COPYABLE_MODULES, moduleOf, shadowTables } from '../.
 import { wordsOf } from '../../base/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
 
-/** Loaded on demand, because most runs of the shell do not need it and it would slow down their start. */
+/** Loads the recovery module on demand, because the shell rarely needs it and it would slow down startup. */
 const admin = () => import('../../recovery/index.ts');
 
 interface DumpTarget {
@@ -54,9 +54,9 @@ export function statementText(sql: string): string {
 export interface DumpOptions {
   /** `LIKE` patterns for table names. An empty list matches everything. */
   readonly patterns: readonly string[];
-  /** Only the INSERT statements. */
+  /** Write only the INSERT statements. */
   readonly dataOnly: boolean;
-  /** Write newlines literally instead of as `char(10)`. Programs that copy the file may then convert them. */
+  /** Write newlines literally instead of as `char(10)`. Tools that convert line endings can then alter the data. */
   readonly newlines: boolean;
   /** Omit SQLite's internal tables: AUTOINCREMENT counters and ANALYZE statistics. */
   readonly noSystem: boolean;
@@ -64,7 +64,7 @@ export interface DumpOptions {
   readonly rowids: boolean;
 }
 
-/** The caller must call `run` inside a transaction, so that all queries see the same state. */
+/** Dumps a database as SQL. Call `run` inside a transaction, so that all queries see the same state. */
 export class SqlDump {
   readonly #target: DumpTarget;
   readonly #options: DumpOptions;
@@ -127,7 +127,7 @@ export class SqlDump {
       `SELECT name, sql, CAST(${chosen} AS TEXT) FROM sqlite_master WHERE type = 'table' AND sql IS NOT NULL ORDER BY rowid`,
     );
     const raw = new Set<string>();
-    /** For each shadow table of a chosen table: whether it is dumped. */
+    /** Maps each shadow table of a selected virtual table to whether the dump includes it. */
     const shadows = new Map<string, boolean>();
     for (const [name = '', sql = '', isChosen] of all) {
       if (isChosen !== '1') continue;
@@ -191,7 +191,7 @@ export class SqlDump {
     return names.map(([name = '']) => quoteName(name));
   }
 
-  /** Any other primary key has an index. */
+  /** Returns whether the table has an INTEGER PRIMARY KEY, which is the only kind of primary key without an index. */
   async #hasRowidAlias(table: string): Promise<boolean> {
     const found = await this.#texts(
       `SELECT 'yes' FROM pragma_table_info(${quoteText(table)}) WHERE pk
@@ -212,7 +212,7 @@ export class SqlDump {
 
   async #rows({ target, columns, from = quoteName(target), into = '' }: RowDump): Promise<void> {
     const values = columns.map(
-      // Older servers quote infinity as `Inf`.
+      // Spell out infinity, because `quote()` on older servers returns `Inf`, which is not valid SQL.
       column =>
         `CAST(CASE WHEN typeof(${column}) = 'text' AND instr(${column}, char(0)) THEN 'CAST(x''' || hex(${column}) || ''' AS TEXT)'
       WHEN typeof(${column}) = 'real' AND abs(${column}) = 9e999 THEN iif(${column} > 0, '9e999', '-9e999')
@@ -251,8 +251,8 @@ function literalOf(value: ShellValue): string {
 }
 
 /**
- * Returns the same literal on one line, as sqlite3 writes it. sqlite3 turns CR LF into LF when it reads a script, and so
- * do programs that copy text.
+ * Rewrites a literal without line breaks, as sqlite3 does. Raw line breaks are unsafe: sqlite3 turns CR LF into LF when it reads
+ * a script, and so do tools that copy text.
  */
 function withoutLineEnds(literal: string): string {
   if (!/[\r\n]/.test(literal)) return literal;

@@ -35,7 +35,7 @@ export class Editor {
   #isClosed = false;
   #resolveLine: ((line: string | undefined) => void) | undefined = undefined;
 
-  /** `interrupted` is called on Ctrl-C, and `complete` with the text before and after the cursor. */
+  /** `interrupted` is called on Ctrl-C. `complete` is called on Tab, with the text before and after the cursor. */
   constructor(interrupted: () => void, complete: (before: string, after: string) => Promise<Completions>) {
     this.#history = historyFile();
     this.#readline = readline.createInterface({
@@ -91,7 +91,7 @@ export class Editor {
       try {
         appendFileSync(this.#history, `${line}\n`, { mode: 0o600 });
       } catch {
-        // The shell also works without a history.
+        // Ignore the error: the shell works without a history file.
       }
     }
     if (this.#resolveLine === undefined) this.#lines.push(line);

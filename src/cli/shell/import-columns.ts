@@ -43,7 +43,7 @@ export class ImportColumns {
   #texts = 0;
   #firstText = '';
 
-  /** `hint` is shown if a record has the wrong number of fields. */
+  /** `hint` is added to the error for a record with the wrong number of fields. */
   constructor(table: string, columns: readonly CsvColumn[], options: HeaderOptions, isNew: boolean, hint?: string) {
     this.names = columns.map(({ name }) => name);
     this.#table = table;
@@ -57,7 +57,7 @@ export class ImportColumns {
   /** Returns the value for each column. Throws DqliteError USAGE. */
   valuesOf({ fields, line }: CsvRecord): readonly string[] {
     const { length } = this.names;
-    // Spreadsheets and scripts often end lines with separators.
+    // Accept extra empty fields, because spreadsheets and scripts often end lines with separators.
     const isLonger = fields.length > length && fields.slice(length).every(field => field === '');
     if (fields.length !== length && !isLonger) {
       throw new DqliteError(
@@ -181,7 +181,7 @@ function columnsNamed(
   return named;
 }
 
-/** Normalizes a header for a lenient comparison. Columns such as `Ä` and `ä` are distinct, but compare equal. */
+/** Normalizes a column name for lenient matching. `Ä` and `ä` then match, although SQLite treats them as different names. */
 const plain = (name: string): string => name.trim().toLowerCase();
 
 /** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */

@@ -38,7 +38,8 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     const text = fileText(file, encoding ?? shell.options.encoding);
     rows = await importRecords(await shell.session(), table, text, settings);
   };
-  // A pipe cannot be read twice, and committed batches would be inserted twice.
+  // Only a single-transaction import from a regular file can be rerun: a pipe cannot be reread, and batches stay
+  // committed.
   const isFile = await stat(file).then(
     stats => stats.isFile(),
     () => false,
@@ -59,7 +60,7 @@ interface Arguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'say'> {
   readonly encoding: string | undefined;
 }
 
-/** Throws DqliteError USAGE. */
+/** Parses the arguments of `.import`. Throws DqliteError USAGE. */
 function readOptions(args: readonly string[]): Arguments {
   let separator: string | undefined;
   let encoding: string | undefined;
@@ -99,7 +100,7 @@ function readOptions(args: readonly string[]): Arguments {
   return { file, table, encoding, separator, decimal, skip, batch, header, noQuotes, trim };
 }
 
-/** Throws DqliteError USAGE. */
+/** Parses a field separator. Throws DqliteError USAGE. */
 function separatorOf(text: string): string {
   const separator = text === String.raw`\t` ? '\t' : text;
   if (separator.length === 1 && !/["\r\n]/.test(separator)) return separator;

@@ -78,7 +78,7 @@ class Importer {
   /** The number of rows whose fields are all empty. Spreadsheets often export such rows below a table. */
   #empty = 0;
   #firstEmptyLine = 0;
-  /** Empty lines that become rows if another row follows. */
+  /** The number of pending empty lines. They become rows only if another row follows. */
   #blankLines = 0;
   #waiting: { readonly line: number; readonly values: readonly string[] }[] = [];
   count = 0;

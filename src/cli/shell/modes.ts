@@ -49,7 +49,7 @@ export interface Formatter {
 
 /** The number of rows used to determine column widths. */
 const WIDTH_ROWS = 100;
-/** If a column would have to shrink below this width, each value is printed on its own line instead. */
+/** The minimum column width. If the table does not fit at this width, each value is printed on its own line. */
 const MIN_WIDTH = 8;
 
 export function formatter(columns: readonly string[], settings: FormatSettings): Formatter {

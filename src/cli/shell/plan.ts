@@ -4,7 +4,7 @@ import type { PlanStep } from '../../base/lib/statement-statistics.ts';
 import { onOneLine } from './width.ts';
 
 export function planLines(steps: readonly PlanStep[], parent = 0, indent = ''): string[] {
-  // A step's id is greater than its parent's. Checking that prevents endless recursion.
+  // A child's id is always greater than its parent's. Checking this rules out endless recursion.
   const children = steps.filter(step => step.parent === parent && step.id > parent);
   return children.flatMap(({ id, detail }, position) => {
     const isLast = position === children.length - 1;

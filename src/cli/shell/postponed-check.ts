@@ -30,7 +30,7 @@ export interface BlockedStatement {
 }
 
 const SAVEPOINT = 'dqlite_script';
-/** Each check reads all child tables. After this many failed checks, only the final one runs. */
+/** The limit on intermediate foreign key checks, because each reads all child tables. The final check always runs. */
 const MAX_CHECKS = 100;
 const HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
@@ -38,7 +38,7 @@ const HINT =
 export const lastRowid = async (query: ShellQuery): Promise<string> =>
   (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
-/** The only way to set `last_insert_rowid()` from SQL is with an INSERT. */
+/** Returns SQL that sets `last_insert_rowid()`, which only an INSERT can do. */
 export const settingRowid = (rowid: string): string =>
   `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
@@ -56,7 +56,7 @@ export class PostponedCheck {
     this.#before = before;
   }
 
-  /** Rolls back any open transaction, where `PRAGMA foreign_keys` has no effect. The caller must replay it. */
+  /** Starts a postponed check. First rolls back any open transaction, which the caller must replay, to turn foreign keys off. */
   static async begin(shell: SqlRunner, obstacle: BlockedStatement): Promise<PostponedCheck> {
     await shell.rollback();
     const before = await violationsIn(shell.query);
@@ -104,7 +104,7 @@ export class PostponedCheck {
     const shell = this.#shell;
     const { error, where } = this.#blocked;
     try {
-      // Losing the leader also ends the transaction.
+      // The shell's transaction may already have ended, for example because the leader was lost.
       const mayCommit = shell.inTransaction && !this.#script.isOpen;
       if (mayCommit && (await newViolations(shell.query, this.#before)) === undefined) return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;

@@ -35,9 +35,9 @@ interface Runner extends SqlRunner {
 
 /** A running script. Scripts can be nested. */
 interface Scope {
-  /** Whether its first change defines a table, as in a dump. Undefined until it changes something. */
+  /** Whether the script's first change defines a table, as in a dump. Undefined until the script changes something. */
   isDump?: boolean;
-  /** The setting before its first `PRAGMA foreign_keys`, which is restored at the end of a dump. */
+  /** The setting before the script's first `PRAGMA foreign_keys`. It is restored at the end of a dump. */
   before?: { readonly areOn: boolean; readonly wanted: boolean | undefined };
 }
 
@@ -58,12 +58,12 @@ export class ScriptKeys {
   #postponed: PostponedCheck | undefined = undefined;
   /** The violations that existed before the script disabled foreign keys. `isDump` is set at its first change. */
   #unchecked: { readonly before: Violations; isDump?: boolean } | undefined = undefined;
-  /** Undefined if the open transaction cannot be replayed. */
+  /** The steps of the open transaction, for replay. Undefined if the transaction cannot be replayed. */
   #steps: Step[] | undefined = undefined;
   #stepsLength = 0;
   /** `last_insert_rowid()` before `#steps`, and whether any step uses it. A rollback does not restore this value. */
   #rowid: { readonly value: string; isUsed: boolean } | undefined = undefined;
-  /** The setting to restore as soon as no transaction is open. */
+  /** The `foreign_keys` setting to restore as soon as no transaction is open. */
   #toRestore: boolean | undefined = undefined;
 
   constructor(shell: Runner) {
@@ -97,7 +97,7 @@ export class ScriptKeys {
     if (this.#scopes.length === 0) await (isGood ? this.finish() : this.settle());
   }
 
-  /** Restores the setting after a dump, unless a transaction is open. */
+  /** Restores the `foreign_keys` setting after a dump, unless a transaction is open. */
   async restore(): Promise<void> {
     const areOn = this.#toRestore;
     if (areOn === undefined || this.#shell.inTransaction) return;
@@ -184,7 +184,7 @@ export class ScriptKeys {
     await this.#shell.setForeignKeys(areOn);
   }
 
-  /** Must be called before each change. */
+  /** Records that the script changes the database. Must be called before each change. */
   #changes(definesTable: boolean): void {
     this.#definesTables ||= definesTable;
     for (const scope of this.#scopes) scope.isDump ??= definesTable;
@@ -202,7 +202,7 @@ export class ScriptKeys {
       if (!this.#mayPostpone || !isForeignKeyError(error) || !(await isSet(shell.query, 'foreign_keys'))) throw error;
       const steps = this.#steps!;
       this.#postponed = await PostponedCheck.begin(shell, { error, where });
-      // Only the first value is restored, because the replayed statements may get other rowids.
+      // Restore only the rowid from before the transaction, because the replayed statements may get different rowids.
       if (this.#rowid?.isUsed === true) await shell.exec(settingRowid(this.#rowid.value));
       for (const earlier of steps) await earlier(true);
       await step(false);
@@ -213,7 +213,7 @@ export class ScriptKeys {
     return this.#requested === undefined && this.#postponed === undefined;
   }
 
-  /** False with `.bail off`, where a failure of this statement must not roll back later ones. */
+  /** Whether a foreign key check may be postponed. Never with `.bail off`, where a failure must not roll back later statements. */
   get #mayPostpone(): boolean {
     return this.#definesTables && this.#isAutomatic && this.#shell.stopsAtErrors && this.#steps !== undefined;
   }

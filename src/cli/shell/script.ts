@@ -24,7 +24,7 @@ const MAX_TOGETHER = 64 * 1024;
 function isBatchable(sql: string, inTransaction: boolean): boolean {
   const [verb, or, action] = firstWords(sql, 3).map(({ keyword }) => keyword);
   const verbs = inTransaction ? ['insert', 'replace', 'update', 'delete'] : ['insert', 'replace'];
-  // A counter depends on the previous statement, which would run twice if its batch failed.
+  // Functions such as changes() depend on the previous statement, which would run twice if its batch failed.
   return verbs.includes(verb ?? '') && !(or === 'or' && action === 'rollback') && calledCounter(sql) === undefined;
 }
 
@@ -127,7 +127,7 @@ export class ShellScript {
         if (!(await this.line(hasCrLf && line.endsWith('\r\n') ? `${line.slice(0, -2)}\n` : line))) return false;
         if (this.#shell.isOver) return true;
       }
-      // The process that writes the input may be waiting for these statements to run.
+      // Flush now, because the process that writes the input may be waiting for these statements to run.
       if (!(await this.#flush())) return false;
     }
     return this.end();

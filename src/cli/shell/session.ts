@@ -45,12 +45,12 @@ export async function* asyncItems<T>(...items: readonly T[]): AsyncGenerator<T> 
   yield* items;
 }
 
-/** All methods reject with DqliteError. */
+/** A session for running the shell's SQL on the leader. All methods reject with DqliteError. */
 export class SqlSession {
   readonly #session: LeaderSession;
   readonly #clock: Clock;
   readonly #signal: () => AbortSignal;
-  /** What the open transaction has done. */
+  /** Whether the open transaction has read, and whether it has changed anything. */
   #hasRead = false;
   #hasChanged = false;
 
@@ -60,7 +60,7 @@ export class SqlSession {
     this.#signal = signal;
   }
 
-  /** `signal` returns the signal for the next statement. */
+  /** Opens a session. `signal` is called before each statement to get its abort signal. */
   static async open(
     access: LeaderAccess,
     clock: Clock,
@@ -88,10 +88,7 @@ export class SqlSession {
     return this.inTransaction && (this.#hasChanged || !this.#hasRead);
   }
 
-  /**
-   * Returns whether this error makes the session unusable, because the connection broke or its server is not the
-   * leader.
-   */
+  /** Returns whether an error makes the session unusable, because the connection broke or the server is not the leader. */
   isLostBy(error: unknown): boolean {
     if (this.#session.isBroken) return true;
     return error instanceof DqliteError && (error.code === 'NOT_LEADER' || error.code === 'LEADERSHIP_LOST');
@@ -132,7 +129,7 @@ export class SqlSession {
       try {
         await this.exec('ROLLBACK TO dqlite_shell; RELEASE dqlite_shell');
       } catch {
-        // The error rolled back the whole transaction.
+        // The savepoint is gone, so the original error rolled back the whole transaction.
         throw error;
       }
       return false;

@@ -130,7 +130,7 @@ export class Shell {
     return this.#session?.hasUnsaved === true;
   }
 
-  /** Uses separate connections, so it does not disturb a transaction. */
+  /** The cluster administration API. It uses separate connections, so it does not disturb an open transaction. */
   get cluster(): Cluster {
     return this.#access.cluster;
   }
@@ -316,7 +316,7 @@ export class Shell {
       this.say(`(${counted(changed, 'row')} changed)\n`);
   }
 
-  /** Output that a program may read keeps the plan's rows. */
+  /** Returns whether to draw the result as a query plan tree. Machine-readable output keeps the raw rows. */
   #drawsPlan(sql: string): boolean {
     if (!this.output.isTerminal || DATA_MODES.has(this.format.mode)) return false;
     return (

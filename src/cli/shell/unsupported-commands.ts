@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 
-/** These only affect sqlite3's timeouts and diagnostic output. */
+/** Commands that are ignored, because they only affect sqlite3's timeouts and diagnostic output. */
 const IGNORED: ReadonlySet<string> = new Set(
   'auth binary changes crlf dbconfig echo eqp explain limit log progress prompt scanstats stats timeout trace width'.split(
     ' ',

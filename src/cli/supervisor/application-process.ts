@@ -1,4 +1,4 @@
-/** One start of the application, as a process group, so that signals also reach the children of `npm start`. */
+/** Runs one instance of the application as a process group, so that signals also reach the children of `npm start`. */
 
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -12,49 +12,49 @@ import type { Guard } from './guard.ts';
 import type { Exit, Instance } from './supervisor.ts';
 import { killInstance, processesOf, send } from './survivors.ts';
 
-/** What the supervisor knows about one start. */
+/** Describes an instance of the application that is about to start. */
 export interface InstanceStart {
-  /** An empty directory that is removed after the instance. Its processes find it in DQLITE_INSTANCE. */
+  /** An empty directory that is removed when the instance ends. The instance receives the path in DQLITE_INSTANCE. */
   readonly directory: string;
-  /** Undefined if the application runs on every machine. */
+  /** The epoch of the lease. Undefined if the application runs on every machine. */
   readonly epoch: string | undefined;
   /** Aborted when the instance has ended, even if its command was never run. */
   readonly signal: AbortSignal;
   processes(): number[];
 }
 
-/** Decides whether one start of the application may serve users. */
+/** Monitors one instance of the application, and decides whether it may serve requests. */
 export interface Oversight {
-  /** More variables for the command. */
+  /** Additional environment variables for the command. */
   readonly env: NodeJS.ProcessEnv;
   /** Called just before the command runs. */
   started(): void;
-  /** Called periodically. `peer` is undefined without `--to`. Throws if the instance must be killed. */
+  /** Called periodically to check the instance. `peer` is undefined without `--to`. Throws if the instance must be killed. */
   mayServe(peer: Peer | undefined): boolean;
-  /** Called when all processes have ended. The lease is held until it resolves. Must not reject. */
+  /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
   ended(): Promise<void>;
 }
 
 export interface ProcessOptions {
-  /** Contains the directory of each instance. */
+  /** The parent directory of the per-instance directories. */
   readonly instancesDirectory: string;
   readonly command: readonly string[];
   readonly env: NodeJS.ProcessEnv;
-  /** Where the application listens. Undefined if it does not. */
+  /** The address where the application listens, if any. */
   readonly to: Endpoint | undefined;
   readonly stopTimeoutMs: number;
   readonly guard: Guard;
   readonly logger: Logger;
-  /** Runs before the command. If it rejects, the start has failed. */
+  /** Runs before the command is spawned. A rejection counts as a failed start. */
   readonly prepare: (start: InstanceStart) => Promise<Oversight | undefined>;
 }
 
 const POLL_MS = 20;
-/** How often a running instance is checked. It may replace the process that listens. */
+/** How often a running instance is rechecked, because it may replace its listening process. */
 const CHECK_MS = 500;
-/** After this time, the log states what the supervisor is waiting for. */
+/** How long to wait for the application's port before logging a warning. */
 const SLOW_START_MS = 60_000;
-/** How long to wait for killed processes. Without an init process, they remain in their group as zombies. */
+/** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
 const KILL_MS = 500;
 
 export class ApplicationProcess implements Instance {
@@ -67,10 +67,10 @@ export class ApplicationProcess implements Instance {
   readonly #ending = new AbortController();
   /** Why the instance was killed, if it failed a check. */
   #rejection: string | undefined = undefined;
-  /** Undefined before the command has started, and after its group has ended. */
+  /** The command's process id, which is also its group id. Undefined before the start and after the group has exited. */
   #pid: number | undefined = undefined;
   #deadlineMs = Infinity;
-  /** When the remaining processes are killed. Undefined unless the application was asked to exit. */
+  /** The deadline for killing the remaining processes. Undefined until the application is asked to exit. */
   #stopEndMs: number | undefined = undefined;
   #stopTimer: NodeJS.Timeout | undefined = undefined;
   #served: () => void = () => {};
@@ -111,7 +111,7 @@ export class ApplicationProcess implements Instance {
     if (this.#pid !== undefined) this.#options.guard.watch({ directory: this.#directory, group: this.#pid }, ms);
   }
 
-  /** Sends a signal to the command only. It would end a shell or npm in the same group. */
+  /** Signals only the command's own process. Signaling the whole group would terminate a shell or npm in it. */
   signal(signal: NodeJS.Signals): void {
     if (this.#pid !== undefined) send(this.#pid, signal);
   }
@@ -120,12 +120,13 @@ export class ApplicationProcess implements Instance {
     const { to, env, prepare, guard, instancesDirectory } = this.#options;
     const directory = this.#directory;
     mkdirSync(instancesDirectory, { recursive: true });
-    // An instance survives if its supervisor and the guard are both killed.
+    // Kill leftover instances. An instance survives if its supervisor and the guard process are both killed.
     for (const name of readdirSync(instancesDirectory)) await discard(path.join(instancesDirectory, name), undefined);
-    // The supervisor would otherwise forward connections to a stranger.
+    // If the port is taken, the supervisor would forward connections to an unrelated process.
     if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
     mkdirSync(directory);
-    // The application may run as another user. Only its processes learn the directory's name.
+    // The application may run as another user, so its directory is world-writable. The random name keeps other users
+    // out.
     chmodSync(instancesDirectory, 0o711);
     chmodSync(directory, 0o1777);
     const canceled = new Promise<undefined>(resolve => (this.#cancel = () => resolve(undefined)));
@@ -139,13 +140,14 @@ export class ApplicationProcess implements Instance {
     if (this.#stopEndMs !== undefined) return { code: 0, text: 'was not started' };
     oversight?.started();
     const exit = await this.#spawn(oversight);
-    // npm and shells exit at once on a signal, while the application is still shutting down.
+    // Wait for the whole group: npm and shells exit immediately on a signal, while the application is still shutting
+    // down.
     while (performance.now() < (this.#stopEndMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
-    // The processes outside the group have had no signal yet.
+    // Signal the processes that have left the group, which the group signal did not reach.
     if (performance.now() < (this.#stopEndMs ?? 0)) for (const pid of start.processes()) send(pid, this.stopSignal);
     while (performance.now() < (this.#stopEndMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
     clearTimeout(this.#stopTimer);
-    // The loops can notice the deadline before the timer fires.
+    // The loops above can reach the deadline before the stop timer fires.
     if (this.#stopEndMs && performance.now() >= this.#stopEndMs) this.#stopTimedOut();
     this.#stopEndMs = 0;
     await discard(directory, this.#pid);
@@ -208,14 +210,14 @@ export class ApplicationProcess implements Instance {
   }
 }
 
-/** Kills what is left of an instance, and removes its directory. */
+/** Kills the remaining processes of an instance, and removes its directory. */
 async function discard(directory: string, group: number | undefined): Promise<void> {
   const endMs = performance.now() + KILL_MS;
   while (killInstance(directory, group) && performance.now() < endMs) await sleep(POLL_MS);
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }
 
-/** The exit codes are those of a shell. */
+/** Converts a spawn error to an `Exit` with the exit code that a shell would use. */
 export function spawnFailure(program: string, { code, message }: NodeJS.ErrnoException): Exit {
   if (code === 'ENOENT') return { code: 127, text: `could not be started: ${program} was not found`, isFinal: true };
   if (code === 'EACCES')

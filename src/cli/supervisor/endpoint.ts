@@ -21,7 +21,7 @@ export function parseEndpoint(text: string): Endpoint | undefined {
 export const addressText = ({ host = '', port }: Endpoint): string =>
   `${host.includes(':') ? `[${host}]` : host}:${port}`;
 
-/** Each direction of the connection can end separately. */
+/** Opens a TCP connection that allows each direction to be closed separately. */
 export const connectTo = ({ host = 'localhost', port }: Endpoint): net.Socket =>
   net.connect({ host, port, allowHalfOpen: true, noDelay: true });
 
@@ -31,23 +31,23 @@ export interface Peer {
   readonly port: number;
 }
 
-/** Resolves with the address that has accepted a connection, or with undefined. */
+/** Tries to connect. Resolves with the address that accepted the connection, or with undefined on failure. */
 export function probe(endpoint: Endpoint): Promise<Peer | undefined> {
   const socket = connectTo(endpoint).setTimeout(CONNECT_MS);
   return new Promise<Peer | undefined>(resolve => {
     socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
     socket.on('connect', () => {
       const { remoteAddress: host, localPort } = socket;
-      // Linux connects a socket to itself if it happens to get the port that it dials.
+      // Ignore a self-connection, which Linux creates if the ephemeral port happens to equal the destination port.
       resolve(host === undefined || localPort === endpoint.port ? undefined : { host, port: endpoint.port });
     });
   }).finally(() => socket.destroy());
 }
 
-/** Rejects with DqliteError CONFIGURATION. */
+/** Starts listening. `option` names the flag in the error message. Rejects with DqliteError CONFIGURATION. */
 export function listenOn(server: net.Server, endpoint: Endpoint, option: string): Promise<void> {
   return new Promise((resolve, reject) => {
-    // The handler stays, because a failed accept must not end the process.
+    // Keep the handler installed, so that a failed accept later on does not crash the process.
     server.on('error', (cause: NodeJS.ErrnoException) => {
       const message = `cannot listen on ${addressText(endpoint)} (${option}): ${cause.code ?? cause.message}`;
       const hint = 'choose a free port on an address of this machine';

@@ -12,10 +12,10 @@ export interface Target {
   readonly endpoint: Endpoint;
 }
 
-/** Includes held connections. Further ones are closed at once. */
+/** The connection limit, including held connections. Connections above it are closed immediately. */
 const MAX_CONNECTIONS = 10_000;
 const RETRY_MS = 50;
-/** Keepalive probes find clients that have vanished. */
+/** The idle time before TCP keepalive probes start. They detect clients that have vanished. */
 const KEEP_ALIVE_MS = 60_000;
 
 interface Link {
@@ -42,19 +42,19 @@ export class Forwarder {
     this.#server.maxConnections = MAX_CONNECTIONS;
   }
 
-  /** Rejects with DqliteError CONFIGURATION. */
+  /** Starts accepting connections. Rejects with DqliteError CONFIGURATION. */
   listen(endpoint: Endpoint): Promise<void> {
     return listenOn(this.#server, endpoint, '--listen');
   }
 
-  /** Sets where held and new connections go. Undefined holds them. */
+  /** Sets the target for held and new connections. If `target` is undefined, connections are held. */
   route(target: Target | undefined): void {
     if (JSON.stringify(target) === JSON.stringify(this.#target)) return;
     this.#target = target;
     for (const link of this.#links) if (link.machine === undefined) this.#connect(link);
   }
 
-  /** Resets the connections to a lost machine. TCP would take minutes to notice. */
+  /** Resets the connections to a lost machine, because TCP would take minutes to detect the loss. */
   dropMachine(machine: string): void {
     for (const link of this.#links) if (link.machine === machine) reset(link.client);
   }
@@ -78,14 +78,14 @@ export class Forwarder {
       this.#links.delete(link);
       clearTimeout(holdTimer);
       clearTimeout(link.retryTimer);
-      // After an orderly end, the upstream connection may still have bytes to send.
+      // If the client closed cleanly, let the upstream connection send its buffered bytes first.
       if (hadError || !client.readableEnded || link.machine === undefined) link.upstream?.destroy();
       else link.upstream!.destroySoon();
     });
     this.#connect(link);
   }
 
-  /** Nothing is read from the client before a connection exists, so every attempt is safe to repeat. */
+  /** Connects a client to the current target. Retrying is safe, because nothing is read from the client until this succeeds. */
   #connect(link: Link): void {
     clearTimeout(link.retryTimer);
     link.upstream?.destroy();
@@ -106,7 +106,7 @@ export class Forwarder {
   }
 }
 
-/** A reset shows the client that the response is incomplete. It fails on a socket that has begun to close. */
+/** Resets the connection, so that the client knows the response is incomplete. A closing socket can only be destroyed. */
 function reset(client: net.Socket): void {
   if (client.destroyed || client.writableEnded) client.destroy();
   else client.resetAndDestroy();

@@ -1,13 +1,13 @@
 /**
- * A small process that kills the application if the supervisor dies or hangs. Neither of them could do that: a killed
- * process runs no handler, and the application may be blocked or may not be Node.js at all.
+ * The guard is a small process that kills the application if the supervisor dies or hangs. A killed supervisor runs no exit
+ * handler, and the application cannot stop itself, because it may be blocked or may not be Node.js at all.
  */
 
 import { spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 
-/** Each line of input has an instance's directory and process group, or null, and the milliseconds after which to kill it. */
+/** The guard's source. Each input line is JSON: the instance to watch (or null), and the milliseconds until it must be killed. */
 const PROGRAM = `
 process.title = 'application guard';
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
@@ -50,7 +50,7 @@ export class Guard {
 
   #start(): void {
     if (this.#isClosed) return;
-    // In its own session, it survives a signal to the supervisor's process group.
+    // `detached` starts a new session, so the guard survives a signal to the supervisor's process group.
     const child = spawn(process.execPath, ['--input-type=commonjs', '--eval', PROGRAM], {
       detached: true,
       stdio: ['pipe', 'ignore', 'ignore'],
@@ -68,7 +68,7 @@ export class Guard {
     this.#send();
   }
 
-  /** Must be called when the group has ended, because the system may reuse its id. */
+  /** Stops watching. Must be called once the process group has exited, because the OS may reuse its id. */
   forget(): void {
     this.watch(null, Infinity);
   }

@@ -29,7 +29,7 @@ export class LeaseLink {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Rejects with DqliteError, at the latest when another node becomes the leader. */
+  /** Sends a lease request to the leader. Rejects with DqliteError on failure, on timeout, or if the leader changes. */
   async ask(request: LeaseRequest): Promise<LeaseAnswer> {
     const { clock } = this.#host;
     const address = this.#leader();

@@ -21,13 +21,13 @@ export interface MachineOptions extends Pick<
   readonly env: NodeJS.ProcessEnv;
   /** The application's version. By default it is read from package.json. */
   readonly version: string | undefined;
-  /** Contains the directory of each instance. */
+  /** The parent directory of the per-instance directories. */
   readonly instancesDirectory: string;
-  /** Compares this machine with the others. */
+  /** Compares this machine's setup with that of the other machines, and returns any concerns. */
   readonly review: (machines: readonly MachineStatus[], isRunning: boolean) => readonly Concern[];
   /** Whether the machine is still waiting for the first import. */
   readonly isWaiting: () => boolean;
-  /** Where this machine accepts connections for the application, and the address at which other machines reach that. */
+  /** The endpoint where this machine accepts connections for the application, and its address as seen by other machines. */
   readonly listen: { readonly endpoint: Endpoint; readonly advertised: string } | undefined;
   /** Where the application listens. Required with `listen`. */
   readonly to: Endpoint | undefined;
@@ -36,7 +36,7 @@ export interface MachineOptions extends Pick<
   readonly stopTimeoutMs: number;
 }
 
-/** How often a machine that does not run the application looks for an upgrade of its files. */
+/** How often a standby machine rereads the application's version, to notice upgrades. */
 const VERSION_MS = 5000;
 const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 const PASSED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
@@ -47,7 +47,7 @@ export class Machine {
   readonly #directory = process.cwd();
   readonly #stopping = new AbortController();
   readonly #cleanUps: (() => void)[] = [];
-  /** By their source. */
+  /** The current concerns, keyed by the component that reported them. */
   readonly #concerns = new Map<string, readonly Concern[]>();
   #supervisor: Supervisor | undefined = undefined;
   #process: ApplicationProcess | undefined = undefined;
@@ -84,7 +84,7 @@ export class Machine {
 
   #signaled(signal: NodeJS.Signals): void {
     if (this.stopping.aborted) {
-      // A second signal ends the process as usual. The guard kills the application.
+      // On a second signal, terminate immediately. The guard then kills the application.
       this.close();
       process.kill(process.pid, signal);
       return;
@@ -93,14 +93,14 @@ export class Machine {
     this.stop();
   }
 
-  /** Replaces what `status` shows from one source, and logs what is new. An obstacle kills the application. */
+  /** Replaces the concerns from one source, and logs the new ones. A concern of severity `obstacle` kills the application. */
   report(source: string, concerns: readonly Concern[]): void {
     const { logger, isWaiting } = this.#options;
     const before = this.#concerns.get(source) ?? [];
     if (JSON.stringify(before) === JSON.stringify(concerns)) return;
     this.#concerns.set(source, concerns);
     this.#supervisor?.setConcerns([...this.#concerns.values()].flat());
-    // The import logs its own waits.
+    // Do not log during the first import, which logs what it is waiting for itself.
     if (isWaiting()) return;
     for (const { severity, message: reason } of concerns) {
       if (before.some(({ message }) => message === reason)) continue;
@@ -132,7 +132,7 @@ export class Machine {
       target: to && addressText(to),
       leader,
       concerns: [...this.#concerns.values()].flat(),
-      // A running instance keeps the code that it has loaded.
+      // Do not reread the version while the application runs, because it keeps the code that it loaded at startup.
       version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_MS),
       start: epoch => {
         this.#readVersion(0);
@@ -145,7 +145,7 @@ export class Machine {
       },
     }));
     const exit = await supervisor.finished;
-    // Connections that this machine has accepted continue to the next active machine.
+    // Keep forwarding the accepted connections to the new active machine until they close.
     const { active, isEverywhere } = supervisor.lease ?? {};
     const hasSuccessor = active !== undefined && active !== address && isEverywhere === false;
     if (listen !== undefined && hasSuccessor) await within(host.clock, options.stopTimeoutMs, this.#forwarder.drain());

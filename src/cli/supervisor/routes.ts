@@ -4,17 +4,17 @@ import type { ApplicationStatus, MachineState } from '../../protocol/lease/index
 import { parseEndpoint, type Endpoint } from './endpoint.ts';
 import type { Forwarder, Target } from './forwarder.ts';
 
-/** A new leader needs a moment to hear from all supervisors, so a machine may be missing from its first answers. */
+/** How long a machine may be missing from the lease before it counts as lost. A new leader needs time to hear from all. */
 const MISSING_MS = 1000;
 
 export class Routes {
   readonly #forwarder: Forwarder;
   readonly #local: Target;
-  /** The other machines that have had connections, and since when each has been missing from the leader's answers. */
+  /** For each remote machine that was a target: the time at which it went missing from the lease, or undefined if present. */
   readonly #missingMs = new Map<string, number | undefined>();
   #lease: ApplicationStatus | undefined = undefined;
 
-  /** `address` is that of this machine's node, and `to` that of its application. */
+  /** `address` is the address of this machine's node, and `to` is the address of its application. */
   constructor(forwarder: Forwarder, address: string, to: Endpoint) {
     this.#forwarder = forwarder;
     this.#local = { machine: address, endpoint: to };
@@ -36,8 +36,8 @@ export class Routes {
   }
 
   /**
-   * The holder knows this epoch or a later one, so each further hop leads to a later epoch, and connections cannot loop.
-   * With `--all` there is no such order, so a machine forwards only to its own application.
+   * Returns the lease holder as a target. The holder knows the same epoch or a later one, so each further hop leads to a later
+   * epoch and connections cannot loop. With `--all`, epochs give no such order, so nothing is forwarded to other machines.
    */
   #remoteTarget({ isEverywhere, active, machines }: ApplicationStatus): Target | undefined {
     const holder = machines.find(({ address }) => address === active);

@@ -24,22 +24,22 @@ import { LeaseLink } from './lease-link.ts';
 export interface Exit {
   /** The exit code, as a shell reports it. */
   readonly code: number;
-  /** Such as "exited with code 1". */
+  /** A description, such as "exited with code 1". */
   readonly text: string;
-  /** Another attempt would fail in the same way. */
+  /** Whether a restart would fail in the same way. */
   readonly isFinal?: boolean;
 }
 
-/** One start of the application. */
+/** One run of the application, from its start to its exit. */
 export interface Instance {
-  /** Resolves when it accepts connections. */
+  /** Resolves when the instance accepts connections. */
   readonly serving: Promise<void>;
-  /** Resolves when all its processes have ended. Never rejects. */
+  /** Resolves when all processes of the instance have exited. Never rejects. */
   readonly ended: Promise<Exit>;
-  /** Asks it to exit, and kills it if it takes too long. */
+  /** Asks the instance to exit, and kills it if it takes too long. */
   stop(): void;
   kill(): void;
-  /** Makes sure that it is killed after this time, even if the supervisor hangs. Replaces the previous limit. */
+  /** Ensures that the instance is killed after `ms`, even if the supervisor hangs. Replaces the previous deadline. */
   killAfter(ms: number): void;
 }
 
@@ -55,17 +55,17 @@ export interface SupervisorOptions {
   readonly files?: string | undefined;
   readonly setup?: () => MachineSetup;
   readonly isEverywhere: boolean;
-  /** The supervisor ends when the application fails again after so many restarts in a row. */
+  /** The number of consecutive restarts after which another failure ends the supervisor. */
   readonly maxRestarts: number;
   /** Returns the address of the leader that this machine's node follows. */
   readonly leader: () => string | undefined;
-  /** `epoch` is undefined if the application runs on every machine. */
+  /** Starts the application. `epoch` is undefined if the application runs on every machine. */
   readonly start: (epoch: string | undefined) => Instance;
-  /** Where the application must listen, for messages. */
+  /** The address where the application must listen. Used only in messages. */
   readonly target?: string | undefined;
   /** Returns the version that is running, or that would start. */
   readonly version?: (isRunning: boolean) => string | undefined;
-  /** The concerns at the start. See `setConcerns`. */
+  /** The initial concerns. See `setConcerns`. */
   readonly concerns?: readonly Concern[];
   /** Called whenever `state` or `lease` may have changed. */
   readonly changed: () => void;
@@ -74,11 +74,11 @@ export interface SupervisorOptions {
 /** An application that has run for this long is not in a crash loop. */
 const STABLE_MS = 60_000;
 const BACKOFF = { firstMs: 1000, maxMs: 30_000 };
-/** The pause between reports while there is no leader or no holder, so that a failover does not wait for one. */
+/** The shorter renewal interval while there is no leader or no lease holder. It speeds up failover. */
 const HURRY_MS = 25;
-/** How long the faster reports continue. */
+/** How long the shorter renewal interval is used. */
 const HURRY_FOR_MS = 10_000;
-/** These errors need an operator. */
+/** The SQLite error codes that retrying cannot fix. They require an operator. */
 const FINAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH];
 
 interface Running {
@@ -86,15 +86,15 @@ interface Running {
   readonly instance: Instance;
   readonly startMs: number;
   state: 'starting' | 'running' | 'stopping';
-  /** When it is killed unless the lease is renewed. */
+  /** The time at which the instance is killed unless the lease is renewed. */
   deadlineMs: number;
   timer: Timer | undefined;
 }
 
 export class Supervisor {
-  /** The newest answer of a leader. */
+  /** The latest lease state received from a leader. */
   lease: LeaseAnswer | undefined = undefined;
-  /** Resolves when the application has ended for good, with its last exit. Rejects if the cluster rejects it. */
+  /** Resolves with the application's last exit once it will not restart. Rejects if the cluster rejects the application. */
   readonly finished: Promise<Exit | undefined>;
   readonly #options: SupervisorOptions;
   readonly #clock: ClientHost['clock'];
@@ -112,7 +112,7 @@ export class Supervisor {
   /** The exit that ends the supervisor. */
   #lastExit: Exit | undefined = undefined;
   #isClosed = false;
-  /** When a leader last reported a holder. */
+  /** The last time that a leader reported a live lease holder. */
   #settledMs: number;
   #warning = '';
   #wake: () => void = () => {};
@@ -144,7 +144,7 @@ export class Supervisor {
     return this.#concerns.find(({ severity }) => severity === 'obstacle')?.message;
   }
 
-  /** Names the port, because a wrong one looks like a slow start. */
+  /** A warning while the application is starting. It names the port, because a wrong `--to` looks like a slow start. */
   get #wait(): Concern[] {
     const { target } = this.#options;
     if (target === undefined || this.state !== 'starting') return [];
@@ -153,7 +153,7 @@ export class Supervisor {
     ];
   }
 
-  /** Replaces what this machine reports. An obstacle kills the application at once, because it may be losing writes. */
+  /** Replaces this machine's concerns. One of severity `obstacle` kills the application, which may be losing writes. */
   setConcerns(concerns: readonly Concern[]): void {
     this.#concerns = concerns;
     if (this.#obstacle !== undefined) this.#kill();
@@ -202,10 +202,10 @@ export class Supervisor {
     return machines.some(({ address, state }) => address === active && (state === 'starting' || state === 'running'));
   }
 
-  /** Resolves with whether a leader has answered. */
+  /** Sends one lease renewal. Resolves with whether a leader answered. */
   async #renew(): Promise<boolean> {
     const { application, address, listen, files, isEverywhere, times } = this.#options;
-    // A leader of version 0.6.0 shows only the failure.
+    // Also report an obstacle as the failure, because a leader of version 0.6.0 does not show concerns.
     const failure = this.#obstacle === undefined ? this.#failure : `is ${this.#obstacle}`;
     const version = this.#options.version?.(this.#running !== undefined);
     const renewal: Renewal = {
@@ -223,7 +223,7 @@ export class Supervisor {
       else if (sentMs - this.#settledMs > times.giveUpMs) this.#warn(error.message);
       return false;
     }
-    // A deposed leader may still answer.
+    // Ignore an older epoch, which comes from a deposed leader.
     if (this.#isClosed || lease.epoch < (this.lease?.epoch ?? 0)) return false;
     if (lease.obstacle === undefined) this.#warning = '';
     else this.#rejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
@@ -233,7 +233,7 @@ export class Supervisor {
     return true;
   }
 
-  /** Throws at the start. Later the supervisor keeps trying, because the cluster may need the vote of its node. */
+  /** Throws if no lease was ever received. Otherwise only warns, because the cluster may need the vote of this machine's node. */
   #rejected(error: DqliteError): void {
     if (this.lease === undefined) throw error;
     this.#warn(error.message);
@@ -281,7 +281,7 @@ export class Supervisor {
     this.#options.logger.info({ epoch: running.epoch }, 'the application is running');
     running.state = 'running';
     if (this.#options.isEverywhere) {
-      // Its migrations are done, so the next machine may start.
+      // The instance has finished its migrations, so release the lease and let the next machine start.
       this.#released = running.epoch;
       this.#stays = false;
       this.#limit(running, Infinity);
@@ -322,7 +322,7 @@ export class Supervisor {
     if (nowMs - startMs >= STABLE_MS) this.#failures = 0;
     const hasExpired = nowMs >= deadlineMs;
     const hasFailed = state !== 'stopping' && !hasExpired;
-    // Files next to the database are not replicated, so the application changes machines only for a reason.
+    // Prefer to restart on this machine, because files next to the database are not replicated.
     this.#stays = hasExpired || (hasFailed && nowMs - startMs >= STABLE_MS);
     if (hasFailed) this.#failed(exit, nowMs);
     else this.#options.logger.info({ epoch, exit: exit.text }, 'the application has stopped');

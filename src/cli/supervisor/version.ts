@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 
-/** These start the application, and their version is not its version. */
+/** Programs that only launch the application. Their versions are ignored. */
 const LAUNCHERS = /^(?:npm|npx|pnpm|yarn|corepack|node|nodejs)$/;
 const MAX_LENGTH = 200;
 
@@ -19,7 +19,7 @@ function packageIn(directory: string): string | undefined {
   }
 }
 
-/** Returns the package of the first of these files that exists. */
+/** Returns `name@version` of the package that contains the first existing file in `candidates`. */
 function packageOf(candidates: readonly string[]): string | undefined {
   const file = candidates.find(one => fs.existsSync(one));
   try {
@@ -29,18 +29,18 @@ function packageOf(candidates: readonly string[]): string | undefined {
       if (found !== undefined) return found;
     }
   } catch {
-    // An upgrade is replacing the files.
+    // The file has disappeared, probably because an upgrade is in progress.
   }
   return undefined;
 }
 
-/** Returns the packages of the working directory and of the files that the command names, or undefined if there is none. */
+/** Returns the package versions of the working directory and of the files in the command, or undefined if none is found. */
 export function versionOf(
   command: readonly string[],
   cwd: string,
   { PATH = '' }: NodeJS.ProcessEnv,
 ): string | undefined {
-  // A word can be a shell script.
+  // Split the arguments further, because one may be a whole command line, as with `sh -c`.
   const words = command.flatMap(word => word.split(/\s+/)).filter(word => !LAUNCHERS.test(path.basename(word)));
   const packages = words.map(word => {
     const isProgram = word === command[0] && !word.includes('/');
