@@ -8,7 +8,7 @@ import type { FeedMessage } from './replicated/messages.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
 import { SqlFailure, type RawValue, type WatchFormat } from './connection.ts';
 
-/** Throws TypeError. */
+/** Throws TypeError if the options of `changes()` are invalid. */
 export function checkWatchOptions(options: WatchOptions): void {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw new TypeError("changes() takes an options object, such as { tables: ['item'] }");
@@ -61,6 +61,6 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
   }
 }
 
-/** Returns a number if it represents the integer exactly. */
+/** Converts a bigint to a number if it is a safe integer. Returns any other value unchanged. */
 export const toNumberIfSafe = (value: RawValue): RawValue =>
   typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;

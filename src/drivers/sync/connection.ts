@@ -1,6 +1,6 @@
 /**
- * The synchronous connection behind both APIs, better-sqlite3 and node:sqlite. It has two implementations: one for
- * databases in this thread's memory (`plain`), and one for replicated databases (`cluster`).
+ * The synchronous connection behind the better-sqlite3 and node:sqlite APIs. `MemoryConnection` implements it for databases in
+ * this thread's memory, and `ReplicatedConnection` for replicated databases.
  */
 
 import { writeFile } from 'node:fs/promises';
@@ -125,11 +125,11 @@ export interface SyncConnection {
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
   define(definition: Definition): void;
-  /** Returns the database as a file. */
+  /** Returns the database as the contents of a SQLite file. */
   serialize(schema: string): Uint8Array;
   /** Runs `work` under a distributed lock. */
   locked<T>(name: string, work: (signal: LockSignal) => T): T;
-  /** Returns once the feed has started. */
+  /** Starts a change feed, and blocks until it is running. */
   watch(options: WatchOptions, format: WatchFormat): ChangeWatcher;
   /** In defensive mode, statements cannot write to SQLite's internal tables. */
   setDefensive(isOn: boolean): void;

@@ -56,7 +56,7 @@ export type Options = Driver.Options;
 export type RunResult = Driver.RunResult;
 export type { LockSignal } from './lock-signal.ts';
 export type { ChangeWatcher, WatchOptions } from './types.ts';
-/** node:sqlite's name for `DatabaseSync` since Node.js 26.11. The type of this name is that of the default export. */
+/** node:sqlite's name for `DatabaseSync` since Node.js 26.11. As a type, `Database` means the better-sqlite3 class instead. */
 export const Database: typeof DatabaseSync = DatabaseSync;
 export type Database = DatabaseClass;
 export declare namespace Database {

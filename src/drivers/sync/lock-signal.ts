@@ -15,7 +15,7 @@ export interface LockSignal {
   throwIfAborted(): void;
 }
 
-/** For databases that no other instance can use. */
+/** The signal for in-memory databases, whose locks cannot be lost because no other instance can use them. */
 export const NEVER_LOST: LockSignal = { aborted: false, throwIfAborted() {} };
 
 /** The lease's expiry time according to `sharedNanoseconds`. */

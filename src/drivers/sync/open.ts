@@ -10,7 +10,7 @@ import { sqliteFailure, type SyncConnection } from './connection.ts';
 import { isUri, locationOf } from './location.ts';
 import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
 
-/** `name`: a path, `:memory:`, or a `file:` URI. */
+/** Opens the database `name`, which is a path, `:memory:`, or a `file:` URI. */
 export function openConnection(name: string, plain: MemoryOptions, cluster: OpenSettings): SyncConnection {
   // By default, better-sqlite3 treats a URI as a path, so it may have created a file with that name.
   const location = isUri(name) && hasData(name) ? { file: name } : locationOf(name);

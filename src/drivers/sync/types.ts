@@ -7,7 +7,7 @@ export type WatchOptions = Pick<ChangesOptions, 'tables' | 'after' | 'initial'>;
 /** An `EventEmitter`. It keeps the process alive until it or its database is closed. */
 export interface ChangeWatcher<T = Row> {
   on(name: 'change', listener: (event: ChangeEvent<T>) => void): this;
-  /** The feed has ended. Start a new one after the last position. */
+  /** Emitted when an error ends the feed. To resume, start a new feed after the last position. */
   on(name: 'error', listener: (error: Error) => void): this;
   off(name: 'change', listener: (event: ChangeEvent<T>) => void): this;
   off(name: 'error', listener: (error: Error) => void): this;
@@ -20,7 +20,7 @@ export interface DefinitionOptions {
   readonly directOnly?: boolean | undefined;
 }
 
-/** Its parameters are `any`, so that callbacks need no type annotations. */
+/** A user-defined SQL function. Its parameters are `any`, so that callbacks need no type annotations. */
 // oxlint-disable-next-line typescript/no-explicit-any
 export type ProgramFunction = (...values: any[]) => unknown;
 

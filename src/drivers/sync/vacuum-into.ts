@@ -10,7 +10,7 @@ import { SqlFailure, sqliteFailure } from './connection.ts';
 import { locationOf } from './location.ts';
 import { MemoryConnection } from './memory/connection.ts';
 
-/** Compaction happens in memory, so a larger copy keeps its free pages. */
+/** The largest copy that is compacted. Compaction runs in memory, so a larger copy keeps its free pages. */
 const MAX_COMPACTED_BYTES = 64 * 2 ** 20;
 
 /** Returns a query for the file name of `VACUUM [main] INTO`, with the same parameters. Undefined for other SQL. */
@@ -61,7 +61,7 @@ function compact(file: string): void {
     connection.exec('VACUUM');
     writeFileSync(file, connection.serialize('main'), { flush: true });
   } catch (error) {
-    // The schema may need the application's functions. The copy is complete without compaction.
+    // Ignore SQL errors: VACUUM may need the application's functions, and the uncompacted copy is still valid.
     if (!(error instanceof SqlFailure)) throw error;
   } finally {
     connection.close();

@@ -56,7 +56,7 @@ async function checkTarget(target: string): Promise<void> {
   throw sqliteFailure(SQLITE_NOTADB, `${target} is not a database, so backup() will not overwrite it`);
 }
 
-/** The file is written after the last step, so a canceled backup leaves nothing behind. */
+/** Calls `progress` once per simulated step. The caller writes the file afterwards, so a canceled backup leaves no file behind. */
 async function report(state: State, schema: string, progress: Progress): Promise<void> {
   let pages = PAGES_PER_STEP;
   for (let copied = 0; ; copied += pages) {

@@ -37,7 +37,7 @@ export interface PragmaOptions {
   readonly simple?: boolean;
 }
 
-/** `Buffer` if the application has Node's type declarations. */
+/** Node's `Buffer` type if the application has Node's type declarations, and `Uint8Array` otherwise. */
 type OwnBuffer = typeof globalThis extends { Buffer: { from(text: string): infer Bytes } } ? Bytes : Uint8Array;
 
 interface OwnDefinition extends DefinitionOptions {
@@ -249,7 +249,7 @@ export class Database {
   }
 }
 
-/** Provides the class name in the output of `inspect`. */
+/** A dummy constructor whose name `util.inspect` prints as the class name. */
 function Inspected(): void {}
 Object.defineProperty(Inspected, 'name', { value: 'Database' });
 

@@ -11,7 +11,7 @@ import type {
 import { booleanOption, optionsOf, type RawOptions } from './options.ts';
 
 const MAX_ARGUMENTS = 100;
-/** Each parameter takes one bit of a 32-bit mask. */
+/** The limit on a virtual table's parameters: the query plan records each parameter as one bit of a 32-bit mask. */
 const MAX_PARAMETERS = 32;
 
 function checkName(name: unknown, what: string): asserts name is string {
@@ -67,7 +67,7 @@ export function aggregateOf(name: unknown, input: unknown, bigints: boolean): Us
   const inverse = method(options, 'inverse');
   const result = method(options, 'result');
   const start = 'start' in options ? options['start'] : null;
-  // The first argument is the accumulator.
+  // Subtract 1, because the first argument of `step` and `inverse` is the accumulator, not a SQL argument.
   const count = (): number => Math.max(0, Math.max(lengthOf(step), inverse === undefined ? 0 : lengthOf(inverse)) - 1);
   const own = functionOptions(name, options, count, bigints);
   return {

@@ -1,4 +1,4 @@
-/** Validates options. */
+/** Validates the options objects that applications pass to the better-sqlite3 API. */
 
 export type RawOptions = Readonly<Record<string, unknown>>;
 

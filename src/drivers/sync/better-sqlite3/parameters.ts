@@ -9,7 +9,7 @@ function parameterValue(value: unknown): RawValue {
     if (BigInt.asIntN(64, value) !== value) throw new RangeError(`${value} does not fit in 64 bits`);
     return value;
   }
-  // The application may modify its buffer before SQLite reads it.
+  // Copy the bytes, because the application may modify its buffer before SQLite reads it.
   if (ArrayBuffer.isView(value)) {
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   }

@@ -8,7 +8,7 @@ export interface State {
   /** The `verbose` option. */
   readonly log: ((sql: string) => void) | undefined;
   isOpen: boolean;
-  /** A statement is running. The user functions that it calls must not run other statements. */
+  /** Whether a statement is running. User functions that it calls must not run other statements. */
   isBusy: boolean;
   iterators: number;
   isUnsafe: boolean;

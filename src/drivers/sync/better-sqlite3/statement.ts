@@ -10,7 +10,7 @@ import { checkIdle, checkMayChange, checkReady, whileBusy, type State } from './
 /** The shape of result rows. */
 type Mode = 'flat' | 'pluck' | 'raw' | 'expand';
 
-/** `explain`: the parameters have no values. */
+/** Which `Database` method prepared a statement. With `explain`, all parameters are bound to NULL. */
 export type Use = 'run' | 'pragma' | 'explain';
 
 export interface RunResult {
@@ -18,7 +18,7 @@ export interface RunResult {
   readonly lastInsertRowid: number | bigint;
 }
 
-/** Prevents applications from calling the constructors. */
+/** A private constructor argument that prevents applications from constructing statements and iterators directly. */
 export const INTERNAL: unique symbol = Symbol('internal');
 
 const booleanArgument = (args: readonly unknown[]): boolean => {
@@ -229,7 +229,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
 
   /** Builds rows of the form `{ table: { column: value } }`. */
   #expandedRowBuilder(names: readonly string[], own: (value: RawValue) => unknown): (row: RawValue[]) => unknown {
-    // The schema may have changed since the last call.
+    // Reload the column origins if the column count differs, because the schema has then changed since the last call.
     if (this.#columns?.length !== names.length) this.#columns = this.#compiled.columns();
     const sources = this.#columns;
     return row => {
@@ -250,7 +250,7 @@ const assign: Setter = (row, name, value) => {
   row[name] = value;
 };
 
-/** For names such as `__proto__`, which an assignment treats specially. */
+/** Sets a column with `defineProperty`, because a plain assignment treats the name `__proto__` specially. */
 const define: Setter = (row, name, value) =>
   void Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
 

@@ -8,7 +8,7 @@ interface Owner {
 
 type Work = (...values: never[]) => unknown;
 
-/** Replaces `Parameters`, which TypeScript considers incompatible with the type in `@types/better-sqlite3`. */
+/** Like `Parameters<F>`, which TypeScript would consider incompatible with the type in `@types/better-sqlite3`. */
 type ValuesOf<F extends Work> = F extends (...values: infer Values) => unknown ? Values : never;
 
 /**

@@ -13,14 +13,14 @@ import {
 } from '../connection.ts';
 import { openConnection } from '../open.ts';
 
-/** Only libSQL has this statement. An optimistic transaction is like it: it has a snapshot and takes no lock. */
+/** A libSQL-only statement. The driver emulates it with an optimistic transaction, which also has a snapshot and takes no lock. */
 const BEGIN_READONLY = /^\s*BEGIN\s+(?:TRANSACTION\s+)?READONLY(?:\s+TRANSACTION)?\s*;?\s*$/i;
 
-/** Explains the failure of a statement. A match alone rejects nothing. */
+/** Matches libSQL-only features. It is used only to improve the error message of a statement that has already failed. */
 const LIBSQL_ONLY =
   /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
 
-/** Runs `work`, which compiles `sql`. */
+/** Runs `work`, which compiles `sql`. If that fails because of a libSQL-only feature, the error names the feature. */
 function explainingLibsqlErrors<T>(sql: string, work: () => T): T {
   try {
     return work();
@@ -38,7 +38,7 @@ export type ErrorClass = new (message: string, code: string, rawCode: number | u
 
 export interface LibsqlOptions {
   readonly database: string;
-  /** The package's own class, because its callers test for it. */
+  /** The error class of the real `libsql` package, because its callers check errors with `instanceof`. */
   readonly SqliteError: ErrorClass;
   readonly timeout?: number | undefined;
   readonly syncUrl?: string | undefined;
@@ -108,7 +108,7 @@ class Statement {
     return this.#state.call(() => [...this.#compiled.columns()]);
   }
 
-  /** As in libSQL, a list also binds named parameters, and a parameter without a value is NULL. */
+  /** Binds `args` and calls `work`. As in libSQL, positional values also bind named parameters, and missing values are NULL. */
   #execute<T>(args: readonly unknown[], work: (values: RawValue[]) => T): T {
     const state = this.#state;
     const [first] = args;
@@ -166,7 +166,7 @@ class Statement {
     );
     const convert = (value: RawValue): unknown => {
       if (typeof value === 'bigint' && !this.#bigints) return Number(value);
-      // The client returns the whole ArrayBuffer, so each value needs its own.
+      // Copy the blob, because `@libsql/client` returns a blob's whole underlying ArrayBuffer to the application.
       return value instanceof Uint8Array ? Buffer.from(new Uint8Array(value).buffer) : value;
     };
     return rows.map(row =>
@@ -195,7 +195,7 @@ export class Database {
       return translating(work, translate);
     };
     this.#state = { connection, call, bigints: false, isReadOnly: false };
-    // The real class has this property on its instances.
+    // libSQL's class defines `inTransaction` on each instance, not on the prototype.
     Object.defineProperty(this, 'inTransaction', { get: () => this.open && connection.inTransaction });
   }
 

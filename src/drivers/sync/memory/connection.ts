@@ -50,9 +50,9 @@ export interface MemoryOptions {
   /** Connections with the same name share the database until the last one is closed. */
   readonly sharedName?: string | undefined;
   readonly isReadOnly?: boolean;
-  /** Whether `"name"` is a string if there is no such column. */
+  /** Whether a double-quoted identifier that matches no column is treated as a string literal. */
   readonly doubleQuotedStrings?: boolean;
-  /** Uses the same names as node:sqlite. */
+  /** SQLite's run-time limits, keyed by the names that node:sqlite uses. */
   readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
 }
 
@@ -88,7 +88,7 @@ class MemoryStatement implements Compiled {
     }));
   }
 
-  /** The names can change when SQLite recompiles the statement. */
+  /** Returns the current column names. They can change when SQLite recompiles the statement. */
   names(): string[] {
     const { exports: c, heap } = this.#sqlite;
     const length = c.sqlite3_column_count(this.pointer);
@@ -266,7 +266,7 @@ export class MemoryConnection implements SyncConnection {
     this.#check(register(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
   }
 
-  /** No other instance can use an in-memory database. */
+  /** Runs `work` without a lock, because no other instance can use an in-memory database. */
   locked<T>(_name: string, work: (signal: LockSignal) => T): T {
     return work(NEVER_LOST);
   }
@@ -290,7 +290,7 @@ export class MemoryConnection implements SyncConnection {
     return bytes;
   }
 
-  /** Runs `work` with the checks relaxed, so that it can restore internal tables and double-quoted strings. */
+  /** Runs `work` with SQLite's checks relaxed, so that it can recreate internal tables and definitions with double-quoted strings. */
   restoringSchema(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);
@@ -354,10 +354,10 @@ export function memorySqlite(): WasmInstance {
   return instance;
 }
 
-/** Callbacks are never freed, so all connections of an instance share one set. */
+/** WebAssembly callbacks are never freed, so all connections of a SQLite instance share one set of them. */
 const callbacks = new WeakMap<WasmInstance, { functions?: Functions; tables?: Tables }>();
 
-/** Returns SQLite's result code. */
+/** Registers a user function, aggregate or virtual table module on `db`. Returns SQLite's result code. */
 export function register(sqlite: WasmInstance, db: Pointer, definition: Definition, onError: OnError): number {
   const shared = callbacks.get(sqlite) ?? {};
   callbacks.set(sqlite, shared);

@@ -54,7 +54,7 @@ export class Functions {
     this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
   }
 
-  /** Returns SQLite's result code. */
+  /** Registers a function or aggregate on `db`. Returns SQLite's result code. */
   define(db: Pointer, definition: UserFunction | UserAggregate, onError: OnError): number {
     const { exports: c } = this.#sqlite;
     const id = ++this.#lastId;
@@ -72,7 +72,7 @@ export class Functions {
     return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
   }
 
-  /** Exceptions must not unwind through SQLite, because that would skip its cleanup. */
+  /** Runs `work` and reports an exception as a SQL error. An exception that unwound through SQLite would skip SQLite's cleanup. */
   #guard<Kind extends FunctionOptions>(context: Pointer, work: (definition: Kind) => void): void {
     const { exports: c, out } = this.#sqlite;
     const { definition, onError } = this.#definitions.get(c.sqlite3_user_data(context))!;
@@ -98,7 +98,7 @@ export class Functions {
     });
   }
 
-  /** SQLite stores the id of the state in the aggregate context, which it frees after `final`. */
+  /** Finds or creates the aggregation's state. Its id is stored in the aggregate context, which SQLite frees after `final`. */
   #stateOf(context: Pointer): State {
     const { exports: c, heap } = this.#sqlite;
     const pointer = c.sqlite3_aggregate_context(context, 4);

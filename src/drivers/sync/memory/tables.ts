@@ -75,7 +75,7 @@ export class Tables {
     this.#ordinary = sqlite.struct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }
 
-  /** Returns SQLite's result code. */
+  /** Registers a virtual table module on `db`. Returns SQLite's result code. */
   define(db: Pointer, module: UserModule, onError: OnError): number {
     const { exports: c } = this.#sqlite;
     const id = ++this.#lastId;
@@ -96,7 +96,7 @@ export class Tables {
     return SQLITE_OK;
   }
 
-  /** Exceptions must not unwind through SQLite. */
+  /** Runs `work` and converts an exception to a result code, because exceptions must not unwind through SQLite. */
   #guard(module: Module, work: () => void): number {
     try {
       work();
@@ -140,7 +140,7 @@ export class Tables {
         heap.setUint32(pointer + MESSAGE, this.#sqlite.text(message));
         return SQLITE_ERROR;
       }
-      // Reject this plan, or the generator would run as if the argument were missing.
+      // The constraint is not usable in this plan. Reject the plan, or the generator would run without that argument.
       if (heap.bytes[constraint + 5] === 0) return SQLITE_CONSTRAINT;
       given.push({ parameter, use: heap.uint32(index + 16) + 8 * i });
     }
@@ -150,7 +150,7 @@ export class Tables {
       if ((mask & (1 << parameter)) !== 0) continue;
       mask |= 1 << parameter;
       heap.setUint32(use, ++count);
-      // SQLite need not check the constraint again.
+      // Set the `omit` flag, so that SQLite does not check the constraint again.
       heap.bytes[use + 4] = 1;
     }
     heap.setUint32(index + 20, mask);
@@ -183,7 +183,7 @@ export class Tables {
     });
     scan.count = 0;
     scan.row = undefined;
-    // Nothing is equal to NULL.
+    // A NULL argument matches no rows, because `= NULL` is never true in SQL.
     if (scan.values.includes(null)) return;
     const copies = scan.values.map(value => (value instanceof Uint8Array ? Buffer.from(value) : value));
     scan.rows = definition.rows(...(copies as RawValue[]));

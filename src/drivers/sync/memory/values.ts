@@ -8,7 +8,7 @@ const INTEGER = 1;
 const FLOAT = 2;
 const TEXT = 3;
 const BLOB = 4;
-/** SQLite copies the bytes before the call returns. */
+/** SQLITE_TRANSIENT, which makes SQLite copy the bytes before the call returns. */
 const TRANSIENT = -1;
 /** Up to this length, decoding a string byte by byte is faster than using Buffer. */
 const SHORT_TEXT = 24;
@@ -25,7 +25,7 @@ export function withText<T>(sqlite: WasmInstance, text: string, work: (pointer: 
   }
 }
 
-/** Replaces invalid UTF-8 with U+FFFD, as Node.js does. */
+/** Decodes a string in SQLite's heap. Replaces invalid UTF-8 with U+FFFD, as Node.js does. */
 function textAt({ heap }: Source, pointer: Pointer, size: number): string {
   const { bytes } = heap;
   if (size <= SHORT_TEXT) {

@@ -55,12 +55,12 @@ export class DatabaseSync {
   readonly #location: string;
   readonly #options: DatabaseSyncOptions;
   #connection: SyncConnection | undefined = undefined;
-  /** The absolute path of the copy that the register hook keeps. */
+  /** The absolute path of the on-disk copy that `dqlite-node/register` maintains, or null if there is no copy. */
   #file: string | null = null;
 
   /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
-    // A URL can have parameters, such as `mode=ro`.
+    // Keep a URL that has query parameters, such as `mode=ro`, as a URI. Converting it to a path would drop them.
     this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
     if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
     if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();

@@ -70,7 +70,7 @@ export function aggregateOf(name: unknown, input: unknown): UserAggregate {
     if (value !== undefined && typeof value !== 'function')
       throw wrongType(`the "${option}" option must be a function`);
   }
-  // The first argument is the accumulator.
+  // Subtract 1, because the first argument of `step` and `inverse` is the accumulator, not a SQL argument.
   const options = optionsFor(name, input, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
   const call =
     (method: unknown) =>

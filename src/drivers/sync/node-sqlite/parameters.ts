@@ -68,7 +68,7 @@ function positionsOf(names: readonly (string | undefined)[], name: string, allow
   return names.flatMap((marked, i) => (marked?.slice(1) === name ? [i] : []));
 }
 
-/** Without their prefixes, `:a` and `@a` would be ambiguous. */
+/** Throws if two parameters differ only in their prefix, such as `:a` and `@a`, because the bare name would be ambiguous. */
 function checkBare(names: readonly (string | undefined)[]): void {
   const marked = names.filter(name => name !== undefined);
   const duplicate = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);

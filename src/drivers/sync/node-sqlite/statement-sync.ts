@@ -34,7 +34,7 @@ const tooLarge = (value: bigint): Error =>
   codedError(RangeError, 'ERR_OUT_OF_RANGE', `${value} does not fit in a number: use setReadBigInts(true)`);
 
 export class StatementSync {
-  /** Throws if the database was closed. */
+  /** Returns the database's connection, or throws if the database was closed. */
   readonly #connection: () => SyncConnection;
   readonly #compiled: Compiled;
   #options: StatementOptions;
@@ -91,7 +91,8 @@ export class StatementSync {
       const usesBigInts = this.#options.readBigInts === true;
       if (usesBigInts) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
-      // The write has taken effect, so do not throw. A rounded id would refer to a different row.
+      // Return a rowid outside the safe range as a bigint: the write already took effect, and rounding would change the
+      // id.
       return { changes, lastInsertRowid: Number.isSafeInteger(rowid) ? rowid : lastInsertRowid };
     });
   }

@@ -106,7 +106,7 @@ export class ReplicatedConnection implements SyncConnection {
     this.#handle.call('script', CREATE);
   }
 
-  /** Returns the schema that statements in this thread see. This works without a leader. */
+  /** Reads the schema through this thread's connection, without the leader. Returns undefined if the leader must be asked. */
   #localSchema(mayBeOld: boolean): SchemaDefinition[] | undefined {
     const { home } = this.#placement;
     if (this.#transaction.hasEnded()) {
@@ -187,10 +187,7 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#unchanged;
   }
 
-  /**
-   * Runs `work` with the checks and cleanup that every statement needs, except lock-free local reads. Returns undefined
-   * if the statement is a no-op.
-   */
+  /** Runs `work` with the checks and cleanup that all statements except lock-free local reads need. Returns undefined for a no-op. */
   #runChecked<T>(sql: string, text: StatementText, work: () => T): T | undefined {
     if (!this.#mustRun(sql, text)) return undefined;
     this.#pragmas.flush();
@@ -332,7 +329,7 @@ export class ReplicatedConnection implements SyncConnection {
     return this.#runChecked(sql, text, () => this.#runOn(steps, sql, text, execution)) ?? NO_ROWS;
   }
 
-  /** Returns undefined if the read needs the leader or a transaction. */
+  /** Runs a read on the local replica. Returns undefined if the read needs the leader or a transaction. */
   #readReplica(
     how: ReplicaRead,
     sql: string,
@@ -410,10 +407,7 @@ export class ReplicatedConnection implements SyncConnection {
     ran(part);
   }
 
-  /**
-   * Runs the script's COMMIT to end a transaction that was aborted, so that the application does not have to send
-   * ROLLBACK.
-   */
+  /** Runs the script's COMMIT to end an aborted transaction, so that the application does not have to send ROLLBACK. */
   #endLostTransaction(end: SqlPart): void {
     try {
       this.#execute(end);
@@ -432,7 +426,7 @@ export class ReplicatedConnection implements SyncConnection {
     this.#hasUncommittedSchema = this.inTransaction;
   }
 
-  /** User functions and virtual tables exist only in this thread. */
+  /** Registers a user function or virtual table. It exists only in this thread, not on the leader. */
   define(definition: Definition): void {
     const { name } = definition;
     this.#schema.define(definition);
@@ -450,10 +444,10 @@ export class ReplicatedConnection implements SyncConnection {
     }
     const expiry = newExpiry();
     this.#handle.lock(name, expiry);
-    // The previous owner of the lock may have changed the schema.
+    // Discard the cached schema, because the previous owner of the lock may have changed it.
     this.#schema.forget();
     const release = (): void => {
-      // `close` releases all locks.
+      // A closed handle has already released all its locks.
       if (!this.#handle.isClosed) this.#handle.call('unlock', name);
     };
     let result: T | undefined;
@@ -508,7 +502,7 @@ const MAX_LOCAL_CURSOR_ROWS = 10_000;
 /** The row limit for an iterator whose statement cannot run on the leader. */
 const MAX_BUFFERED_ROWS = 1_000_000;
 
-/** Outside a transaction, these functions return current values only on the leader connection. */
+/** Whether `sql` calls a counter such as `changes()`. Outside a transaction, only the leader connection has current values. */
 const needsCounters = (sql: string): boolean => calledCounter(sql) !== undefined;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
 

@@ -112,9 +112,7 @@ export function checkOwner(file: string, options: OpenSettings): void {
   filesOf(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
 }
 
-/**
- * Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed.
- */
+/** Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed. */
 export function literalNamesOf(name: string, file: string, options: OpenSettings): string[] {
   return filesOf(options).literalNames(name, file);
 }

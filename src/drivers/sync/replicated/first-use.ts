@@ -53,7 +53,7 @@ export function reportUnusedFile(file: string, options: OpenSettings): void {
   console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
 }
 
-/** Throws SqlFailure. */
+/** Creates the database unless a machine has a file to import, in which case it waits for the import. Throws SqlFailure. */
 export function createDatabase(connection: ReplicatedConnection, file: string, options: OpenSettings): void {
   const { database = path.basename(file), mustExist, isReadOnly } = options;
   const fileHasData = hasData(file);

@@ -29,10 +29,7 @@ export class Handle {
     return this.#transaction;
   }
 
-  /**
-   * Records that the open transaction now runs in this thread or on the leader. Once it is `local`, `call` no longer
-   * updates the state.
-   */
+  /** Records where the open transaction now runs. While it is `local`, responses from the node's thread do not change this state. */
   moveTransaction(place: 'local' | 'leader'): void {
     this.#transaction = place;
   }

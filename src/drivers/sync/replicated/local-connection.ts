@@ -37,7 +37,7 @@ import { withSetting } from './settings.ts';
 import { LocalCursor, readRows, runToEnd, type LocalRows, type LocalStatement } from './local-statements.ts';
 import type { NodeThread } from './node-thread.ts';
 
-/** Concurrent commits invalidated the read. A retry may succeed. */
+/** Returned by a read that concurrent commits invalidated. A retry may succeed. */
 export const INVALIDATED: unique symbol = Symbol('invalidated');
 
 const GIB = 2 ** 30;
@@ -204,7 +204,7 @@ export class LocalConnection {
   define(registration: Registration): void {
     this.#registrations.push(registration);
     this.#preparedConnection = undefined;
-    // Statements may have been compiled with an earlier function of the same name.
+    // Clear the cache, because its statements may have been compiled with an earlier function of the same name.
     this.#compiled.clear();
   }
 

@@ -10,10 +10,7 @@ import { cursorOf } from './cursors.ts';
 export interface LocalStatement {
   readonly connection: SqlConnection;
   readonly statement: SqlStatement;
-  /**
-   * The column names, which are valid until SQLite recompiles the statement. Recompiling changes the statement's
-   * `generation`.
-   */
+  /** The column names. They are valid until SQLite recompiles the statement, which changes its `generation`. */
   names: readonly string[];
   generation: number;
 }
@@ -69,9 +66,7 @@ export function readRows(
   }
 }
 
-/**
- * Runs a statement to completion and discards its rows. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError.
- */
+/** Runs a statement to completion and discards its rows. For `guardsForeignKeys`, see `StatementRules`. Throws SqlError. */
 export function runToEnd(compiled: LocalStatement, values: readonly RawValue[], guardsForeignKeys: boolean): Changes {
   const { statement, connection } = compiled;
   const before = countersOf(connection);

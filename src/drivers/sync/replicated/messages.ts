@@ -9,7 +9,7 @@ import type { ShippedStart, ShippedPages } from '../thread/shipped-transactions.
 import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
-/** Indexes into the shared `signs` array. The first is incremented periodically while the node's thread is alive. */
+/** The indexes into the shared `threadStatus` array. This slot is incremented periodically while the node's thread is alive. */
 export const PULSE = 0;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
 export const ACTIVITY = 1;
@@ -21,7 +21,7 @@ export interface OpenRequest {
   /** How long a statement waits for a lock. The wait for a leader is always at least 5 s. */
   readonly timeoutMs: number;
   readonly isReadOnly: boolean;
-  /** The handle serves the API of the `sqlite3` package, so the leader runs all its statements. */
+  /** Whether the handle serves the API of the `sqlite3` package, in which case the leader runs all its statements. */
   readonly isAsync?: boolean;
 }
 
@@ -73,9 +73,7 @@ export interface Calls {
   begin(id: number, needsReplica: boolean): BeginResult | undefined;
   /** Commits a transaction that ran in the application's thread. */
   commit(id: number, shipped: ShippedPages): void;
-  /**
-   * Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK.
-   */
+  /** Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK. */
   rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
   /** Blocks other writers and waits until the local replica has caught up. */
   blockWriters(id: number): void;
@@ -105,7 +103,7 @@ export interface ThreadMethods {
 }
 
 export interface ThreadCallbacks {
-  /** Node.js routes a worker's output through the application's thread, which may be blocked. */
+  /** Prints a notice. Node.js routes a worker's own output through the application's thread, which may be blocked. */
   print(notice: string): void;
 }
 
@@ -125,7 +123,7 @@ export interface CallReply {
   readonly inTransaction: boolean;
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isBehind: boolean;
-  /** The leader runs C dqlite or a version before 0.3.0, so statements cannot run on the application's replica. */
+  /** Whether the leader runs C dqlite or a version before 0.3.0. If so, statements cannot run on the application's replica. */
   readonly isLeaderOld: boolean;
   /** Whether the call may have committed something. */
   readonly hasCommitted?: boolean;

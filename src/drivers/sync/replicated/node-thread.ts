@@ -21,7 +21,7 @@ const SILENCE_MS = 60_000;
 /** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
 const END_MS = 10_000;
 
-/** Throws SqlFailure if the call has failed. */
+/** Returns the value of a reply. Throws SqlFailure if the call failed. */
 export function valueOf({ value, failed }: CallReply): unknown {
   if (failed === undefined) return value;
   throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
@@ -36,11 +36,9 @@ export class NodeThread {
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #timer: Timer | undefined = undefined;
-  /**
-   * For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`.
-   */
+  /** For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`. */
   readonly behind: Map<string, boolean> = new Map();
-  /** Undefined unless the application was written for a local SQLite file, whose readers see every commit. */
+  /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
   readonly siblings: Siblings | undefined;
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
@@ -90,10 +88,7 @@ export class NodeThread {
     this.#rpc.send('share', database, port as MessagePort);
   }
 
-  /**
-   * Must be called when the application has started up. From then on, calls wait no longer than the database's
-   * `timeout` option.
-   */
+  /** Must be called when the application has started up. From then on, calls wait no longer than the `timeout` option. */
   started(): void {
     this.#rpc.send('started');
   }
@@ -116,7 +111,7 @@ export class NodeThread {
     }
   }
 
-  /** Returns the check for a blocking call. It watches `PULSE`, because a blocked thread gets no exit event. */
+  /** Returns a callback that throws if the node's thread has died. It watches `PULSE`, because a blocked thread gets no exit event. */
   #whileAlive(): (waitedMs: number, hasExited: boolean) => void {
     let lastPulse = 0;
     let lastPulseMs = 0;

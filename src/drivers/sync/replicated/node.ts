@@ -32,7 +32,8 @@ export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
   (Boolean(explicit.address ?? process.env['DQLITE_ADDRESS']) && existsSync(directoryOf(explicit, process.env)));
 
 /**
- * Throws SqlFailure if the node does not start, and TypeError if the options conflict with those of the running node.
+ * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the
+ * options conflict with those of the running node.
  */
 export function nodeThread(explicit: Partial<ThreadNodeOptions>): NodeThread {
   if (running === undefined) {

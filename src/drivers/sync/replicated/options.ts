@@ -23,7 +23,7 @@ export interface ClusterOptions extends Partial<ThreadNodeOptions> {
   readonly reads?: 'local' | 'leader';
   /** @internal Set by `dqlite-node/register`, which keeps a copy of the database at the path. */
   readonly isPublished?: boolean;
-  /** @internal Set by `dqlite-node/register` if the database does not exist, although others may have it open. */
+  /** @internal Set by `dqlite-node/register` if the database does not exist, even if other connections still have it open. */
   readonly isMissing?: boolean;
 }
 

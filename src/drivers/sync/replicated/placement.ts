@@ -32,10 +32,7 @@ const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 interface Creation {
   readonly type: string;
   readonly name: string;
-  /**
-   * Whether the statement explicitly creates a temporary object. An index or trigger on a temporary table is temporary
-   * too.
-   */
+  /** Whether the statement explicitly creates a temporary object. False for an index or trigger that is only implicitly temporary. */
   readonly isTemporary: boolean;
 }
 
@@ -72,15 +69,10 @@ export class Placement {
   readonly #temporary = new Set<string>();
   #hasTemporaryTrigger = false;
   readonly #defined = new Set<string>();
-  /**
-   * User functions that override built-in ones. The leader would use the built-in version, even in triggers and
-   * indexes.
-   */
+  /** User functions that override built-in functions. The leader would use the built-in version, even in triggers and indexes. */
   readonly #overridden = new Set<string>();
   readonly #schema: () => readonly string[];
-  /**
-   * Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function.
-   */
+  /** Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function. */
   #overrideSearch: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
 
   /** `schema` returns the SQL of all schema objects. It must return the same array until the schema changes. */
@@ -148,7 +140,7 @@ export class Placement {
     );
   }
 
-  /** Must be called after each successful CREATE or ALTER. */
+  /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
   ran(sql: string, where: 'local' | 'leader'): void {
     if (this.home === undefined && !mayCreateTemporary(sql)) return;
     const words = namesOf(sql);

@@ -31,7 +31,7 @@ const SIZES: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'fre
 export const enablesAutoVacuum = ({ name, value }: Pragma): boolean =>
   name === 'auto_vacuum' && value !== undefined && !['0', 'none'].includes(value);
 
-/** Members that run C dqlite cannot shrink a database. In that case, `auto_vacuum` stays off and reads as 0. */
+/** Rethrows unless the VACUUM failed because a C dqlite member cannot shrink a database. `auto_vacuum` then stays off. */
 export function ignoreShrinkError(error: unknown): void {
   if (!(error instanceof SqlFailure) || error.sqliteCode !== SQLITE_IOERR_WRITE) throw error;
 }
@@ -117,7 +117,7 @@ export class Pragmas {
     return !this.#isUsed;
   }
 
-  /** Once a table has been created, as the `CREATE` script does, enabling `auto_vacuum` requires a VACUUM. */
+  /** Runs VACUUM to make `auto_vacuum` take effect. Even a new database needs this, because its creation wrote a table. */
   #vacuum(): void {
     const { handle } = this.#deps;
     try {

@@ -30,7 +30,7 @@ export interface Route {
 }
 
 export interface Routed {
-  /** The statement only reads, the caller wants its rows, and it does not use `changes()` or `last_insert_rowid()`. */
+  /** Whether the statement is a read whose rows the caller wants, and does not use `changes()` or `last_insert_rowid()`. */
   readonly isQuery: boolean;
   readonly isDrop: boolean;
   readonly place: RunLocation;

@@ -13,9 +13,7 @@ type PlainStatement = ReturnType<MemoryConnection['compile']>;
 
 /** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
 const ALREADY_EXISTS = /already exists/;
-/**
- * Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP.
- */
+/** Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP. */
 const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
 const SCHEMA_PROTECTED_MESSAGE = 'table sqlite_master may not be modified';
 const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)

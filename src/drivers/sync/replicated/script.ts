@@ -10,7 +10,7 @@ export interface SqlPart {
 
 export const partOf = (text: string): SqlPart => ({ text, statements: scanSql(text).statements });
 
-/** Applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
+/** Caches short scripts, because applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
 const shortScripts = new Map<string, readonly SqlPart[]>();
 const MAX_SHORT_SCRIPTS = 32;
 const MAX_SHORT_LENGTH = 64;

@@ -10,10 +10,7 @@ interface Setting {
   readonly initial: string | number | undefined;
   /** Whether the statement that sets the value also returns it. */
   readonly returnsValue?: true;
-  /**
-   * The cluster cannot honor this setting, so its value never changes. SQLite behaves the same way when it cannot apply
-   * a setting.
-   */
+  /** Set if the cluster cannot honor this setting. Its value then never changes, as in SQLite when a setting cannot be applied. */
   readonly isFixed?: true;
   /** The column name, if it differs from the PRAGMA's name. */
   readonly column?: string;
@@ -159,7 +156,7 @@ export function withSchemaEdits(sql: string, env: Readonly<Record<string, string
   const { name, value } = pragmaOf(sql) ?? {};
   if (name !== 'writable_schema' || value === undefined) return sql;
   if (env['DQLITE_WRITABLE_SCHEMA'] === '1') return `PRAGMA dqlite_writable_schema = ${isOn(value) ? 'ON' : 'OFF'}`;
-  // The operator of someone else's application would otherwise see only a failed migration.
+  // Warn, because an operator who runs a third-party application would otherwise see only a failed migration.
   if (isOn(value) && env['DQLITE_REPLICATE'] !== undefined && !hasWarned) {
     hasWarned = true;
     console.error(

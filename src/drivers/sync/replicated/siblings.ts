@@ -1,7 +1,7 @@
 /**
- * Read-your-writes between the processes and threads of one machine (design rules, "Reads in the application's thread").
- * After a commit, a writer stores a new token for the database in a file. A reader that finds a new token catches up
- * before it reads. A process that is alone does neither.
+ * Provides read-your-writes between the processes and threads of one machine, called siblings (design rules, "Reads in the
+ * application's thread"). After a commit, a writer stores a new random token for the database in a shared file. A reader that
+ * finds a new token catches up before it reads. A process without siblings skips both steps.
  */
 
 import { randomFillSync } from 'node:crypto';
@@ -10,9 +10,9 @@ import path from 'node:path';
 import { isMainThread } from 'node:worker_threads';
 import { realClock } from '../../../base/host/index.ts';
 
-/** A process trusts that it is alone for this long, so a new one waits as long before its first statement. */
+/** How long a process caches that it has no siblings. A new sibling waits this long before its first statement. */
 const ALONE_CACHE_MS = 20;
-/** Databases that share a slot only catch up more often. */
+/** The number of token slots. A hash collision between databases is harmless: it only causes extra catch-ups. */
 const SLOTS = 512;
 
 const slotOf = (database: string): number =>
@@ -27,12 +27,12 @@ function isAlive(pid: number): boolean {
 }
 
 export class Siblings {
-  /** Has a file for each process, and another one for all workers of a process. */
+  /** A directory with one marker file for each process, and one more for all worker threads of a process. */
   readonly #directory: string;
   readonly #name = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
   readonly #tokens: number;
   readonly #token = Buffer.alloc(8);
-  /** For each database, its last token, and the value of `#checkedMs` when that was read. */
+  /** For each database: the file offset of its token, the last token read, and the value of `#checkedMs` at that read. */
   readonly #seen = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
   #checkedMs = -Infinity;
   #wasAlone = false;
@@ -84,7 +84,7 @@ export class Siblings {
   hasNewCommits(database: string): boolean {
     const isAlone = this.#isAlone();
     let seen = this.#seen.get(database);
-    // A sibling may have committed and exited since the last check, so each check is followed by one read.
+    // Without siblings, still read the token once per directory scan: a sibling may have committed and then exited.
     if (isAlone && seen?.checkedMs === this.#checkedMs) return false;
     if (seen === undefined)
       this.#seen.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));

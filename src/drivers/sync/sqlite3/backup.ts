@@ -13,7 +13,7 @@ import { INTERNALS, type Owner } from './scheduler.ts';
 export class Backup extends EventEmitter {
   completed = false;
   failed = false;
-  /** In pages. Both are -1 before the first step. */
+  /** `remaining` and `pageCount` count pages. Both are -1 before the first step. */
   remaining = -1;
   pageCount = -1;
   /** Has no effect, because writers never block a backup. */

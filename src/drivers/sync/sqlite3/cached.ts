@@ -1,4 +1,4 @@
-/** `cached` of the `sqlite3` package. */
+/** Emulates the `cached` export of the `sqlite3` package, which reuses open databases. */
 
 import path from 'node:path';
 import { nextTick } from '../../../base/host/index.ts';
@@ -11,7 +11,7 @@ export interface Cached {
 }
 
 export function cacheOf(databaseClass: () => typeof Database): Cached {
-  // Applications call this with and without `new`.
+  // This is not an arrow function, because applications call it with and without `new`.
   function cachedDatabase(filename: string, ...rest: unknown[]): Database {
     const create = (name: string): Database => new (databaseClass())(name, ...(rest as []));
     if (filename === '' || filename === ':memory:') return create(filename);

@@ -10,7 +10,7 @@ import { SqlFailure } from '../connection.ts';
 export interface Sqlite3Error extends Error {
   /** The primary result code. */
   readonly errno: number;
-  /** Its name, or `DQLITE_OUTCOME_UNKNOWN` if a write may or may not have been committed. */
+  /** The name of the result code, or `DQLITE_OUTCOME_UNKNOWN` if a write may or may not have been committed. */
   readonly code: string;
 }
 
@@ -18,12 +18,12 @@ export type Callback = (...values: never[]) => unknown;
 
 let isVerbose = false;
 
-/** From now on, the stack of an error includes the call that caused it. */
+/** Enables verbose mode, in which the stack trace of an error includes the call that caused it. */
 export function enableVerbose(): void {
   isVerbose = true;
 }
 
-/** ORMs match the primary code, and the same code at the start of the message. */
+/** Converts an error to the package's format. ORMs expect the primary result code in `code` and at the start of the message. */
 function errorOf(error: unknown): Sqlite3Error {
   const failure = error instanceof SqlFailure ? error : undefined;
   const errno = failure === undefined ? SQLITE_MISUSE : (failure.sqliteCode ?? SQLITE_IOERR) & 0xff;
@@ -31,7 +31,7 @@ function errorOf(error: unknown): Sqlite3Error {
   return Object.assign(new Error(`${code}: ${messageOf(error)}`), { errno, code });
 }
 
-/** An exception in the application's code is uncaught, as in any other callback, and does not stop the driver. */
+/** Runs application code. An exception is rethrown on the next tick as uncaught, so that it does not interrupt the driver. */
 export function isolated(work: () => unknown): void {
   try {
     work();
@@ -63,7 +63,7 @@ export class CallbackReply {
     if (callback !== undefined) isolated(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
   }
 
-  /** Without a callback, the target emits the error. */
+  /** Passes the error to the callback. If there is no callback, the target emits an `error` event. */
   fail(cause: unknown): void {
     const error = errorOf(cause);
     const origin = this.#origin;

@@ -20,7 +20,7 @@ export interface AsyncConnection {
   rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet>;
   cursor(statement: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor>;
   exec(sql: string): Promise<void>;
-  /** Returns the database as a file. */
+  /** Returns the database as the contents of a SQLite file. */
   serialize(): Promise<Uint8Array>;
   close(): Promise<void>;
 }

@@ -64,7 +64,7 @@ export class Database extends EventEmitter {
     };
     void open(filename, mode, options).then(
       connection => scheduler.setConnection(connection, announce),
-      // The calls on a database that cannot be opened never run, so the application gets one error.
+      // If opening fails, queued calls never run, so the application gets only this one error.
       (error: unknown) => realClock.defer(() => reply.fail(error)),
     );
     this.on('newListener', event => {
@@ -81,7 +81,7 @@ export class Database extends EventEmitter {
     return this.#internals.scheduler.isOpen;
   }
 
-  /** The call has ended when its callback runs, so the callback's statements start before a waiting `close`. */
+  /** Queues an exclusive call. It ends before its callback runs, so that the callback's statements start before a waiting `close`. */
   #exclusive(
     call: string,
     callback: unknown,
@@ -146,7 +146,7 @@ export class Database extends EventEmitter {
   prepare(sql: string, callback?: RunCallback): Statement<this>;
   prepare(sql: string, ...values: unknown[]): Statement<this>;
   prepare(sql: string, ...values: unknown[]): Statement<this> {
-    // On success, `bind` calls the callback.
+    // The constructor's callback receives only errors, because `bind` calls the application's callback on success.
     const statement = new Statement(this, sql, errorsTo(splitCallback(values)[1]));
     return values.length > 0 ? statement.bind(...values) : statement;
   }
@@ -164,7 +164,7 @@ export class Database extends EventEmitter {
     });
   }
 
-  /** Statements that were not finalized do not keep the database open. */
+  /** Closes the database, even if some statements have not been finalized. */
   close(callback?: Done): this {
     const succeed = (reply: CallbackReply): void =>
       this.#internals.scheduler.setConnection('closed', () => {
@@ -187,7 +187,7 @@ export class Database extends EventEmitter {
     return this.#inMode(false, work);
   }
 
-  /** Without `work`, the mode stays in effect. */
+  /** Runs `work` in serial or parallel mode, then restores the previous mode. Without `work`, the new mode stays in effect. */
   #inMode(isSerial: boolean, work: ((this: this) => void) | undefined): this {
     const { scheduler } = this.#internals;
     const before = scheduler.isSerial;
@@ -229,10 +229,10 @@ export class Database extends EventEmitter {
   }
 }
 
-/** The `sqlite3` package waits 1 s for a lock. A replicated transaction holds it longer than a local one. */
+/** The lock timeout. The `sqlite3` package waits only 1 s, but replicated transactions hold the lock longer than local ones. */
 const TIMEOUT_MS = 5000;
 
-/** The files that have been opened before. ORMs open a connection for each transaction, which must not block. */
+/** Files that were already opened once. Reopening them must not block, because ORMs open a connection for each transaction. */
 const openedFiles = new Map<string, OpenRequest>();
 
 const withCache = (name: string, mode: number): string =>
@@ -253,7 +253,7 @@ async function connectionOf(name: string, mode: number, options: ClusterOptions)
   return AsyncReplicatedConnection.open(nodeThread(nodeOptionsOf(options)), openedFiles.get(key)!);
 }
 
-/** Rejects with SqlFailure or TypeError. */
+/** Opens a connection with foreign keys off, as the `sqlite3` package does. Rejects with SqlFailure or TypeError. */
 export async function open(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
   const connection = await connectionOf(withCache(name, mode), mode, options);
   try {

@@ -17,7 +17,7 @@ type Sqlite3 = typeof constants & {
 
 export const cached: Cached = cacheOf(() => sqlite3.Database);
 
-/** Adds the call that caused an error to its stack. */
+/** Makes the stack trace of each error include the call that caused the error. */
 export function verbose(): Sqlite3 {
   enableVerbose();
   return sqlite3;

@@ -1,7 +1,7 @@
 /**
- * A connection to a replicated database. The leader runs every statement, through the same session in the node's thread
- * as the synchronous driver uses. The application's thread does not block, so one of its connections can wait for a
- * transaction of another.
+ * An asynchronous connection to a replicated database. The leader runs every statement, through a `DriverSession` in the node's
+ * thread. The application's thread does not block, so one connection can wait for the transaction of another connection in the
+ * same thread.
  */
 
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
@@ -17,7 +17,7 @@ import { SqlFailure, type Changes, type RowSet, type RawValue } from '../connect
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
-/** The codes of a lost transaction and of a missing leader. */
+/** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
 const TRANSIENT_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
 
 export class AsyncReplicatedConnection implements AsyncConnection {
@@ -80,7 +80,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     return { names, rows: names.length > 0 ? [row] : [] };
   }
 
-  /** Creating a database writes to it, so even a new one needs a VACUUM. */
+  /** Enables `auto_vacuum`. Even a new database needs a VACUUM for this, because its creation wrote a table. */
   async #enableAutoVacuum(pragma: string): Promise<RowSet> {
     const isNew = Number((await this.#call('rows', IS_NEW, [], 1)).rows[0]![0]) === 1;
     await this.#call('run', pragma, []);
@@ -112,14 +112,14 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   check({ text, statements: [statement] }: SqlPart): Promise<void> {
     const { kind, verb, parameterCount } = statement!;
-    // SQLite applies a PRAGMA when it compiles it, and ROLLBACK must work in a lost transaction.
+    // Skip PRAGMAs, which SQLite applies at compile time, and transaction control, which must work after a failover.
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
     return this.#serialized(async () => {
       try {
         if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
       } catch (error) {
-        // A statement that fails here never calls back again, so a failover is reported when the statement runs.
+        // Ignore failover errors here, because a statement that fails to prepare never runs. Running it reports them.
         if (!(error instanceof SqlFailure) || !TRANSIENT_CODES.includes(error.sqliteCode)) throw error;
       }
     });
@@ -151,7 +151,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
         return rows[position++];
       },
       close: () => {
-        // A lost connection has no cursors left to stop.
+        // Ignore errors: if the connection was lost, its cursors are already closed.
         if (!isLast) this.#serialized(() => this.#call('stop', first.cursor)).catch(() => {});
         isLast = true;
       },
@@ -165,7 +165,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
         try {
           await (part.statements.length > 1 ? this.#call('script', part.text) : this.#run(part, []));
         } catch (error) {
-          // A script that would have ended its lost transaction must not leave the ROLLBACK to the application.
+          // If a failover aborted a transaction that this script would have committed, roll back for the application.
           const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK;
           const wouldEnd = parts.slice(i + 1).some(({ statements }) => statements[0]!.kind === 'commit');
           if (isLost && wouldEnd && this.#inTransaction) await this.#call('run', 'ROLLBACK', []);

@@ -22,7 +22,7 @@ export class CallScheduler {
   readonly #waiting = new Queue<Call>();
   #running = 0;
   #isRunningExclusive = false;
-  /** Whether the running call did not wait, and is exclusive only because of `serialize`. */
+  /** Whether the running call started without waiting, and is exclusive only because of `serialize`. */
   #isRunningFirstSerial = false;
   #isInCallback = false;
 
@@ -42,7 +42,7 @@ export class CallScheduler {
     const isExclusive = call.isExclusive || this.isSerial;
     // The `sqlite3` package does not lock the database for a serialized statement that did not have to wait.
     const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
-    // As in the `sqlite3` package, the statements of the running call's callback must not end up behind a `close`.
+    // As in the `sqlite3` package, statements that the running call's callback starts must run before a queued `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
     if (connection === 'closed') nextTick(() => call.reject(closed()));
     else if (connection !== 'opening' && isNested) call.start(connection);
@@ -66,7 +66,7 @@ export class CallScheduler {
     };
   }
 
-  /** Counts `work` as running. It must not reject. If it returns a function, that runs before the waiting calls. */
+  /** Counts `work`, which must not reject, as running. If it resolves with a function, that function runs before queued calls. */
   track(work: Promise<(() => void) | void>): void {
     this.#running++;
     void work.then(finished => {
@@ -101,7 +101,7 @@ export const INTERNALS: unique symbol = Symbol('internals');
 
 export interface Internals {
   readonly scheduler: CallScheduler;
-  /** How often `interrupt` has been called. */
+  /** How many times `interrupt` has been called. */
   interrupts: number;
 }
 

@@ -14,7 +14,7 @@ import { INTERNALS, type Owner } from './scheduler.ts';
 import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
 
 type Row = Record<string, unknown>;
-/** Resolves with the callback's arguments, or with undefined if it has called the callback itself. */
+/** The work of one call. Resolves with the arguments for the callback, or with undefined if it has already called the callback. */
 type Work = (connection: AsyncConnection, reply: CallbackReply) => Promise<unknown[] | undefined>;
 
 const finalized = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
@@ -37,7 +37,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   /** The result that `get` is stepping through. */
   #cursor: AsyncCursor | 'done' | undefined = undefined;
 
-  /** `shortcut` is the method of `Database` that runs the statement once. It saves the round trip of a compilation. */
+  /** `shortcut` names the `Database` method, such as `run`, that uses this statement once. If set, the compile check is skipped. */
   constructor(database: Database, sql: string, callback?: Callback, shortcut?: string) {
     super();
     if (database?.[INTERNALS] === undefined) throw new TypeError('Database object expected');
@@ -64,7 +64,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     try {
       if (this.#shortcut === undefined) await (this.#statement && connection.check(this.#statement));
     } catch (error) {
-      // The calls on a statement that does not compile never run.
+      // If the statement does not compile, its queued calls never run.
       this.#state = 'failed';
       return reply.fail(error);
     }
@@ -110,7 +110,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     this.#cursor = undefined;
   }
 
-  /** A call without parameters keeps the earlier ones. */
+  /** Binds new parameter values. If `bindings` is empty, the previous values stay bound. */
   #bind(bindings: Bindings): void {
     if (bindings.length === 0) return;
     this.#rewind();
@@ -196,7 +196,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     });
   }
 
-  /** A second callback gets the number of rows at the end. */
+  /** Calls the callback for each row. An optional second callback receives the row count at the end. */
   each(...values: unknown[]): this {
     const hasComplete = typeof values.at(-1) === 'function' && typeof values.at(-2) === 'function';
     const complete = this.#reply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
@@ -219,7 +219,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     });
   }
 
-  /** Like `all`, but returns an object keyed by the first column. Its values are the rows, or the second of two columns. */
+  /** Like `all`, but returns an object keyed by the first column. Each value is the row, or the second column if there are two. */
   map(...values: unknown[]): this {
     const callback = values.pop() as (error: Error | null, result?: Row) => void;
     return this.all(...values, (error: Error | null, rows: Row[]) => {

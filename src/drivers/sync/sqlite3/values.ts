@@ -5,7 +5,7 @@ import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { quoteText } from '../../../base/sql/quote.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
 
-/** Parameters by position, from 1, or by name. An undefined value binds nothing. */
+/** Parameter values by 1-based position or by name. An undefined value leaves its parameter unbound. */
 export type Bindings = readonly (readonly [parameter: number | string, value: RawValue | undefined])[];
 
 function storedValue(value: unknown): RawValue | undefined {
@@ -14,7 +14,7 @@ function storedValue(value: unknown): RawValue | undefined {
   if (typeof value === 'boolean') return BigInt(value);
   if (types.isDate(value)) return value.getTime();
   if (types.isRegExp(value)) return String(value);
-  // The application may reuse its buffer before the statement runs.
+  // Copy the bytes, because the application may reuse its buffer before the statement runs.
   if (ArrayBuffer.isView(value))
     return new Uint8Array(new Uint8Array(value.buffer, value.byteOffset, value.byteLength));
   return typeof value === 'object' || typeof value === 'function' ? '[object Object]' : undefined;
@@ -27,7 +27,7 @@ const isValue = (value: unknown): boolean =>
   types.isRegExp(value) ||
   ArrayBuffer.isView(value);
 
-/** The arguments are values, one array of values, or one object with names or positions as its keys. */
+/** Parses a call's arguments: separate values, one array of values, or one object keyed by parameter names or positions. */
 export function bindingsOf(values: readonly unknown[]): Bindings {
   const [first] = values;
   if (isValue(first) || Array.isArray(first))

@@ -20,7 +20,7 @@ import { STARTUP_TIMEOUT_MS } from './start.ts';
 const PAUSE_MS = 50;
 /** The minimum wait for a leader. It applies even if the application does not want to wait for locks. */
 const MIN_LEADER_WAIT_MS = 5000;
-/** An application with a shorter timeout expects lock errors and handles them itself. */
+/** Only databases with at least this timeout get the long startup wait. With a shorter one, the application expects lock errors. */
 const LONG_TIMEOUT_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
 const CATCH_UP_MS = 1000;
@@ -84,20 +84,20 @@ export class OpenDatabases {
     else replica.share(database, port);
   }
 
-  /** The node can start long after the databases were opened, if the process that ran it exits. */
+  /** Returns the replica to read. Checks for a local node each time, because this process may have taken over the node. */
   #replicaOf(database: string): DriverReplica | undefined {
     const node = this.#access.node();
     if (node !== undefined) this.#replicas.useNodeReplica(node, database);
     return this.#replicas.of(database);
   }
 
-  /** Never rejects. */
+  /** Handles one call from the application's thread. Never rejects. */
   call(method: keyof Calls, values: readonly unknown[]): Promise<CallReply> {
     if (method === 'open') return this.respond(() => this.#open(values[0] as OpenRequest));
     const [id, ...rest] = values as [number, ...never[]];
     const opened = this.#opened.get(id)!;
     const { session, database } = opened;
-    // No read follows, so the replica does not need to catch up.
+    // Pass no database to `respond`: no read follows a close, so the replica does not need to catch up.
     if (method === 'close') return this.respond(() => this.#close(id, opened));
     if (this.#access.node() === undefined && !opened.isAsync) this.#replicas.used(database);
     return this.respond(() => {
@@ -144,7 +144,7 @@ export class OpenDatabases {
   async #refresh(database: string): Promise<void> {
     const replica = this.#replicaOf(database);
     const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
-    // The leader serves reads while the replica is being transferred or is stalled.
+    // Do not wait for a replica that is stalled or still in its initial transfer. The leader serves reads meanwhile.
     if (replica?.member !== undefined && !(await replica.isStalled())) await caughtUp;
   }
 
@@ -154,7 +154,7 @@ export class OpenDatabases {
     session.hasWritten = false;
     if (!hasWritten && (!replica.isBehind || replica.isCatchingUp)) return;
     const isPrimary = this.#access.node() !== undefined;
-    // The leader serves reads while the replica is behind, so a second timeout would only delay the application.
+    // Do not wait for a stalled replica again. The leader serves reads meanwhile, so waiting would only add delay.
     if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
     const caughtUp = replica.catchUp(endMs, session.index);
@@ -193,7 +193,7 @@ export class OpenDatabases {
     session.hasWritten = false;
   }
 
-  /** The feed has its own client, because `setLockTimeout` replaces that of the session. */
+  /** Starts a change feed. It gets a dedicated client, because `setLockTimeout` replaces the session's client. */
   async #watch(
     { database, session }: OpenDatabase,
     options: WatchOptions,
@@ -211,7 +211,7 @@ export class OpenDatabases {
 
   async #open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
     const client = await this.#clientOf({ database, isAsync }, timeoutMs);
-    // An asynchronous application can have several open transactions, and one may wait for another.
+    // Keep BEGIN deferred for an asynchronous application, whose open transactions could wait for each other's locks.
     const keepsBegin = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;

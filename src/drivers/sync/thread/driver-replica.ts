@@ -21,9 +21,9 @@ export interface DriverReplica {
    * `endMs` on the monotonic clock.
    */
   catchUp(endMs: number, index: number | undefined): Promise<void>;
-  /** Resolves with true if the replica applies `index` within the timeout. Unlike `catchUp`, it leaves `isBehind` alone. */
+  /** Resolves with true if the replica applies `index` within the timeout. Unlike `catchUp`, it does not change `isBehind`. */
   reach(index: number, timeoutMs: number): Promise<boolean>;
-  /** Resolves with true if a wait has timed out, and the replica still has not applied that index. */
+  /** Resolves with true if an earlier wait for a log index timed out and the replica still has not applied that index. */
   isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;

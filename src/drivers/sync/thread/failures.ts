@@ -40,11 +40,11 @@ function sqliteCodeOf(
   if (code === 'USAGE' || code === 'CONFIGURATION' || code === 'LIMIT' || code === 'UNSUPPORTED') return SQLITE_MISUSE;
   if (outcome === 'rolled back') return SQLITE_ABORT_ROLLBACK;
   if (committed === 'unknown') return undefined;
-  // With SQLITE_BUSY, applications would retry forever.
+  // Storage errors are permanent. If they were reported as SQLITE_BUSY, applications would retry forever.
   return code === 'IO' || code === 'DAMAGED' ? SQLITE_CANTOPEN : SQLITE_BUSY;
 }
 
-/** The client's hints for SQL errors refer to its own API, so they are replaced. */
+/** Returns the hint for an error. The client's hints for SQL errors refer to the client API, so they are replaced. */
 function hintOf({ code, hint, sqliteCode }: DqliteError, outcome: 'rolled back' | undefined): string | undefined {
   if (outcome === 'rolled back' && (code !== 'SQLITE' || sqliteCode === SQLITE_ABORT_ROLLBACK)) {
     return 'the transaction was not committed. Retry it from the beginning';

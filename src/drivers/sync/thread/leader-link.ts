@@ -10,7 +10,7 @@ import { withOutcome, expectKind, isBusy } from '../../../client/internal.ts';
 import { feature } from '../../../protocol/wire/index.ts';
 import { requestOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
 
-/** The next leader needs every receipt since the tag's index, and an old index might predate its latest snapshot. */
+/** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
 const PAUSE_MS = 20;
 
@@ -49,7 +49,7 @@ export class LeaderLink {
   #connection: Reserved | undefined = undefined;
   /** The tag of the next write, or undefined if the leader does not support receipts. */
   #tag: CurrentTag | undefined = undefined;
-  /** How many times the outcome of a write had to be recovered. */
+  /** How many times the link had to ask a leader for the outcome of a write whose response was lost. */
   recoveries = 0;
 
   constructor(client: Client, host: LinkHost, owner: LinkOwner) {
@@ -172,7 +172,7 @@ export class LeaderLink {
     return this.#tag;
   }
 
-  /** No two writes may share a tag, so the connection is closed if the next tag cannot be set. */
+  /** Sets the tag for the next write. If that fails, closes the connection, because no two writes may share a tag. */
   async #advanceTag(sent: Promise<TagResponse> | undefined): Promise<void> {
     try {
       this.#owner.progressed(await this.call(connection => this.#retag(connection, sent)));
@@ -181,10 +181,10 @@ export class LeaderLink {
     }
   }
 
-  /** Rejects if the write was not committed, or if no leader can report its outcome. */
+  /** Reconnects and fetches the receipt of a write. Rejects if the write was not committed or its outcome is unknown. */
   async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
-    // Replacing a hung leader takes longer than the normal timeout.
+    // Wait twice as long as usual, because replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
     const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
       connection.session.supports(feature.receipts) ? requestOutcome(connection.session, tag, sql) : 'forgotten';
@@ -199,7 +199,7 @@ export class LeaderLink {
     if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of whether the write committed');
     if (outcome === 'absent') throw new DqliteError('CONNECTION', lost.message, { cause: lost, committed: false });
     this.#owner.progressed(outcome);
-    // The new connection was opened with the counters from before the write.
+    // Send the counters again, because the new connection was opened with their values from before the write.
     await this.call(connection => this.#owner.prepare(connection)).catch(() => this.disconnect());
     return outcome;
   }
@@ -222,8 +222,8 @@ function abortConnection({ session: { connection } }: Reserved, reason: string):
 }
 
 /**
- * Calls `work`. After `maxWaitMs`, closes the connection as soon as its server stops responding as the leader, for
- * example because the network drops all packets. A slow call alone is no reason, because it can be legitimate.
+ * Calls `work`. Once it has run for `maxWaitMs`, closes the connection if its server no longer responds as the leader, for
+ * example because the network drops all packets. A call that is merely slow is not aborted.
  */
 async function unlessSilent<T>(
   client: Client,
@@ -240,7 +240,7 @@ async function unlessSilent<T>(
     else if (leader.address !== connection.session.connection.memberAddress)
       abortConnection(connection, `the server did not respond, and ${leader.address} is now the leader`);
     else {
-      // A server that has rebooted responds with a TCP reset. Without a request, the call would wait forever.
+      // Send a probe. If the server has rebooted, it answers with a TCP reset; otherwise the call would hang forever.
       connection.session.connection.call({ kind: 'leader' }).catch(() => {});
       timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
     }

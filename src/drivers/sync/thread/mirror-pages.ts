@@ -22,7 +22,7 @@ import type { MirrorUpdate } from './mirror-stream.ts';
 /** A node that takes this long to send a page may be frozen. */
 const FETCH_MS = 5000;
 const MAX_READ_AHEAD = 64;
-/** A scan skips a few pages now and then, such as those of an index. */
+/** Page requests at most this far apart still count as a sequential scan, because a scan skips pages of other b-trees. */
 const MAX_GAP = 8;
 
 export interface PageSupplier {

@@ -27,7 +27,7 @@ export interface MirrorRequest {
   readonly database: string;
   /** The largest database that the node may send whole. A multiple of the page size. */
   readonly maxBytes: number;
-  /** Whether a larger database may be mirrored partially. Nodes before 0.5.0 ignore this, and refuse. */
+  /** Whether a larger database may be mirrored partially. Nodes before 0.5.0 ignore this flag and reject larger databases. */
   readonly acceptsPartial?: boolean;
 }
 

@@ -40,14 +40,14 @@ export class Mirror implements DriverReplica {
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUpGeneration = 0;
   isCatchingUp = false;
-  /** The index of a wait that timed out. It is kept until the mirror has applied it. */
+  /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
   #missed = 0;
-  /** The node refused to send the database: the client has no read permission, or an old node finds it too large. */
+  /** Whether the node refused to send the database: the client has no read permission, or an old node finds it too large. */
   isRefused = false;
   readonly #onEnded: () => void;
   #isClosed = false;
 
-  /** `ended` is called once, when the mirror fails to start or closes. */
+  /** `onEnded` is called once, when the mirror fails to start or closes. */
   constructor(source: MirrorSource, ended: () => void) {
     this.#clock = source.clock;
     this.#source = source;
@@ -89,10 +89,7 @@ export class Mirror implements DriverReplica {
     this.#applied.advanced();
   }
 
-  /**
-   * Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped
-   * sending.
-   */
+  /** Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped sending. */
   async waitForTransfer(endMs: number): Promise<void> {
     let messages = -1;
     while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {

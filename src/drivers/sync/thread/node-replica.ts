@@ -18,13 +18,13 @@ const PAUSE_MS = 50;
 export class NodeReplica implements DriverReplica {
   readonly #node: Node;
   readonly #clock: ThreadHost['clock'];
-  /** With local reads, the leader notifies this node of each commit immediately instead of in its next heartbeat. */
+  /** A client with local reads, which makes the leader notify this node of each commit at once instead of in its next heartbeat. */
   readonly #client: Promise<Client>;
   /** Initially true, because the application may have written while another process ran the node. */
   isBehind = true;
   /** Never observed as true, because each call waits for `catchUp`. */
   readonly isCatchingUp = false;
-  /** The index of the first wait that timed out since the replica was last up to date. */
+  /** The log index needed by the first wait that timed out since the replica was last up to date. */
   #missed: number | undefined = undefined;
 
   /** `database` can be any open database. */
@@ -32,7 +32,7 @@ export class NodeReplica implements DriverReplica {
     this.#node = node;
     this.#clock = clock;
     this.#client = node.connect(database, { reads: 'local' });
-    // The node may be stopping. Calls that need the client get the error.
+    // Suppress the unhandled rejection if the node is stopping. Calls that need the client still get the error.
     this.#client.catch(() => {});
   }
 
@@ -68,7 +68,7 @@ export class NodeReplica implements DriverReplica {
       try {
         return parseToken(await (await this.#client).token({ timeoutMs }))!.index;
       } catch (error) {
-        // C dqlite and version 0.1.0 have no READINDEX.
+        // C dqlite and version 0.1.0 do not support the READINDEX request.
         if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return undefined;
         await sleep(this.#clock, PAUSE_MS, true);
       }

@@ -63,7 +63,7 @@ export class Replicas {
     for (const mirror of this.#mirrors.values()) void mirror.catchUp(this.#clock.monotonicMs() + limitMs, undefined);
   }
 
-  /** Must be called for each call in a secondary process. */
+  /** Counts a call, and starts a mirror once the database is used often. Must be called for each call in a secondary process. */
   used(database: string): void {
     this.#expiries.get(database)?.cancel();
     this.#expiries.delete(database);

@@ -55,7 +55,7 @@ export class DriverSession {
   readonly #link: LeaderLink;
   readonly #clock: LinkHost['clock'];
   timeoutMs: number;
-  /** Whether a plain BEGIN stays deferred. */
+  /** Whether a plain BEGIN stays deferred instead of being rewritten to BEGIN IMMEDIATE. */
   readonly #keepsBegin: boolean;
   readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
@@ -64,14 +64,14 @@ export class DriverSession {
   minLeaderWaitMs = 0;
   #lastInsertRowid = 0n;
   #latestChanges = 0;
-  /** The last response had no counters, because it contained RETURNING rows or an error. */
+  /** Whether the last response had no counters, because it contained RETURNING rows or an error. */
   #areCountersStale = false;
-  /** The connection is new, so its counters are zero. */
+  /** Whether the connection is new, so that its `changes()` and `last_insert_rowid()` are still zero. */
   #isNewConnection = true;
   /** Results that the application reads in batches. */
   readonly #cursors = new Map<number, AsyncIterator<Value[]>>();
   #lastCursor = 0;
-  /** The leader may still be sending the rows of a cursor. */
+  /** Whether the leader may still be sending the rows of a cursor. */
   #isStreaming = false;
   /** Functions that release the application's locks, by lock name. */
   readonly #locks = new Map<string, () => Promise<void>>();
@@ -79,13 +79,12 @@ export class DriverSession {
   /** Settings that the application has changed. They are reapplied to each new connection. */
   #settings: string[] = [];
   #isBlockingWriters = false;
-  /** The connection has temporary tables. */
   #hasTemporaryTables = false;
   /** Whether the last call may have committed something. */
   hasWritten = false;
   /** The log index of the last call's write, if known. */
   index: number | undefined = undefined;
-  /** The last known leader does not accept shipped pages. */
+  /** Whether the last known leader is too old to accept shipped pages. */
   isLeaderOld = false;
   /** How the last failure affected the transaction. */
   outcome: 'rolled back' | undefined = undefined;
@@ -103,7 +102,7 @@ export class DriverSession {
     this.#link = new LeaderLink(client, host, {
       maxWaitMs: () => this.#maxWaitMs,
       prepare: connection => this.#prepare(connection),
-      // Otherwise, open cursors would appear to end normally even though rows are missing.
+      // Drop the open cursors, or they would appear to end normally even though rows are missing.
       disconnected: () => this.#cursors.clear(),
       progressed: progress => {
         this.index = progress.index;
@@ -156,9 +155,7 @@ export class DriverSession {
     return { columns: [], rows: [], rowsAffected };
   }
 
-  /**
-   * Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed.
-   */
+  /** Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed. */
   async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
     const fetch = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
@@ -281,7 +278,7 @@ export class DriverSession {
       if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
       if (isConnectionLoss(error)) await this.#link.disconnect();
       await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
-      // Applications may send ROLLBACK now.
+      // Record the failed COMMIT, so that a ROLLBACK from the application still succeeds.
       this.#transaction.failed();
       throw error;
     }
@@ -314,10 +311,7 @@ export class DriverSession {
     throw lost;
   }
 
-  /**
-   * Runs `work` to end the transaction on the current connection, if any. If `work` fails, disconnects, which also ends
-   * the transaction.
-   */
+  /** Runs `work` to end the transaction on the current connection, if any. If `work` fails, disconnecting ends it instead. */
   async #endOnLeader(work: (connection: Reserved) => Promise<unknown>): Promise<void> {
     if (this.#link.connection !== undefined) await this.#link.call(work).catch(() => this.#link.disconnect());
   }
@@ -372,7 +366,7 @@ export class DriverSession {
     } finally {
       timer.cancel();
     }
-    // The next read must see the writes of the lock's previous owner.
+    // Force a catch-up, because the next read must see the writes of the lock's previous owner.
     this.hasWritten = true;
   }
 
@@ -410,7 +404,7 @@ export class DriverSession {
     return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
   }
 
-  /** A lost transaction has nothing left to undo, but it stays open until the application sends ROLLBACK. */
+  /** Runs ROLLBACK, ROLLBACK TO or RELEASE. A lost transaction has nothing to undo, but stays open until the application ends it. */
   async #rollBackOrRelease(part: SqlPart): Promise<void> {
     const [sql, statement] = [part.text, part.statements[0]!];
     const transaction = this.#transaction;
@@ -424,11 +418,11 @@ export class DriverSession {
     } catch (error) {
       if (kind === 'release' || !transaction.isLost) throw error;
     }
-    // Nested savepoints may share a name, and only the last RELEASE is the commit.
+    // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
     transaction.ran(sql, statement);
   }
 
-  /** Runs `work`, which sends `part`, so that it takes effect at most once. */
+  /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
   #execute(part: SqlPart, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
     const { text: sql, statements } = part;
     const transaction = this.#transaction;
@@ -475,7 +469,7 @@ export class DriverSession {
         }
         if (isConnectionLoss(error)) await link.disconnect();
         const nowMs = this.#clock.monotonicMs();
-        // Detecting a hung leader takes longer than the timeout.
+        // Restart the timeout after a failover, because detecting a hung leader can use up all of it.
         if (link.recoveries > recoveries && link.recoveries <= lastRecovery) startMs = nowMs;
         if (!isRetryable(error, statements)) throw error;
         const limitMs = isBusy(error as DqliteError) ? lockMs : Math.max(lockMs, this.minLeaderWaitMs);
@@ -505,17 +499,18 @@ export class DriverSession {
     for (const pragma of this.#settings) await connection.exec(pragma);
     session.isResumed = true;
     if (session.supports(feature.receipts)) {
-      // Restore the counters. With this option, an idle transaction keeps the write lock until another writer needs it.
+      // Restore the counters. `keepsIdleLock` lets an idle transaction keep the write lock until another writer needs
+      // it.
       const counters = { lastInsertId: this.#lastInsertRowid, changes: this.#latestChanges };
       await session.connection.call({ kind: 'session', options: sessionOption.keepsIdleLock, ...counters });
     }
     this.#isNewConnection = !session.supports(feature.receipts);
   }
 
-  /** Switches to a client with a different lock timeout, if that is possible now. */
+  /** Switches to a client with a different lock timeout, unless that would lose state of the current connection. */
   async use(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
-    // The connection may hold temporary tables and locks.
+    // Keep the current connection if it has a transaction, temporary tables or locks.
     const hasConnectionState = this.#transaction.isOpen || this.#hasTemporaryTables || this.#locks.size > 0;
     const unused = hasConnectionState ? client : this.#link.client;
     if (!hasConnectionState) {
@@ -544,7 +539,7 @@ export class DriverSession {
     // A COMMIT whose response was lost may have taken effect.
     if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
     if (isEnd) transaction.failed();
-    // The application requested the rollback with OR ROLLBACK.
+    // A constraint error ends a transaction only through OR ROLLBACK, so the application requested this rollback.
     else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.ended();
     else transaction.lost(messageOf(error));
   }

@@ -40,7 +40,7 @@ export interface ShippedPages {
 /** About 1 MiB, so that the server can serve other clients between requests. */
 const PAGES_PER_REQUEST = 256;
 
-/** The server responds to this only after all earlier writes are committed. */
+/** Reads the connection's counters. The server responds to this query only after all earlier writes are committed. */
 const COUNT = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
@@ -122,7 +122,7 @@ export async function commitShipped(session: LeaderSession, shipped: ShippedPage
   if (outcome.status === 'fulfilled') return;
   const error = outcome.reason as DqliteError;
   if (error.committed !== false && error.sqliteCode !== SQLITE_ABORT_ROLLBACK) throw error;
-  // If the leader rejects the pages, it also rejects the COMMIT.
+  // Prefer the error for the pages, because the COMMIT then failed only as a consequence.
   throw withOutcome(rejection.status === 'rejected' ? (rejection.reason as DqliteError) : error, { committed: false });
 }
 

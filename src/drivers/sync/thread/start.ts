@@ -28,13 +28,13 @@ export interface StartupContext {
   connect(waitMs: number): Promise<Client>;
   /** The node that bootstraps the cluster on its first start. */
   readonly bootstrapNode: string | undefined;
-  /** All nodes, for messages. */
+  /** The addresses of all nodes, for use in progress messages. */
   readonly servers: readonly string[];
   /** Prints why startup is waiting. */
   report(text: string): void;
 }
 
-/** Returns the node's logger. A node that waits for its cluster advises a manual bootstrap, which the driver does not need. */
+/** Returns the node's logger. It rewrites the hint to run `dqlite-node bootstrap`, because the driver bootstraps automatically. */
 export function nodeLogger(level: LogLevel = 'warn'): Logger {
   const logger = stderrLogger(level, 'dqlite-node');
   const hint =
@@ -61,7 +61,7 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
-    // A frozen node still accepts connections, so there is no error that would identify it.
+    // Report a long silence with a timer, because a frozen node still accepts connections and causes no error.
     const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`some of ${servers.join(', ')} are not responding`));
     const onWait = ({ sqliteName }: DqliteError): void => {
       if (sqliteName !== 'SQLITE_BUSY') return;

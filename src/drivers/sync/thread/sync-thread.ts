@@ -41,7 +41,7 @@ class SyncThread implements NodeAccess {
   readonly clock: ThreadHost['clock'];
   readonly random: ThreadHost['random'];
   readonly databases: OpenDatabases;
-  /** Under `dqlite-node run`, the node belongs to the supervisor. It also bootstraps the cluster. */
+  /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
   readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
   readonly #application: Rpc<ThreadCallbacks>;
   readonly #signs: Int32Array;
@@ -174,12 +174,12 @@ class SyncThread implements NodeAccess {
   }
 }
 
-/** A call that takes longer than the first delay may be waiting for a leader. */
+/** The delays between leader checks during a call. A call that outlasts the first delay may be waiting for a leader. */
 const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
 
 /**
- * If the primary process exits, a secondary process must start the node, or its calls might never find a leader. Calls
- * `takeOver`, which must not reject, while no server responds, until it resolves with true. Returns a stop function.
+ * Calls `takeOver`, which must not reject, whenever no leader responds, until it resolves with true. Returns a stop function. If
+ * the primary process exits, a secondary process must start the node, or its calls might never find a leader.
  */
 function takeOverWhenLeaderless(
   { address, join = [], secret, secretFile, tls }: ThreadNodeOptions,

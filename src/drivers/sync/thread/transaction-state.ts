@@ -55,7 +55,7 @@ export class TransactionState {
     this.cause = cause;
   }
 
-  /** COMMIT has failed and ended the transaction. */
+  /** Records that COMMIT has failed and ended the transaction. */
   failed(): void {
     this.ended();
     this.#phase = 'failed';
