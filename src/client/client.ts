@@ -68,7 +68,7 @@ const DEFAULT_CLOSE_MS = 10_000;
  */
 const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
-/** What the clients of many databases share. @internal */
+/** The resources that the clients of a `Databases` object share. @internal */
 export interface SharedParts {
   readonly finder: LeaderFinder;
   readonly plans: Plans;
@@ -83,7 +83,7 @@ interface ClientContext {
   readonly closed?: (() => void) | undefined;
   readonly embedded?: EmbeddedNode | undefined;
   readonly shared?: SharedParts | undefined;
-  /** The client that closes this one. */
+  /** The parent client, which closes this client. */
   readonly owner?: Client;
 }
 
@@ -125,7 +125,7 @@ export class Client extends Executor implements AsyncDisposable {
     return new Client(settingsOf(options), host, { closed, embedded });
   }
 
-  /** Returns a client that only `end` closes. @internal */
+  /** Returns a client that uses shared resources. Its `close` only drops idle connections; `end` closes it. @internal */
   static sharing(settings: Settings, host: ClientHost, shared: SharedParts): Client {
     const client = new Client(settings, host, { shared });
     client.#isShared = true;
@@ -215,7 +215,7 @@ export class Client extends Executor implements AsyncDisposable {
     return !this.#isClosing && (this.#pool.state.busy > 0 || this.#streams.streams.size > 0);
   }
 
-  /** See `replacePrevious` in `index.ts`. @internal */
+  /** Closes the idle connections. See `replacePrevious` in `index.ts`. @internal */
   releaseIdle(): void {
     this.#pool.releaseIdle();
   }
@@ -473,7 +473,8 @@ export class Client extends Executor implements AsyncDisposable {
    */
   #checkPoolSafety(plan: Plan): void {
     const { hazard } = plan.connectionUse;
-    // Another database can take over even the only connection.
+    // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the
+    // connection.
     if (hazard?.state === 'setting' && this.#shared !== undefined) throw poolHazardError(hazard, plan.sql);
     if (hazard === undefined || this.#singleCaller === undefined) return;
     // Reads on the local replica would not see a temporary table.
@@ -486,7 +487,8 @@ export class Client extends Executor implements AsyncDisposable {
   protected override checkPlan(plan: Plan, isInBatch = false): void {
     if (!isInBatch) this.#checkPoolSafety(plan);
     if (plan.lastControl === undefined) return;
-    // Reject what cannot end outside a transaction before any of it runs. For other scripts, the server decides.
+    // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked
+    // afterwards.
     if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open') throw leftOpen(plan, false);
   }
 

@@ -9,7 +9,7 @@ export type ClientHost = Pick<Host, 'net' | 'clock' | 'random' | 'serversAt'> & 
   readonly nearest?: string;
   /** The address of a node in this thread. Connections to it need no system calls, so they are not multiplexed. */
   readonly sameThread?: string | undefined;
-  /** Called for each client that uses this host, including the internal ones of locks and migrations. */
+  /** Called for each client that uses this host, including the internal clients for locks and migrations. */
   readonly watch?: (client: { readonly isBusy: boolean }) => void;
 };
 

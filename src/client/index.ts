@@ -145,7 +145,7 @@ interface Replaceable {
   releaseIdle(): void;
 }
 
-/** Global, because a bundler reloads this package too. */
+/** The key of the latest clients on `globalThis`. Module state would be lost, because a bundler reloads this package too. */
 const LATEST = Symbol.for('dqlite-node.latestClients');
 
 /**
@@ -155,7 +155,7 @@ const LATEST = Symbol.for('dqlite-node.latestClients');
  */
 function replacePrevious({ servers, database }: ConnectOptions, client: Replaceable): void {
   if (process.env['NODE_ENV'] !== 'development') return;
-  // A weak reference does not keep the closed clients of many databases.
+  // Use weak references, so that closed clients can be garbage-collected.
   const latest = ((globalThis as { [LATEST]?: Map<string, WeakRef<Replaceable>> })[LATEST] ??= new Map());
   const key = JSON.stringify([servers, database]);
   latest.get(key)?.deref()?.releaseIdle();

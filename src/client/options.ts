@@ -64,7 +64,7 @@ export function throwUsage(message: string, hint?: string): never {
   throw new DqliteError('USAGE', message, { hint });
 }
 
-/** See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
+/** Validates the options and fills in defaults. See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
 export function settingsOf(options: ConnectOptions, isDirect = false): Settings {
   if (typeof options !== 'object' || options === null)
     throwUsage('connect() requires an options object', 'pass { servers, database }');
@@ -134,8 +134,8 @@ export function checkCallOptions(options: QueryOptions): void {
 }
 
 /**
- * Returns the trimmed addresses. If `isDirect`, this machine connects to them directly, so a bare number is invalid.
- * Otherwise it is allowed, as a member's address or as input to a custom `dial`. Throws DqliteError USAGE.
+ * Validates server addresses, and throws DqliteError USAGE. If `isDirect`, this machine connects to them itself, so a bare number
+ * is invalid. Otherwise a bare number is allowed, as a member's address or as input to a custom `dial`.
  */
 export function checkServers(servers: readonly string[], isDirect = false): readonly string[] {
   if (!Array.isArray(servers) || servers.length === 0 || !servers.every(server => typeof server === 'string')) {

@@ -92,7 +92,7 @@ export class Cluster {
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
       if (await isAnyTrue(servers.map(server => this.#hasMembers(server, options)))) return false;
-      // Two nodes that each saw only their own address would bootstrap two clusters.
+      // If DNS gave each of two nodes only its own address, they would bootstrap two separate clusters.
       if (isFromDns)
         throw new DqliteError(
           'USAGE',
@@ -176,9 +176,9 @@ export class Cluster {
   }
 
   /**
-   * Sets or moves the witness of two voters (docs/guides/two-machines.md): `s3://bucket/path`, or the absolute path of a
-   * shared directory. Undefined turns it off. Rejects unless all voters and standbys see the same store, and the store
-   * can create an object only once.
+   * Sets or moves the witness of two voters (docs/guides/two-machines.md): `s3://bucket/path`, or the absolute path of a shared
+   * directory. Undefined removes the witness. Rejects unless all voters and standbys see the same store, and the store supports
+   * exclusive creation of objects.
    */
   async setWitness(location: string | undefined, options?: CallOptions): Promise<void> {
     const invalid = location === undefined ? undefined : witnessLocationError(location);
@@ -338,7 +338,7 @@ export class Cluster {
     const unsupportedText = 'cannot freeze databases';
     const send = async (text: string): Promise<string[] | undefined> =>
       readFrozen(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
-    // An older leader would reject the change with a message about permissions.
+    // Check for support first, because an older leader would reject the change with a misleading permissions error.
     const current = await send('');
     const frozen = current === undefined || change === undefined ? current : await send(JSON.stringify(change));
     if (frozen !== undefined) return frozen;
@@ -430,7 +430,7 @@ export class Cluster {
   }
 }
 
-/** Resolves as soon as one answer is true, without waiting for the others. */
+/** Resolves with true as soon as one result is true, or with false if none is. */
 function isAnyTrue(results: readonly Promise<boolean>[]): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const each = results.map(reply => reply.then(isTrue => isTrue && resolve(true)));
@@ -458,15 +458,15 @@ const LIST_TIMEOUT_MS = 2000;
 const MAX_LISTED_NAMES = 10;
 
 /**
- * Detects a misspelled name, which a server would open and create on the first write. Returns an error that lists the
- * cluster's databases, or undefined if this one exists or the list is unavailable.
+ * Checks that a database exists, because a server would create a misspelled one on the first write. Returns an error that lists
+ * the cluster's databases, or undefined if the database exists or the list is unavailable.
  */
 export async function absentDatabase(cluster: Cluster, database: string): Promise<DqliteError | undefined> {
   let names: readonly string[];
   try {
     names = (await cluster.databases({ timeoutMs: LIST_TIMEOUT_MS })).map(({ name }) => name);
   } catch {
-    // C dqlite does not list them.
+    // C dqlite cannot list its databases.
     return undefined;
   }
   if (names.includes(database)) return undefined;

@@ -33,7 +33,7 @@ export const acceptsFiles = (connection: WireConnection): Promise<boolean> => ha
 
 export interface UploadChunk {
   readonly database: string;
-  /** Whole pages. */
+  /** The chunk's bytes: a whole number of database pages. */
   readonly content: Uint8Array;
   readonly isLast: boolean;
   /** Whether the file replaces the database's contents. Otherwise the database must be empty. */

@@ -31,14 +31,14 @@ export interface FeedSource {
   readonly isClosed: () => boolean;
 }
 
-/** Throws DqliteError USAGE. */
+/** Returns the iterator of a change feed. Throws DqliteError USAGE for invalid options. */
 export function changeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
   const problem = optionsError(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
   return abortable(ending => eventsOf(source, options, ending));
 }
 
-/** Returns a generator whose `return` aborts the controller that it was created with. */
+/** Creates a generator with its own AbortController, which is aborted when the caller invokes `return`. */
 export function abortable<T>(create: (ending: AbortController) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
   const ending = new AbortController();
   const events = create(ending);
@@ -87,12 +87,12 @@ async function* eventsOf(
     if (after === undefined) notBefore = await commitIndex(source, stream.closed);
     for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
       const event = decodeEvent(expectKind('event', reply), format);
-      // A node that has restarted retains fewer versions than the others.
+      // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
       if (event.reset && after !== undefined && stream.tryAnother()) continue;
       stream.accept();
-      // A damaged node can also confirm the position, and send the first parts of a step.
+      // Only a complete event at a new position counts as progress. A damaged node can still send the other kinds.
       if (!event.partial && event.position !== after) stream.advanced();
-      // A position with a dot is inside a step, whose last event may be empty.
+      // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
       const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;
       if (!hasData && (after === delivered.position || clock.monotonicMs() - delivered.atMs < IDLE_MS)) continue;

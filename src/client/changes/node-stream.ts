@@ -20,27 +20,27 @@ const SILENCE_MS = 5000;
 const MAX_QUEUED_BYTES = 256 * 1024;
 const BACKOFF = { firstMs: 10, maxMs: 250 };
 
-/** What the streams of one client share. */
+/** The state that all streams of one client share. */
 export interface StreamContext {
   readonly host: ClientHost;
   readonly finder: LeaderFinder;
   readonly settings: { readonly connectTimeoutMs: number; readonly acquireTimeoutMs: number };
   /** Set if streams share sockets. */
   readonly sockets?: { openStream(address: string): Promise<WireConnection> } | undefined;
-  /** The open streams, which the client closes with itself. */
+  /** The open streams. Closing the client closes them. */
   readonly streams: Set<{ close(): void }>;
 }
 
 export interface NodeStreamOptions {
   /** The feature bit that a server must grant. */
   readonly feature: number;
-  /** Further feature bits to ask for. */
+  /** Additional feature bits to request, which the server need not grant. */
   readonly extras?: number;
   /** The name of the feature in error messages, such as "change feeds". */
   readonly what: string;
   /** The first version that has the feature. Default 0.5.0. */
   readonly since?: string;
-  /** Called for each connection. */
+  /** Builds the request. It is called again for each new connection. */
   readonly request: () => WireRequest;
   readonly signal?: AbortSignal | undefined;
 }
@@ -49,17 +49,17 @@ export class NodeStream {
   readonly #context: StreamContext;
   readonly #options: NodeStreamOptions;
   #connection: WireConnection | undefined = undefined;
-  /** The last connection that has carried the request. */
+  /** The connection on which the request was last sent. */
   #streaming: WireConnection | undefined = undefined;
   #queue = new Queue<{ readonly reply: WireReply; readonly bytes: number }>();
   #queuedBytes = 0;
-  /** The addresses that remain to be tried in this round, and the errors of the others. */
+  /** The addresses that remain to be tried in this round. `#errors` has the errors of the addresses that failed. */
   #untried: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
-  /** The nodes that could not read their pages since `advanced`. They would accept the request, and then fail again. */
+  /** The nodes that failed to read their pages since `reportProgress`. They are skipped, because they would fail again. */
   readonly #damaged = new Map<string, DqliteError>();
   #rounds = 0;
-  /** Since when no node has responded. */
+  /** When the search for a responding node began. Undefined while a node responds. */
   #searchStartMs: number | undefined = undefined;
   /** Whether `tryAnother` is in effect: `looking` until every other node has been tried, then `exhausted`. */
   #alternatives: 'unused' | 'looking' | 'exhausted' = 'unused';
@@ -119,7 +119,7 @@ export class NodeStream {
     return true;
   }
 
-  /** Sends a further request on the connection that has carried the first one. If that is broken, the request is lost. */
+  /** Sends a follow-up request on the stream's connection. The request is lost if that connection is broken. */
   send(request: WireRequest): void {
     if (this.#streaming === undefined) return;
     encodeRequest(this.#streaming.writer, request);
@@ -174,7 +174,7 @@ export class NodeStream {
     connection?.close();
   }
 
-  /** Throws the error unless another node may do better. */
+  /** Disconnects after a node's failure. Rethrows the error unless the request may succeed on another node. */
   #failed(address: string, error: DqliteError): void {
     this.#disconnect();
     const code = error.code === 'SQLITE' ? (error.sqliteCode ?? 0) & 0xff : SQLITE_BUSY;

@@ -53,7 +53,7 @@ const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
 const rejected = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
-/** Whether the archive has data that forbids a bootstrap. */
+/** Whether the error means that the archive has data that forbids a bootstrap. */
 const isForbidden = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
 const restoringError = (): DqliteError => rejected('it is restoring the cluster from the archive', SQLITE_BUSY);
 
@@ -83,7 +83,8 @@ export class Bootstrap {
       this.#checkIdle();
       if (question === 0) return await this.#attempt(true);
       if (question !== QUESTION || archive === undefined) return;
-      // The requesting node has no archive or runs version 0.3.0, or it wants this node to report the obstacle too.
+      // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the
+      // error too.
       if ((await this.#checkArchiveForPeer(archive, await allServersAt(host, servers))) === undefined) return;
       throw rejected('it will restore the cluster from the archive');
     } catch (error) {
@@ -133,14 +134,15 @@ export class Bootstrap {
       const isListed = await this.#askAllConsent(servers);
       this.#archiveReads++;
       backup = await archive?.check(servers).catch(async (error: unknown) => {
-        // Otherwise the other nodes would keep advising a bootstrap. With `autoRestore`, each one checks by itself.
+        // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they
+        // already do.
         if (isForbidden(error) && !archive.autoRestore) await Promise.all(servers.map(one => this.#ask(one, QUESTION)));
         throw error;
       });
       if (backup !== undefined) {
-        // The other nodes query only these addresses, so they would not notice a second restore elsewhere.
+        // The other nodes query only these addresses, so they would not notice a restore by a node outside this list.
         const isAsked = [...this.#options.servers, ...backup.members].includes(address);
-        // They also look for the new cluster only at the servers in their list.
+        // This node must also be in `servers`, because the other nodes look for the new cluster only there.
         if (!isListed || (!isAsked && !mayBeEmpty))
           throw rejected('another node will restore the cluster from the archive');
         await this.#askAllConsent(backup.members.filter(member => !servers.includes(member)));

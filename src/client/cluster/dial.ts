@@ -52,7 +52,7 @@ export function commitIndexAt(
   { id, address }: Pick<Server, 'id' | 'address'>,
 ): Promise<number | 'unsupported' | undefined> {
   return tryDial(host, address, async connection => {
-    // C dqlite never responds to READINDEX, and only versions with feeds are known to do so.
+    // C dqlite never responds to READINDEX. Only versions that support change feeds are known to respond.
     if (!(await hasFeeds(connection))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
     return reply.kind === 'readIndex' ? reply.index : undefined;

@@ -12,7 +12,7 @@ interface Evidence extends Pick<
   'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
   readonly replies: readonly SurveyReply[];
-  /** The leader's answer. */
+  /** The leader's reply, if there is a leader. */
   readonly leading: SurveyReply | undefined;
   /** Whether any responding server belongs to a cluster. */
   readonly isAnyMember: boolean;
@@ -65,7 +65,7 @@ export function healthOf(evidence: Evidence): Health {
   };
 }
 
-/** Returns what a member has found wrong with itself. A member that does not check cannot be vouched for. */
+/** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
 function selfReported({ id, address, state, hasAnswered }: MemberStatus, replies: readonly SurveyReply[]): Issue[] {
   const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
@@ -85,7 +85,7 @@ function selfReported({ id, address, state, hasAnswered }: MemberStatus, replies
   ];
 }
 
-/** Returns the problems of a cluster without a leader: each member's response. */
+/** Returns the problems of a cluster without a leader, including each member's response. */
 function noLeaderProblems(replies: readonly SurveyReply[], members: readonly MemberStatus[], writes: string): string[] {
   if (members.length === 0) {
     const isWaiting = replies.some(({ report }) => report?.waits !== undefined);
@@ -124,7 +124,7 @@ function pendingRoleChange(members: readonly MemberStatus[], { report, leader }:
   return [`${member.address} is still a ${member.role} and will become a ${change.role}: ${change.reason}`];
 }
 
-/** A witness promises two copies and a failover. Without them, stopping a node can stop the cluster. */
+/** Reports a cluster with a witness that has lost its second copy or its failover. Stopping a node could then stop writes. */
 function witnessProblems({ witness }: Evidence): string[] {
   if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
   return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
@@ -139,7 +139,7 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
   ];
 }
 
-/** Only the node that writes the archive checks it, so without one there is no evidence. */
+/** Reports an archive that no node writes. Only the writing node checks the archive, so no other check would notice. */
 function missingArchiver({ members, replies, leading }: Evidence): string[] {
   const archiving = members.filter(member => reportOf(replies, member)?.archive !== undefined);
   const [first] = archiving;
@@ -179,7 +179,7 @@ function mixedDatabases({ name, machines }: ApplicationStatus): string[] {
   ];
 }
 
-/** Only a running application shows which files it opens, so a standby must match a machine on which it has run. */
+/** Reports standbys whose command or paths match no machine that has run the application. Only a run shows which files it opens. */
 function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
   const active = machines.find(({ state }) => state === 'running');
   const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));
@@ -194,7 +194,7 @@ function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
   });
 }
 
-/** A leader knows only the applications whose supervisors have reported to it. */
+/** Reports supervised applications that the leader does not know, because their supervisors have not reported to it. */
 function unreported({ members, replies, leading, applications = [] }: Evidence): string[] {
   const reports = replies.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
   const expected = new Set(leading === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
@@ -212,7 +212,7 @@ function mixedVersions({ name, machines }: ApplicationStatus): string[] {
   ];
 }
 
-/** Two names can still mean one shared directory, so this is only a warning. */
+/** Reports members with different archive locations. This is only a warning, because two paths can name one shared directory. */
 function separateArchives(replies: readonly SurveyReply[]): string[] {
   const archiving = replies.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
   if (new Set(archiving.map(({ place }) => place)).size < 2) return [];

@@ -60,7 +60,7 @@ const PAUSE_MS = 100;
 const MAX_RETRY_DELAY_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
 const CHANGE_TIMEOUT_MS = 10_000;
-/** The timeout for fetching the members. It exceeds the leader search's, so the error lists each response. */
+/** The timeout for fetching the members. It is longer than the leader search, whose error lists each server's response. */
 const MEMBERS_TIMEOUT_MS = 20_000;
 /** How often a member without a leader checks whether it was removed. */
 const REMOVAL_CHECK_MS = 10_000;
@@ -82,7 +82,7 @@ export class Joiner {
   /** When the leader first rejected a change. */
   #rejectedMs: number | undefined = undefined;
   #obstacle: string | undefined = undefined;
-  /** Whether this node may still have to bootstrap, because it has not found a leader. */
+  /** Whether this node is new and has not found a leader, so that it may still have to bootstrap the cluster. */
   #isLeaderless = true;
   #reportMs = -Infinity;
   /** A fatal error, which ends the retries. */
@@ -98,7 +98,7 @@ export class Joiner {
       ...{ host, logger, servers, archive, address: node.address },
       membership: () => {
         if (!node.isNew) return 'it is already a member of a cluster';
-        // A node that moves to another address is new, but has data.
+        // A node that has moved to another address counts as new, but already has data.
         if (node.former !== undefined) return 'it already has data from a cluster';
         return this.#isAdding ? 'it is being added to a cluster' : undefined;
       },
@@ -140,7 +140,7 @@ export class Joiner {
 
   /** Why the last attempt failed; undefined if it succeeded. */
   get obstacle(): string | undefined {
-    // A search for the leader takes 10 s, and a bootstrap can be refused meanwhile.
+    // Prefer the bootstrap error, which can be newer: a join attempt searches for the leader for 10 s.
     return this.#bootstrapObstacle?.message ?? this.#obstacle;
   }
 
@@ -153,7 +153,7 @@ export class Joiner {
     if (this.#nonces.has(nonce)) this.#nonces.set(nonce, true);
   }
 
-  /** See `Bootstrap.requested`. */
+  /** Handles a FOUND request. See `Bootstrap.handleRequest`. */
   found(question: number): Promise<void> {
     return this.#bootstrap.requested(question);
   }

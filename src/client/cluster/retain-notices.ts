@@ -9,7 +9,7 @@ const RESPONSE_TIMEOUT_MS = 3000;
 const WAIT_MS = 300;
 
 interface Link {
-  /** Resolves with undefined for a member without change feeds. The connection stays open, to notice an upgrade. */
+  /** Resolves with the connection, or with undefined if the member has no change feeds. It stays open, to detect an upgrade. */
   readonly ready: Promise<WireConnection | undefined>;
   readonly opened: Promise<WireConnection>;
 }
@@ -22,7 +22,7 @@ export class RetainNotices {
     this.#host = host;
   }
 
-  /** `keys` are database names as byte strings. Closes the connections to all other addresses. Never rejects. */
+  /** Sends the database names (`keys`, as byte strings) to `addresses`, and disconnects from other members. Never rejects. */
   async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
     for (const [address, link] of this.#links) if (!addresses.includes(address)) this.#drop(address, link);
     const json = JSON.stringify(keys);
@@ -37,7 +37,7 @@ export class RetainNotices {
       if ((await link.opened).error !== undefined) this.#drop(address, link);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      // The next notice connects again.
+      // Drop the connection. The next notice opens a new one.
       this.#drop(address, link);
     }
   }

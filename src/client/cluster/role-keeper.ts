@@ -12,7 +12,7 @@ import { LeaderAccess } from '../transport/leader-access.ts';
 import { describeMember, unresponsiveMember } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 
-/** What the role keeper needs from the node. */
+/** The parts of the node that the role manager needs. */
 export interface LeaderNode {
   readonly id: bigint;
   /** The members; undefined unless this node is the leader. */

@@ -44,8 +44,8 @@ export interface RoleChange {
 }
 
 /**
- * Returns the next change, or undefined if there is nothing to do. `members`: in the order in which they were added.
- * `leader` never loses its vote.
+ * Returns the next change, or undefined if there is nothing to do. `members` must be in the order in which they were added.
+ * `leader` is never demoted.
  */
 export function nextRoleChange(
   members: readonly RoleMember[],

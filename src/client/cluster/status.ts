@@ -19,7 +19,7 @@ export async function clusterStatus(
   return statusOf(await survey(host, servers, own));
 }
 
-/** Exported for its tests. */
+/** Derives the cluster's status from the replies of a survey. Exported for tests. */
 export function statusOf(replies: readonly SurveyReply[]): ClusterStatus {
   const ranked = replies.toSorted(byKnowledge);
   const source = ranked.find(({ members = [] }) => members.length > 0);
@@ -77,7 +77,7 @@ function archiveOf(replies: readonly SurveyReply[], leading: SurveyReply | undef
     .flatMap(({ report }) => report?.archive ?? [])
     .toSorted((a, b) => (b.entry ?? 0) - (a.entry ?? 0));
   const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
-  // Order by log index, because a wrong clock must not hide another member's defect.
+  // Pick the latest verification by log index, not by time, so that a wrong clock cannot hide another member's failure.
   const [proof] = known
     .flatMap(archive => archive.proof ?? [])
     .toSorted(
@@ -85,7 +85,7 @@ function archiveOf(replies: readonly SurveyReply[], leading: SurveyReply | undef
         b.entry - a.entry || Number(b.defect !== undefined) - Number(a.defect !== undefined) || (a.at < b.at ? 1 : -1),
     );
   const { restoredFrom } = known.find(archive => archive.restoredFrom !== undefined) ?? {};
-  // The archiving node asks the members only once in each maintenance cycle.
+  // `mergeWaitsFor` can be stale, because the archiving node polls the members only once per maintenance cycle.
   const isUpAgain = replies.some(
     ({ report }) => report && writing?.mergeWaitsFor === `${report.address} is not responding`,
   );
@@ -225,7 +225,7 @@ function witnessStatusOf(
   leading: SurveyReply | undefined,
 ): WitnessStatus | undefined {
   const known = members.flatMap(member => reportOf(replies, member)?.witness ?? []);
-  // Only a leader changes the setting, so the others can be out of date.
+  // Prefer the leader's witness setting, because the followers' copies can be out of date.
   const witness = leading?.report === undefined ? known[0] : leading.report.witness;
   if (witness === undefined) return undefined;
   const { location } = witness;

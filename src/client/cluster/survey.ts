@@ -15,9 +15,9 @@ import { dial } from './dial.ts';
 export interface SurveyReply {
   /** The address that this process has connected to. */
   readonly address: string;
-  /** Whether the caller did not list this server, but another server named it, perhaps from an old configuration. */
+  /** Whether the address came from another server's reply instead of from the caller. It may then be out of date. */
   readonly isNamed?: boolean | undefined;
-  /** Why the answer is missing or incomplete. */
+  /** Why the reply is missing or incomplete. */
   readonly error?: string | undefined;
   /** Whether no process listens at the address. */
   readonly isRefused?: boolean | undefined;
@@ -34,8 +34,8 @@ const RESPONSE_TIMEOUT_MS = 2000;
 const MAX_SERVERS = 100;
 
 /**
- * Asks these servers and those that they name. `own`: the report of the calling node. Then `servers` count as named,
- * too.
+ * Queries `servers`, and every server that their replies mention. If the caller is a node, `own` is its report, and `servers`
+ * count as discovered rather than listed.
  */
 export async function survey(
   host: ClientHost,

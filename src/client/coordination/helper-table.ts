@@ -29,7 +29,7 @@ export async function withTable<T>(
   return work();
 }
 
-/** Errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
+/** Creates the table. Its errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
 async function create(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {

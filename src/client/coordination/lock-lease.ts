@@ -94,7 +94,7 @@ export class LockLease {
     else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
-  /** Extends the lease by reading. A long write blocks renewals, but also the claim that precedes a takeover. */
+  /** Extends the lease with a read. This is safe during a long write, which blocks a waiter's claim as well as renewals. */
   async #read(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
     this.#schedule('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());

@@ -29,13 +29,13 @@ const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (
 export const TIMING: Readonly<Record<'renewal' | 'claim' | 'afterRenewal' | 'afterRead' | 'step', number>> = {
   /** The interval between renewals. */
   renewal: 0.2,
-  /** The silence after which a waiter stores its claim. The rest of the lease is measured from the claim. */
+  /** How long the owner must be silent before a waiter stores a claim. The rest of the lease is measured from the claim. */
   claim: 0.4,
   /** How long the owner holds the lock after sending a successful renewal. */
   afterRenewal: 0.9,
   /** How long the owner holds the lock after sending a read that found no claim. */
   afterRead: 0.5,
-  /** The interval at which waiters store the silence, and at which an owner that cannot renew reads its row. */
+  /** The interval at which waiters store the time since the last renewal, and at which an owner that cannot renew reads its row. */
   step: 0.1,
 };
 
@@ -93,7 +93,7 @@ export class LockRow {
     return this.#change(RENEW, [owner], options);
   }
 
-  /** Stores the silence, unless the owner has renewed or a longer silence is already stored. */
+  /** Stores the time since the last renewal, unless the owner has renewed since or a longer time is already stored. */
   async record({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
     await this.#change(RECORD, [owner, renewals, silentMs], options);
   }

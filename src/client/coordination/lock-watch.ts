@@ -32,7 +32,7 @@ export class LockWatch {
     this.#clock = clock;
   }
 
-  /** Reads the lock, and stores the silence when due. `leaseMs` is the default for owner ids that contain no lease. */
+  /** Reads the lock, and stores the owner's silent time when due. `leaseMs` applies if the owner id contains no lease duration. */
   async poll(leaseMs: number, options: CallOptions): Promise<LockState | undefined> {
     const seen = await this.#read(leaseMs, options);
     if (seen === undefined || this.hasExpired(seen)) return seen;
@@ -82,7 +82,7 @@ export class LockWatch {
     const sinceMs = this.#clock.monotonicMs() - state.silentMs;
     const leaseMs = leaseOf(state.owner) ?? defaultLeaseMs;
     const last = this.#seen;
-    // The owner keeps the lock while it finds no claim, so any delay in storing the claim must not count as silence.
+    // The owner keeps the lock until it reads a claim, so restart the measurement when a claim first appears.
     const isNewClaim = last !== undefined && last.silentMs < claimMs(leaseMs) && state.silentMs >= claimMs(leaseMs);
     const continues = last !== undefined && isSame(last, state) && !isNewClaim;
     return (this.#seen = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
@@ -93,7 +93,7 @@ export class LockWatch {
     return Math.min(Math.floor(this.#clock.monotonicMs() - sinceMs), limitMs);
   }
 
-  /** Returns whether there was something to store. */
+  /** Stores how long the owner has been silent. Returns false if there was nothing new to store. */
   async #record(seen: ObservedLock, options: CallOptions): Promise<boolean> {
     const silentMs = this.#silentMs(seen);
     if (this.#isRecording || silentMs <= seen.silentMs) return false;

@@ -24,7 +24,7 @@ const MAX_LEASE_MS = 86_400_000;
 const BACKOFF = { firstMs: 20, maxMs: 250 };
 /** How long a failed or aborted call waits for its final writes, in case the process is about to exit. */
 const CLEANUP_TIMEOUT_MS = 200;
-/** The maximum number of locks that a client tracks. After eviction, measurement resumes from the stored silence. */
+/** The maximum number of locks that a client tracks. For an evicted lock, waiting resumes from the time stored in the table. */
 const MAX_WATCHES = 1000;
 
 /** Tracks a client's calls that hold or are waiting for a lock. */
@@ -143,7 +143,7 @@ class Acquisition {
     if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
     const sentMs = clock.monotonicMs();
     if (!(await this.#write(state, isOwner))) return undefined;
-    // A slow write has used up most of the lease. The next attempt renews it.
+    // Give up on this attempt if a slow write has used up most of the lease. The next attempt renews the lease.
     if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
     return new LockLease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
   }
@@ -152,7 +152,8 @@ class Acquisition {
   async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
-    // Use a new id for each attempt. If the row returned to an earlier state, waiters would mistake that for silence.
+    // Use a new owner id for each attempt. If the row returned to an earlier state, waiters would think its owner was
+    // silent.
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#host), this.#leaseMs);
     this.#owner = owner;
     try {

@@ -14,17 +14,17 @@ import { withTable } from './helper-table.ts';
 
 const KEEP_MS = 300_000;
 const KEEP_MESSAGES = 100_000;
-/** When the large messages exceed this size together, the oldest quarter is deleted. The count limits the others. */
+/** When the large messages together exceed this size, the oldest quarter is deleted. Small messages are limited by count. */
 const KEEP_BYTES = 64 * 1024 * 1024;
 const LARGE_BYTES = 1024;
 /** One notification deletes at most this many expired messages. */
 const PRUNE_MESSAGES = 1000;
-/** A message from further in the future was written under a wrong clock, and must not hold up pruning. */
+/** A message dated further in the future than this was written under a wrong clock, and must not hold up pruning. */
 const FUTURE_MS = 24 * 60 * 60 * 1000;
 const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
-/** Milliseconds, because the time distinguishes messages with the same id. A C leader's SQLite may predate `subsec`. */
+/** SQL for the current time in milliseconds, which distinguishes messages with the same id. C dqlite may not have `subsec`. */
 const NOW_MS = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
 
 const bytesOf = (text: string): string => `length(CAST(${text} AS BLOB))`;
@@ -39,7 +39,7 @@ const DEFINITION = [
   WHERE +id > NEW.id - ${KEEP_MESSAGES} AND at BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${FUTURE_MS}
   OR id - ${PRUNE_MESSAGES} >= (SELECT min(id) FROM ${MESSAGE_TABLE}) ORDER BY id LIMIT 1); END`,
   `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${bytesOf('message')}) WHERE ${IS_LARGE}`,
-  // The sum reads the whole index, so only every 64th message and the very large ones compute it.
+  // The sum scans the whole index, so the trigger computes it only for every 64th message and for very large messages.
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_limit AFTER INSERT ON ${MESSAGE_TABLE}
   WHEN (NEW.id % 64 = 0 OR ${bytesOf('NEW.message')} > 65536)
   AND (SELECT sum(${bytesOf('message')}) FROM ${LARGE_MESSAGES}) > ${KEEP_BYTES} BEGIN
@@ -49,9 +49,9 @@ const DEFINITION = [
 const INSERT = `INSERT INTO ${MESSAGE_TABLE} (id, channel, message)
   VALUES ((SELECT coalesce(max(id), 0) + 1 FROM ${MESSAGE_TABLE}), ?, ?)`;
 
-/** Throws DqliteError USAGE. */
+/** Throws DqliteError USAGE unless `channel` is a valid channel name. */
 export function checkChannel(channel: unknown): void {
-  // The database would replace a lone surrogate, and the name would then match no listener.
+  // Reject lone surrogates: the database would replace them, and the name would then match no listener.
   const isText = typeof channel === 'string' && !/[\0\p{Surrogate}]/u.test(channel);
   if (isText && channel !== '' && channel.length <= MAX_CHANNEL_LENGTH) return;
   throw new DqliteError('USAGE', `a channel must be a string of 1 to ${MAX_CHANNEL_LENGTH} characters, without NUL`, {
@@ -59,7 +59,7 @@ export function checkChannel(channel: unknown): void {
   });
 }
 
-/** `atomically` must run its statements in one transaction, because a table without its trigger would grow forever. */
+/** Stores a message on a channel. `atomically` must create the table and its pruning triggers in one transaction. */
 export async function notify(
   db: Pick<Statements, 'exec'>,
   atomically: (statements: readonly string[]) => ReturnType<Statements['exec']>,

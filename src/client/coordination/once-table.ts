@@ -16,7 +16,7 @@ export const KEEP_SECONDS: number = 24 * 60 * 60;
 
 type Name = 'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep' | 'keepRequest' | 'readRequest' | 'fence';
 
-/** The first parameter of each statement is the key. */
+/** The SQL for the table. The first parameter of each statement is the idempotency key. */
 export const ONCE: Readonly<Record<Name, string>> = {
   table: TABLE,
   definition: `CREATE TABLE IF NOT EXISTS ${TABLE} (key TEXT PRIMARY KEY, until INTEGER NOT NULL, answer TEXT) WITHOUT ROWID;

@@ -102,7 +102,7 @@ class OnceCall<Transaction extends Statements> {
     return stored;
   }
 
-  /** Keeps a key stored by an earlier attempt of this call valid, even if the key has since expired. */
+  /** How long after its expiry the key still counts as stored, so that a retry recognizes this call's earlier attempt. */
   get #graceSeconds(): number {
     return this.#uncertainCommit === undefined ? 0 : Math.ceil((this.#clock.monotonicMs() - this.#startMs) / 1000);
   }

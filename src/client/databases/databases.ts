@@ -46,14 +46,14 @@ export class Databases implements AsyncDisposable {
   readonly #shared: SharedParts;
   readonly #streams: StreamContext;
   readonly #onClosed: (() => void) | undefined;
-  /** Connections, streams and timers keep their client alive, so only an idle one that nobody holds is collected. */
+  /** The clients, held weakly. Connections, streams and timers keep a client alive, so only unused clients are collected. */
   readonly #clients = new Map<string, WeakRef<Client>>();
   readonly #finalizer = new FinalizationRegistry<string>(key => {
     if (this.#clients.get(key)?.deref() === undefined) this.#clients.delete(key);
   });
   #isClosing = false;
 
-  /** Connects on first use. Calls `closed` when it is closed. Throws DqliteError USAGE. @internal */
+  /** Connects on first use. Calls `closed` after `close`. Throws DqliteError USAGE. @internal */
   constructor(options: ConnectManyOptions, host: ClientHost, isDirect = false, closed?: () => void) {
     const { maxTotalConnections: max = DEFAULT_TOTAL_CONNECTIONS, ...others } = options;
     if (!Number.isInteger(max) || max < 1 || max > MAX_TOTAL_CONNECTIONS)
@@ -153,7 +153,7 @@ export class Databases implements AsyncDisposable {
     );
   }
 
-  /** See `replacePrevious` in `index.ts`. @internal */
+  /** Closes the idle connections of all databases. See `replacePrevious` in `index.ts`. @internal */
   releaseIdle(): void {
     for (const client of this.#clients.values()) client.deref()?.releaseIdle();
   }
@@ -186,7 +186,7 @@ export interface DatabaseChangesOptions {
 
 const CHANGES_STREAM = { feature: feature.manyDatabases, what: 'subscriptions to many databases', since: '0.8.0' };
 
-/** Resumes at its position after a reconnect. `checkOpen` is called at the first `next()`. Throws DqliteError USAGE. */
+/** Streams the names of changed databases, and resumes after a reconnect. Throws DqliteError USAGE for invalid options. */
 function databaseChanges(
   context: StreamContext,
   { signal, ...options }: DatabaseChangesOptions,

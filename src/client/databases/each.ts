@@ -13,7 +13,7 @@ export interface EachOptions<T = unknown> {
   readonly match: string;
   /** The number of databases in progress at once. Default 8. */
   readonly concurrency?: number | undefined;
-  /** Once it is aborted, no further database is started. */
+  /** After this signal is aborted, the operation starts on no more databases. */
   readonly signal?: AbortSignal | undefined;
   /** Called when a database has succeeded or failed. */
   readonly onProgress?: ((progress: DatabaseProgress<T>) => void) | undefined;
@@ -70,7 +70,7 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
   return (await cluster.databases(options)).filter(({ name }) => matches(name));
 }
 
-/** A listed name that is not valid UTF-8 also seems to be missing, and must be reported. */
+/** Whether the error shows that the database was deleted. A name that is not valid UTF-8 gets the same error, and is excluded. */
 const wasDeleted = (database: string, error: unknown): boolean =>
   error instanceof DqliteError &&
   error.sqliteCode === SQLITE_CANTOPEN &&
@@ -101,7 +101,7 @@ export async function eachDatabase<T>(
       } catch (error) {
         const code = error instanceof DqliteError ? error.code : undefined;
         if (code === 'ABORTED' && isAborted()) return;
-        // Each of the other databases would wait for the same timeout.
+        // Skip the remaining databases, because each would fail in the same way, perhaps after a timeout.
         if (code === 'NO_LEADER' || code === 'CLOSED') next = names.length;
         if (!wasDeleted(database, error)) errors.set(database, error);
       }

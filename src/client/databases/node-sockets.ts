@@ -1,6 +1,6 @@
 /**
- * One socket per node for the pools and streams of many databases (design rules, "Multiplexing"). Unlike `SharedSocket`,
- * it keeps a socket whose node was merely slow, because hundreds of channels would otherwise each open their own.
+ * One socket per node for the pools and streams of many databases (design rules, "Multiplexing"). Unlike `SharedSocket`, this
+ * class keeps the socket of a node that was merely slow, because hundreds of channels would otherwise each open a new socket.
  */
 
 import { within } from '../../base/host/index.ts';
@@ -9,10 +9,10 @@ import type { Connector } from '../pool/shared-socket.ts';
 import { WireConnection } from '../transport/connection.ts';
 import { clusterOf, HEAD_START_MS, leaderNamedBy, type LeaderFinder } from '../transport/leader.ts';
 
-/** The key of the attempt to reach the leader, whose address is not known yet. */
+/** The key in `#dialing` for a connection to the leader, whose address is not known yet. */
 const LEADER = '';
 
-/** A channel, and the leader that its server has just named. */
+/** A channel whose server has just responded, and the leader address that it reported. */
 interface Checked {
   readonly channel: WireConnection;
   readonly leader: string;
@@ -24,7 +24,7 @@ export class NodeSockets implements Connector {
   readonly #timeoutMs: number;
   /** The socket for new channels, by address. A socket closes with its last channel. */
   readonly #sockets = new Map<string, WireConnection>();
-  /** The attempts in progress. Each resolves with whether its connection can be shared. */
+  /** The connection attempts in progress. Each resolves with whether its socket can be shared. */
   readonly #dialing = new Map<string, Promise<boolean>>();
 
   constructor(finder: LeaderFinder, host: ClientHost, connectTimeoutMs: number) {
@@ -67,7 +67,7 @@ export class NodeSockets implements Connector {
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
       connection.clusterId = await clusterOf(connection);
-      // Pools may use the socket too.
+      // Verify the cluster id, because pools may use this socket too.
       this.#finder.checkCluster(connection);
       connection.canMultiplex &&= connection.streamsOnChannels;
       return connection;
@@ -79,7 +79,7 @@ export class NodeSockets implements Connector {
     }
   }
 
-  /** Lets one caller at a time dial a destination. The others then use its socket. */
+  /** Reuses a socket or dials a new one. Only one caller at a time dials a destination, and the other callers share its socket. */
   async #open(
     key: string,
     reuse: () => Promise<WireConnection | undefined>,
@@ -99,18 +99,18 @@ export class NodeSockets implements Connector {
     return opened;
   }
 
-  /** The node has just responded on `fresh`. If its earlier socket responds too, that one stays. */
+  /** Returns a channel to the node of the new connection `fresh`. Prefers the node's existing socket if that still responds. */
   async #share(fresh: WireConnection): Promise<WireConnection> {
     const { address, memberAddress } = fresh;
     if (!fresh.canMultiplex || address === this.#host.sameThread) return fresh;
     let earlier: WireConnection | undefined;
-    // Another attempt may replace the socket meanwhile.
+    // Loop, because a concurrent attempt may replace the socket during the `await`.
     while (earlier !== this.#sockets.get(address)) {
       earlier = this.#sockets.get(address);
       const channel = (await this.#openChannel(address))?.channel;
       if (channel === undefined) continue;
       fresh.close();
-      // Only the search for the leader learns a node's address in the cluster.
+      // Keep the new connection's member address, which only a search for the leader can find.
       if (memberAddress !== address) channel.memberAddress = channel.socket.memberAddress = memberAddress;
       return channel;
     }

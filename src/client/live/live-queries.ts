@@ -1,6 +1,6 @@
 /**
- * The live queries of a client, which share one connection. A query asks for its next result only when the application
- * does, so results never queue up. After a reconnect it names the newest log entry that the client has seen.
+ * The live queries of a client, which share one connection. A query requests its next result only when the application asks for
+ * it, so results never queue up. After a reconnect, each query sends the newest log index that the client has seen.
  */
 
 import { encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
@@ -17,7 +17,7 @@ import type { DateParameters } from '../types.ts';
 import { writeParameters } from '../values/parameters.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 
-/** The fields of a request besides its SQL and parameters take less than this. */
+/** An upper bound on the size of a request, not counting its SQL and parameters. */
 const HEADER_BYTES = 1024;
 const NO_BYTES = new Uint8Array();
 const EMPTY_REQUEST = {
@@ -37,7 +37,7 @@ interface Query {
   /** Aborted when the query ends. The reason is an error, or null for a normal end. */
   readonly ended: AbortController;
   digest: string;
-  /** Whether the current connection knows the query. */
+  /** Whether the query has been sent on the current connection. */
   isSubscribed: boolean;
   /** Set while the application waits for a result. */
   deliver: ((rows: Uint8Array | undefined) => void) | undefined;
@@ -91,7 +91,7 @@ export class ClientLiveQueries {
     }
   }
 
-  /** Throws DqliteError USAGE. */
+  /** Validates a statement and encodes it as a live query. Throws DqliteError USAGE. */
   #queryOf({ plan, parameters: values }: Bound, ended: AbortController): Query {
     const { sql, bytes } = plan;
     if (!plan.isRead) throw new DqliteError('USAGE', 'a live query must be a SELECT statement', { sql });
@@ -105,12 +105,12 @@ export class ClientLiveQueries {
     return { id: ++this.#lastId, sql: bytes, parameters, ended, digest: '', isSubscribed: false, deliver: undefined };
   }
 
-  /** Makes the first result include every write that was acknowledged before. */
+  /** Fetches the leader's read token, so that the first result includes every write acknowledged before this call. */
   async #syncWithLeader(ended: AbortSignal): Promise<void> {
     const known = this.#position;
     try {
       const token = await this.#source.token(ended);
-      // The leader's token is older than an earlier result only if a recovery has lost entries.
+      // Take the leader's token even if it is older than the known position: a recovery has then lost log entries.
       if (this.#position === known) this.#position = token;
       else this.#advance(token);
     } catch (error) {
@@ -127,7 +127,7 @@ export class ClientLiveQueries {
     }
   }
 
-  /** Resolves with undefined when the query has ended. */
+  /** Resolves with the query's next result, or with undefined when the query has ended. */
   #next(query: Query): Promise<Uint8Array | undefined> {
     return new Promise(resolve => {
       if (query.ended.signal.aborted) return resolve(undefined);
@@ -209,7 +209,7 @@ export class ClientLiveQueries {
   }
 }
 
-/** Throws RangeError for a value that the format cannot represent. */
+/** Decodes the rows of a result. Throws RangeError for a value that the format cannot represent. */
 export function decodeRows(body: Uint8Array, format: RowFormat): unknown[] {
   const decoder = new RowDecoder(format, undefined);
   decoder.begin({ type: responseType.rows, schema: STORED_ROWS_SCHEMA, body });

@@ -1,6 +1,6 @@
 /**
- * Follows the message table for all subscriptions of a client, and buffers the latest messages. The buffer is only a
- * shortcut. Whenever it cannot prove that it is complete, subscriptions read the table (design rules, "Notifications").
+ * Follows the message table for all subscriptions of a client, and buffers the latest messages. The buffer is only a cache:
+ * whenever it may be incomplete, subscriptions read the table (design rules, "Notifications").
  */
 
 import { isTransient } from '../coordination/index.ts';
@@ -22,22 +22,22 @@ export interface MessagePosition {
 
 export interface StoredMessage extends MessagePosition {
   readonly channel: string;
-  /** JSON. */
+  /** The message as JSON text. */
   readonly message: string;
 }
 
 const START: MessagePosition = { id: 0, at: 0 };
 
-/** What the feed needs from its client. */
+/** The parts of the client that the feed needs. */
 export interface MessageSource {
   changes(table: string, signal: AbortSignal): AsyncIterable<ChangeEvent>;
-  /** Reads on the leader. */
+  /** Runs a query on the leader. */
   read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
-  /** Makes the client's later reads see everything up to a read token or, without one, up to now. */
+  /** Makes the client's later reads include all writes up to `token` or, if it is omitted, up to now. */
   seen(token?: string): Promise<void> | undefined;
 }
 
-/** Called when there may be something to read. The waiter has missed nothing on its channel up to `upTo`. */
+/** Called when the channel may have a new message. The channel has no unread message up to the position `upTo`. */
 export type Waiter = (upTo: MessagePosition) => void;
 
 export class MessageFeed {
@@ -75,7 +75,7 @@ export class MessageFeed {
     this.#wakeAll();
   }
 
-  /** Whether the buffer has every message after this one. */
+  /** Whether the buffer has every message after this position. */
   covers({ id }: MessagePosition): boolean {
     return id >= this.newest.id - this.#buffer.size;
   }
@@ -84,7 +84,7 @@ export class MessageFeed {
     return this.#buffer.get(id);
   }
 
-  /** The waiter must have read the buffer to its end. It is called once. Returns a function that cancels the wait. */
+  /** Calls `waiter` once, when the channel may have news. The caller must have read the whole buffer. Returns a cancel function. */
   wait(channel: string, waiter: Waiter): () => void {
     const waiters = this.#waiters.get(channel) ?? new Set();
     this.#waiters.set(channel, waiters.add(waiter));
@@ -93,13 +93,13 @@ export class MessageFeed {
     };
   }
 
-  /** With `waitsForPool`, waits for a busy connection pool without a time limit. */
+  /** Reads the position of the newest message. With `waitsForPool`, waits indefinitely for a free connection. */
   async readNewest(waitsForPool = false): Promise<MessagePosition> {
     const [newest = START] = await this.#read(SELECT_NEWEST, [], waitsForPool);
     return newest;
   }
 
-  /** Reads some messages, starting at `id`. Only those on the channel have their text. */
+  /** Reads a batch of messages, starting at `id`. The text is included only for messages on `channel`. */
   async readSince(id: number, channel: string): Promise<StoredMessage[]> {
     const rows = await this.#read(SELECT_SINCE, [channel, id], true);
     await this.#source.seen();
@@ -113,14 +113,14 @@ export class MessageFeed {
     try {
       for await (const row of this.#source.read(sql, parameters, signal) as AsyncIterable<StoredMessage>) {
         bytes += row.message?.length ?? 0;
-        // The first row is the one that the caller already has.
+        // Limit the batch size, but return at least two rows, because the caller already has the first.
         if (rows.push(row) > 1 && bytes > MAX_BUFFER_BYTES) break;
       }
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      // The client retries a stream only until its first row.
+      // Retry here, because the client does not retry a stream after its first row.
       if (rows.length > 0 && isTransient(error)) return this.#read(sql, parameters, waitsForPool);
-      // The read itself has no timeout, so the application is using all connections.
+      // The query has no timeout, so TIMEOUT means that the application is using all connections.
       if (waitsForPool && error.code === 'TIMEOUT') return this.#read(sql, parameters, waitsForPool);
       if (!error.message.includes(`no such table: ${MESSAGE_TABLE}`)) throw error;
     }
@@ -143,13 +143,13 @@ export class MessageFeed {
     }
   }
 
-  /** Returns false if the event does not continue the buffer. */
+  /** Appends the event's messages to the buffer. Returns false if they do not directly follow the buffered messages. */
   #append({ changes }: ChangeEvent): boolean {
-    // Pruning spares the newest message. Its id may be reused if anything else deletes it.
+    // Pruning never deletes the newest message. If another statement deletes it, its id may be reused.
     if (changes.some(({ before }) => before?.['id'] === this.newest.id)) return false;
     for (const { kind, after } of changes) {
       const stored = after as unknown as StoredMessage;
-      // `restart` may have read ahead of the events.
+      // Skip known messages, because `restart` may have read ahead of the events.
       if (kind !== 'insert' || stored.id <= this.newest.id) continue;
       if (stored.id !== this.newest.id + 1) return false;
       this.#wake(stored.channel);

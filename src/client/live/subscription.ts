@@ -1,4 +1,4 @@
-/** One listener's position in the message table. */
+/** A subscription to one channel, which tracks its position in the message table. */
 
 import { checkChannel } from '../coordination/index.ts';
 import { abortError, DqliteError } from '../../base/lib/errors.ts';
@@ -12,7 +12,7 @@ export interface ListenOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** A message, or with `missed`, a gap: messages were deleted before this listener had read them. */
+/** A message, or a gap if `missed` is true. A gap means that messages were deleted before this listener read them. */
 export type Notification<T = unknown> =
   | { readonly missed: false; readonly message: T; readonly position: string }
   | { readonly missed: true; readonly message: undefined; readonly position: string };
@@ -45,7 +45,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   #read: MessagePosition | undefined;
   #delivered: MessagePosition | undefined;
   readonly #pending = new Queue<Pending>();
-  /** The generation of the feed's buffer that `#read` is known to belong to. */
+  /** The generation of the feed's buffer in which `#readPosition` is known to be valid. */
   #generation = -1;
   /** Serializes calls of `next`. */
   #lastNext: Promise<unknown>;
@@ -53,10 +53,10 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Whether the feed will report the next message on the channel. */
   #isWaiting = false;
   #isClosed = false;
-  /** What the next call of `next` throws. */
+  /** The error that the next call of `next` throws. */
   #error: unknown = undefined;
 
-  /** Throws DqliteError USAGE. @internal */
+  /** Starts listening. Throws DqliteError USAGE for an invalid channel or position. @internal */
   constructor(channel: string, { after, signal }: ListenOptions, openFeed: () => MessageFeed) {
     checkChannel(channel);
     this.#channel = channel;
@@ -81,7 +81,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     return mark && positionOf(mark);
   }
 
-  /** Resuming before a pruned message reports a gap, even if that message was on another channel. */
+  /** Advances past messages on other channels. A subscription that resumed before them would report a gap once they are pruned. */
   #skipOtherChannels(): void {
     const feed = this.#feed;
     if (this.#isClosed || this.#pending.length > 0 || this.#generation !== feed.generation) return;
@@ -181,10 +181,10 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     const { id, at } = this.#read!;
     const rows = await feed.readSince(id, this.#channel);
     const [first] = rows;
-    // The table was emptied or restored, so the ids after this listener's position mean other messages.
+    // If the table was emptied or restored, the ids after this listener's position belong to different messages.
     const isReplaced = first === undefined ? id > 0 : first.id === id && first.at !== at;
     if (isReplaced) {
-      // The feed may not have seen that yet, and must not replay its buffer.
+      // Restart the feed, which may not have seen the replacement yet and must not replay its stale buffer.
       await feed.restart();
       this.#read = feed.newest;
       this.#pending.push({ mark: this.#read, json: undefined });
@@ -194,7 +194,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     this.#generation = generation;
   }
 
-  /** A read that fails because the feed has ended reports the feed's reason. */
+  /** Closes the subscription after a failed read. If the feed has ended, reports the feed's error instead. */
   #fail(error: unknown): void {
     const { end } = this.#feed;
     this.#close(end === undefined ? error : end.error);

@@ -150,8 +150,8 @@ export class LocalReplica {
   }
 
   /**
-   * Must be called when the client has received data from elsewhere, which is as new as `token` or, without one, as the
-   * leader's. Until the replica has that data, reads go to the leader.
+   * Must be called when the client has received data that did not come from the replica. The data is as new as `token` or, if
+   * that is undefined, as the leader's. Reads go to the leader until the replica has caught up.
    */
   async seen(token: string | undefined): Promise<void> {
     const parsed = token === undefined ? undefined : parseToken(token);
@@ -159,7 +159,7 @@ export class LocalReplica {
     if (parsed === undefined || !this.#has(parsed)) this.#writtenMs = this.#host.clock.monotonicMs();
   }
 
-  /** Must be called when a statement of this client may have written. `isDone` is true if it succeeded. */
+  /** Must be called when a statement of this client may have written. `isSuccess` is true if the statement succeeded. */
   written({ connection }: LeaderSession, isDone: boolean): void {
     // If the embedded node is the leader, its replica already has the write.
     if (isDone && connection.memberAddress === this.#node.address) return;

@@ -41,10 +41,10 @@ const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR s
 const PAUSE_MS = 100;
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
-/** The tools for all other formats use SQLite builds that accept double-quoted strings. */
+/** The formats in which a double-quoted string is an error. The tools of all other formats accept double-quoted strings. */
 const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
 
-/** Returns false if another instance applied the migration first. */
+/** Applies and records a migration. Returns false if another instance applied it first. */
 export async function apply(context: Context, recorder: Recorder, migration: Migration): Promise<boolean> {
   const { db, call, warn } = context;
   const { name } = migration;
@@ -66,7 +66,7 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
   return true;
 }
 
-/** Each attempt is a transaction that is rolled back if the setting of `foreign_keys` turns out to be wrong. */
+/** Runs the migration with one setting of `foreign_keys`. If that setting proves wrong, rolls back and tries the other. */
 async function runWithForeignKeys(
   context: Context,
   recorder: Recorder,
@@ -140,7 +140,7 @@ function isAboutForeignKeys(error: unknown): boolean {
   );
 }
 
-/** Builds a single SQL string, so that the server can move a slow statement to another thread. */
+/** Builds the migration's transaction as a single SQL string, so that the server can move a slow statement to another thread. */
 function transactionOf(
   recorder: Recorder,
   migration: Migration,
@@ -174,8 +174,8 @@ function transactionOf(
 }
 
 /**
- * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion,
- * because some are designed to fail on bad data. `own` is the condition that selects this migration's record.
+ * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion, because
+ * some are designed to fail on bad data. `recordCondition` selects this migration's record.
  */
 function withoutRows(text: string, own: string): string {
   const { verb, isRead, returning } = scanSql(text).statements[0]!;

@@ -40,11 +40,11 @@ const SQL = /\.sql$/i;
 const CODE_FILE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
 const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
-/** Endings that are too common in ordinary names to skip the file. */
+/** Name endings that may mean a down migration, but are too common in ordinary names to justify skipping the file. */
 const AMBIGUOUS_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
 const MAX_DEPTH = 8;
 
-/** Rejects with DqliteError if the directory has no migrations, or cannot be read. */
+/** Reads a migration directory. Rejects with DqliteError if it has no migrations or cannot be read. */
 export async function readDirectory(root: string): Promise<MigrationDirectory> {
   const entries = await entriesOf(root);
   const hasJournal = entries.some(
@@ -148,7 +148,7 @@ function compareFlyway(a: string, b: string): number {
   return compareVersions(first, second) || compare(b, a);
 }
 
-/** Flyway searches subdirectories too. */
+/** Reads a Flyway directory, including its subdirectories, as Flyway does. */
 async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0): Promise<ClassifiedEntry[]> {
   const found: ClassifiedEntry[] = [];
   for (const entry of entries) {
@@ -177,7 +177,7 @@ async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0)
   return found;
 }
 
-/** `settings` is the content of the migration's `.conf` file. */
+/** Rejects a migration that uses a Flyway condition or placeholder. `settings` is the content of its `.conf` file. */
 function checkedForFlyway(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
@@ -227,7 +227,7 @@ async function readNumbered(root: string, entries: readonly DirEntry[]): Promise
   return [...migrations.map(migration => checkedForDown(checkedForYoyo(migration, migrations), migrations)), ...found];
 }
 
-/** `scale_down.sql` is an ordinary name, unless `scale_up.sql` or `scale.sql` exists too. */
+/** Whether a file is a down migration. `scale_down.sql` counts only if `scale_up.sql` or `scale.sql` exists too. */
 function isDown(name: string, names: ReadonlySet<string>): boolean {
   if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
   const hasUpCounterpart = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
@@ -240,7 +240,7 @@ function isDown(name: string, names: ReadonlySet<string>): boolean {
 /** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
 const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
-/** `1_rollback.sql` could undo `1_create.sql` or be an independent migration. It runs only if its SQL is unrelated. */
+/** Rejects a migration that may be a down file. For example, `1_rollback.sql` runs only if its SQL does not undo `1_create.sql`. */
 function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
   const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN.test(name));
   const length = countOf(migration);
@@ -303,7 +303,7 @@ function unrecognized(entry: DirEntry, isWrangler: boolean, migrations: readonly
   return foreignMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }
 
-/** A directory such as `2025-retired` is not a migration: it has numbered files, or its number is out of sequence. */
+/** Whether a subdirectory may be a migration. One like `2025-retired` is not, if it has numbered files or an out-of-sequence number. */
 function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migration[]): boolean {
   if (children!.some(child => SQL.test(child) && numberOf(child) !== undefined)) return false;
   const number = numberOf(name)!;

@@ -4,9 +4,9 @@ import { scanSql } from '../../base/sql/statements.ts';
 import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 
 export interface SqlEffect {
-  /** In lower case. REPLACE counts as INSERT. */
+  /** The statement's verb in lower case. REPLACE counts as INSERT. */
   readonly verb: string;
-  /** The folded name of the table, index, view, trigger or PRAGMA. */
+  /** The case-folded name of the table, index, view, trigger or PRAGMA. */
   readonly target: string | undefined;
   /** The words after the target. */
   readonly rest: readonly Word[];

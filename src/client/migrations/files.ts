@@ -15,7 +15,7 @@ export interface DirEntry {
   readonly children: readonly string[] | undefined;
 }
 
-/** Mounted volumes have a `lost+found` directory that only root can read. */
+/** Excludes dot files and `lost+found`, which exists on mounted volumes and is readable only by root. */
 const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
 
 /** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
@@ -52,7 +52,7 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
   return { bytes, text: decodeText(bytes, { name: target, hint: 'save it as UTF-8' }) };
 }
 
-/** `format` is inferred from the file name. Markers in a plain file can refine it. */
+/** Reads one migration. `format` is the caller's guess from the file name, which markers in a plain file can refine. */
 export async function readMigration(root: string, file: string, name: string, format: Format): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
   const checksum = hashOf('sha256', text.replaceAll('\r\n', '\n').trimEnd());

@@ -34,7 +34,7 @@ export interface AppliedHistory {
 
 type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
 
-/** Read-only. `ignored` lists the tables to skip, and may include `user_version`. */
+/** Reads the history without changing the database. `ignored` lists the tables to skip, and may include `user_version`. */
 export async function readHistory(
   db: Statements,
   ignored: readonly string[],

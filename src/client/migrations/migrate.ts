@@ -100,7 +100,7 @@ function pendingOf(steps: readonly FileStep[], done: ReadonlySet<Migration>): Fi
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
-/** A baseline overrides other tools' history and validation errors, but not dqlite-node's own records. */
+/** Returns the migrations that a baseline marks as applied. A baseline overrides every problem except those in `dqlite_migration`. */
 function baselineOf(steps: readonly FileStep[], last: true | string): FileStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
   if (problem !== undefined) throwUsage(problem);

@@ -17,7 +17,7 @@ export type Format =
   | 'sqlite'; // the npm package
 
 export interface Rejection {
-  /** Continues the sentence "the migration NAME ...". */
+  /** Why the migration is rejected, worded to follow "the migration NAME" in an error message. */
   readonly reason: string;
   readonly hint?: string | undefined;
 }
@@ -39,7 +39,7 @@ export interface Migration {
   readonly when?: number | undefined;
   /** Why the migration cannot run. Relevant only while it is pending. */
   readonly refusal?: Rejection | undefined;
-  /** Why the migration may not run as its author intended. Continues the sentence "the migration NAME ...". */
+  /** Why the migration may not run as its author intended, worded to follow "the migration NAME" in a warning. */
   readonly warning?: string | undefined;
   /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */
   readonly isForeign?: boolean;
@@ -83,7 +83,7 @@ export function compareVersions(a: string, b: string): number {
 export const flywayVersion = (name: string): string | undefined =>
   /^[VB](\d+(?:[._]\d+)*)(?:__|\.[a-z]+$)/i.exec(name)?.[1]!.replaceAll('_', '.');
 
-/** Flyway runs a repeatable migration again whenever its file changes. */
+/** Whether this is a repeatable migration, which Flyway runs again whenever its file changes. */
 export const isRepeatable = ({ format, name }: Migration): boolean => format === 'Flyway' && name.startsWith('R');
 
 export const dieselVersion = (name: string): string => name.split('_', 1).join().replaceAll('-', '');

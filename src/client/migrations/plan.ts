@@ -134,8 +134,9 @@ function recordedSteps(
   const withoutFile = [...unmatched]
     .sort(([a], [b]) => compare(a, b))
     .flatMap(([name, checksum]): FileStep | [] => {
-      if (checksum === '') return []; // code that another tool has run
-      // During a rolling upgrade the previous version of the application may start again.
+      if (checksum === '') return []; // a non-SQL migration that another tool has run
+      // A newer migration is not an error, because the previous version of the application may restart during a rolling
+      // upgrade.
       if (last === undefined || compare(name, last) > 0) return { name, state: 'newer' };
       return { name, state: 'missing', reason: `is missing from ${path}`, hint: RESTORE_HINT };
     });

@@ -12,10 +12,10 @@ export const DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS} (name T
 
 type Target = Pick<ToolHistory, 'tool' | 'table'>;
 
-/** Valid for one plan. */
+/** Builds the statements that record the migrations of one plan. A new plan needs a new recorder. */
 export class Recorder {
   readonly #targets: Target[];
-  /** Statements for the first transaction. */
+  /** Setup statements, which run only in the first transaction. */
   readonly #setup: string[] = [];
 
   /** `tables` are the names of all tables in the database. */
@@ -62,13 +62,13 @@ export class Recorder {
     return targets.map(target => foreignRecord(target, migration)).join('\n');
   }
 
-  /** Returns whether the plan is still valid after this migration. */
+  /** Must be called after a migration's transaction. Returns whether the plan is still valid. */
   committed(migration: Migration): boolean {
     this.#setup.length = 0;
     return !this.#targets.some(target => mentions(migration, target));
   }
 
-  /** Returns SQL that marks migrations as applied without running them. Like a claim, they fail on conflict. */
+  /** Returns SQL that marks migrations as applied without running them. It fails if another instance has recorded one of them. */
   baseline(steps: readonly FileStep[]): string {
     const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>
@@ -99,7 +99,7 @@ function isRecordedSql({ tool, table }: Target, migration: Migration): string {
   );
 }
 
-/** Some migrations write their own row into the history table, or drop that table. */
+/** Whether a migration writes to a history table or drops it, as some migrations do. */
 function mentions({ sql }: Migration, { table }: Target): boolean {
   const name = table.name.replaceAll(/\W/g, '.');
   return new RegExp(`\\b(?:INTO|TABLE|EXISTS)\\s+["\`[]?${name}\\b`, 'i').test(sql);

@@ -21,22 +21,22 @@ import type { FileStatement } from './script.ts';
  */
 export type Reuse = 'chosen' | 'unrelated' | 'ambiguous' | 'rebuilt';
 
-/** The first one that applies decides. */
+/** The kinds of reuse in order of precedence: the first kind that is found is reported. */
 const REUSES: readonly Reuse[] = ['ambiguous', 'unrelated', 'rebuilt', 'chosen'];
 
-/** A parent key. */
+/** The columns of a parent table that foreign keys refer to. */
 interface Key {
   readonly table: string;
   readonly columns: readonly string[];
   /** The other columns, by which rows are compared. */
   readonly content: readonly string[];
   readonly children: { readonly table: string; readonly columns: readonly string[] }[];
-  /** Set if the rows of the table that takes the parent's name are compared. */
+  /** Set if the migration rebuilds the parent table, in which case the rows of the replacement table are compared. */
   readonly successor?: Successor;
 }
 
 interface Successor {
-  /** The statement that creates the table, and its name at that time. Undefined if that is not a new rowid table. */
+  /** The statement that creates the table, and its name at that time. Undefined if the table is not new or has no rowid. */
   readonly created: { readonly statement: FileStatement; readonly name: string } | undefined;
 }
 
@@ -67,14 +67,14 @@ export class ReusedKeyCheck {
     this.#changed = new Set(effects.filter(effect => !isAddition(effect)).map(({ target }) => target));
   }
 
-  /** Returns undefined if the schema has no foreign keys. */
+  /** Prepares the check for a migration's statements. Returns undefined if the schema has no foreign keys. */
   static async of(
     db: Statements,
     statements: readonly FileStatement[],
     call: CallOptions,
   ): Promise<ReusedKeyCheck | undefined> {
     const effects = statements.flatMap(({ text }) => effectsOf(text));
-    // SQLite cannot drop a column that a trigger uses.
+    // Leave dropped columns out of the triggers, because SQLite cannot drop a column that a trigger uses.
     const dropped = effects.flatMap(({ verb, rest }) =>
       verb === 'alter' && rest[0]?.keyword === 'drop' ? rest.at(-1)!.name : [],
     );
@@ -104,14 +104,14 @@ export class ReusedKeyCheck {
       ${this.#keys.map((key, n) => (key.successor ? formerTableOf(key, n, '1') : triggersOf(key, n))).join('\n')}`;
   }
 
-  /** Returns the statements that run right after one of the migration's. */
+  /** Returns the statements that must run right after this statement of the migration. */
   following(statement: FileStatement): string[] {
     return this.#keys.flatMap(({ successor }, n) =>
       successor?.created?.statement === statement ? assignmentTriggersOf(successor.created.name, n) : [],
     );
   }
 
-  /** The statements that run after it. They fail if a key with child rows was reused, and otherwise leave no trace. */
+  /** The statements that run after the migration's SQL. They fail if a key with child rows was reused, and otherwise clean up. */
   get after(): string {
     const checks = REUSES.flatMap(reuse => this.#keys.flatMap((key, n) => this.#checksOf(key, n, reuse)));
     const drops = this.#keys.flatMap((_, n) => [
@@ -121,7 +121,7 @@ export class ReusedKeyCheck {
     return [...checks, ...drops, `DROP TABLE ${STATE};`].join('\n');
   }
 
-  /** Returns what the check has found, if it caused the error. */
+  /** Returns the kind of reuse and the table, if this check caused the error. */
   findingOf(error: unknown): { readonly reuse: Reuse; readonly table: string } | undefined {
     const match = error instanceof DqliteError && new RegExp(`failed: ${STATE} (\\w+) (\\d+)`).exec(error.message);
     return match ? { reuse: match[1] as Reuse, table: this.#keys[Number(match[2])]!.table } : undefined;
@@ -142,7 +142,7 @@ export class ReusedKeyCheck {
   }
 }
 
-/** Returns undefined if the foreign key does not match its parent table, or the parent's rows cannot be compared. */
+/** Returns the parent key of a foreign key. Undefined if the key does not match the parent table, or its rows cannot be compared. */
 function keyOf({ child, parent, pairs, columns }: ForeignKey, dropped: readonly string[]): Key | undefined {
   const sorted = pairs.toSorted(([a], [b]) => a - b);
   const key = sorted.flatMap(
@@ -156,7 +156,7 @@ function keyOf({ child, parent, pairs, columns }: ForeignKey, dropped: readonly 
   return { table: parent, columns: key, content, children: [{ table: child, columns: sorted.map(pair => pair[1]) }] };
 }
 
-/** A default such as the current time differs even if the same row is inserted again. */
+/** Whether a column's default is computed, like the current time, so that it differs when the same row is inserted again. */
 const isComputed = (defaultValue: string | null): boolean =>
   wordsOf(defaultValue ?? '').some(({ keyword }) => keyword === '(' || keyword.startsWith('current_'));
 
@@ -169,7 +169,10 @@ const formerTableOf = ({ table, columns, content }: Key, n: number, condition: s
     ${each(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
   CREATE INDEX ${STATE}_${n}_key ON ${STATE}_${n} (${each(columns, ', ', (_, i) => `k${i}`)});`;
 
-/** The table keeps the first row that gave up each key. The triggers name no child table, which may be dropped. */
+/**
+ * Returns triggers that save the first row to lose each key and compare new rows with it. They use no child table, which may be
+ * dropped.
+ */
 function triggersOf(key: Key, n: number): string {
   const { table, columns, content } = key;
   const [parent, former] = [quoteName(table), `${STATE}_${n}`];
@@ -191,7 +194,7 @@ function triggersOf(key: Key, n: number): string {
     CREATE TRIGGER ${former}_insert AFTER INSERT ON ${parent} BEGIN ${compare(`(SELECT is_assigned FROM ${STATE})`)} END;`;
 }
 
-/** Returns the tables that end up with the name of a table that the statements drop or rename, by folded name. */
+/** Returns the tables that take over the name of a dropped or renamed table, keyed by the case-folded name. */
 function successorsOf(statements: readonly FileStatement[]): Map<string, Successor> {
   const tables = new Map<string, Successor>();
   const freed = new Set<string>();
@@ -210,7 +213,7 @@ function successorsOf(statements: readonly FileStatement[]): Map<string, Success
   return new Map([...tables].filter(([name]) => freed.has(name)));
 }
 
-/** The triggers mark the former rows whose keys SQLite assigns again. They cannot rely on any column of the table. */
+/** Returns triggers that mark the former rows whose keys SQLite assigns again. They use only the rowid, since columns may change. */
 const assignmentTriggersOf = (table: string, n: number): string =>
   `CREATE TRIGGER ${STATE}_${n}_assign BEFORE INSERT ON ${quoteName(table)}
     BEGIN UPDATE ${STATE} SET is_assigned = NEW._rowid_ IS -1; END;
@@ -218,8 +221,8 @@ const assignmentTriggersOf = (table: string, n: number): string =>
     BEGIN UPDATE ${STATE}_${n} SET reuse = (SELECT is_assigned FROM ${STATE}) WHERE k0 = +NEW._rowid_; END;`;
 
 /**
- * Returns an expression that tests `condition` on the keys that both tables have. A rebuild often converts values, so
- * a row whose key it has copied counts only if no value is left.
+ * Returns an expression that tests `condition` on the keys that are in both the old and the rebuilt table. A rebuild often
+ * converts values, so a copied key counts as reused only if the two rows have no value in common.
  */
 function existsInSuccessor({ table, columns, content }: Key, n: number, condition: string): string {
   const info = `pragma_table_xinfo(${quoteText(table)})`;

@@ -7,7 +7,7 @@ import { tokenAt } from '../../base/sql/tokens.ts';
 import type { Rejection } from './migration.ts';
 
 export interface FileStatement {
-  /** Includes the semicolon. */
+  /** The statement's SQL, including the semicolon. */
   readonly text: string;
   /** The first few tokens in upper case, separated by spaces. */
   readonly head: string;

@@ -43,7 +43,7 @@ const OTHER_DOWN =
 const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
 const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
-/** A file keeps its checksum when it is renamed, so this also works for a file that some databases have applied. */
+/** A hint for error messages. It also works for a file that is already applied, because a renamed file keeps its checksum. */
 const RUN_WHOLE_FILE = 'rename the file to end in .up.sql, which runs all of it';
 
 /** Unsupported directives that would change which statements run. */
@@ -112,7 +112,7 @@ function unmarked(text: string, comments: readonly Comment[]): Sections {
   return { format, sql, warning };
 }
 
-/** Returns whether SQL follows the cut, and the comment there may be prose instead of a marker. */
+/** Whether the comment at which the file is cut may be ordinary prose instead of a down marker, with SQL after it. */
 function isCutDoubtful(text: string, cut: Comment, hasUp: boolean): boolean {
   const isMarker = DOWN.test(cut.text);
   if (isMarker && hasUp) return false;

@@ -61,7 +61,10 @@ type Keys = readonly [
 const secondOf = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
 const fileHash = ({ bytes }: Migration): string => hashOf('sha256', bytes);
 
-/** `drizzle-kit up` renames migrations and truncates their timestamps to seconds. Only Drizzle 1.0 records names. */
+/**
+ * The ways to match Drizzle's rows, best first. `drizzle-kit up` renames migrations and truncates their timestamps to seconds.
+ * Only Drizzle 1.0 records names.
+ */
 const DRIZZLE_KEYS: readonly Keys[] = [
   [({ name }) => name, ({ name }) => name],
   [({ key, checksum }) => `${secondOf(key)} ${checksum}`, one => `${secondOf(one.when)} ${fileHash(one)}`],
@@ -73,7 +76,7 @@ const DRIZZLE_KEYS: readonly Keys[] = [
   [({ checksum, name }) => (name === null ? checksum : null), fileHash],
 ];
 
-/** Flyway treats 1, 01 and 1.0 as the same version. */
+/** Normalizes a version, because Flyway treats 1, 01 and 1.0 as the same. */
 const normalized = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
@@ -81,7 +84,7 @@ const normalized = (key: string | undefined): string | undefined =>
 function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
   const byKey: Keys = [({ key }) => normalized(key)!, migration => normalized(tool.keyOf(migration))];
   const matches = new Map<Migration, ToolRow>();
-  // A migration that failed and then succeeded has both rows.
+  // Prefer `applied` rows, because a migration that failed and then succeeded has a row in each state.
   const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
   for (const [ofRow, ofMigration] of tool === drizzle ? DRIZZLE_KEYS : [byKey]) {
     const candidates = new Map<string | null | undefined, ToolRow[]>();

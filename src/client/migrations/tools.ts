@@ -23,7 +23,7 @@ export interface Tool {
   readonly name: string;
   /** The default table name. Most tools make it configurable, so the tool is identified by its columns instead. */
   readonly table: string;
-  /** The sorted names of the columns, separated by spaces. */
+  /** Matches the table's column names, sorted and separated by spaces. */
   readonly columns: RegExp;
   /** Selects `key`, `state` (applied, failed or baseline), `checksum` and `name`. */
   select(table: ToolTable): string;
@@ -31,9 +31,9 @@ export interface Tool {
   keyOf(migration: Migration): string | undefined;
   /** The name of the key column. */
   readonly key: string;
-  /** For tools that verify checksums. */
+  /** Computes a file's checksum. Set only for tools that verify checksums. */
   readonly checksum?: (text: string) => string;
-  /** For tools that never run a migration older than their newest record. */
+  /** Whether the tool never runs this migration once a newer one is recorded. */
   readonly skipsOlder?: (migration: Migration) => boolean;
   /** Returns the statements that record a migration and clear any earlier failure. */
   record(table: ToolTable, migration: Migration, key: string): string;
@@ -53,7 +53,7 @@ const rows = (
 const failedIf = (condition: string): string => `CASE WHEN ${condition} THEN 'failed' ELSE 'applied' END`;
 const isTrue = (column: string): string => `${column} IN (1, '1', 'true')`;
 
-/** For tools whose key is the leading number of a file. Code migrations have a number, but no format. */
+/** Returns a `keyOf` for tools whose key is a file's leading number. It also accepts non-SQL migrations, which have no format. */
 const numberFor =
   (...formats: readonly Format[]) =>
   ({ name, file, format, isForeign }: Migration): string | undefined =>
@@ -81,7 +81,7 @@ const prisma: Tool = {
   },
 };
 
-/** Drizzle 0.x has a journal and files; 1.0 has a directory for each migration, and a column for its name. */
+/** Whether a migration is in the layout of Drizzle 0.x, which has a journal. Drizzle 1.0 has one directory per migration. */
 const hasJournal = ({ file }: Migration): boolean => !file.endsWith('/migration.sql');
 
 export const drizzle: Tool = {
@@ -121,7 +121,7 @@ const dbmate: Tool = {
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
 };
 
-/** The table has a single row, which holds the current version. */
+/** The history table of golang-migrate has a single row, which holds the current version. */
 const golangMigrate: Tool = {
   name: 'golang-migrate',
   table: 'schema_migrations',
@@ -134,7 +134,7 @@ const golangMigrate: Tool = {
     INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
 };
 
-/** Old goose releases add a row on rollback, so only the last row for each version is valid. */
+/** Returns a condition for applied versions. Only each version's last row counts, because old goose releases add a row on rollback. */
 const gooseApplied = (id: string): string =>
   `version_id > 0 AND ${isTrue('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
 
@@ -198,9 +198,9 @@ const diesel: Tool = {
 
 const flywayDescription = (name: string): string => (/__(.*)\.\w+$/.exec(name)?.[1] ?? '').replaceAll('_', ' ');
 const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[\r\n]/g, '')) | 0);
-/** A repeatable migration has no version. */
+/** The SQL for a row's key: its version or, for a repeatable migration, its description. */
 const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
-/** Only the last row for each migration is valid, because it may record an undo, a deletion or a rerun. */
+/** Returns a condition for each migration's last row, which alone counts, because it may record an undo, a deletion or a rerun. */
 const flywayCurrent = (
   id: string,
 ): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrue('success')})

@@ -4,12 +4,12 @@
  */
 
 export interface LimitedPool {
-  /** The number of its connections, including those being opened. */
+  /** The number of the pool's connections, including those being opened. */
   readonly size: number;
-  /** Whether it would open another connection. */
+  /** Whether the pool needs another connection. */
   readonly wantsMore: boolean;
   grow(): void;
-  /** Closes its oldest idle connection. Returns false if it has none. */
+  /** Closes the pool's oldest idle connection. Returns false if there is none. */
   closeIdle(): boolean;
 }
 

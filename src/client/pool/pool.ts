@@ -25,7 +25,7 @@ import { Sharing } from './sharing.ts';
 
 type PoolSettings = Settings &
   PooledSessionOptions & {
-    /** These two are set if the pools of many databases share their sockets and a limit. */
+    /** `connector` and `limit` are set if the pools of many databases share their sockets and a connection limit. */
     readonly connector?: Connector | undefined;
     readonly limit?: ConnectionLimit | undefined;
     /** The client, which must not be garbage-collected while the pool has connections for it to close. */
@@ -286,7 +286,7 @@ export class Pool implements LimitedPool {
     return session !== undefined && this.#settings.singleCaller?.isHome(session) === true;
   }
 
-  /** Closes the idle connections that have no state, and keeps no minimum from now on. */
+  /** Closes the idle connections that have no state, and sets `minConnections` to 0. */
   releaseIdle(): void {
     if (this.hasConnectionState) return;
     this.#settings = { ...this.#settings, minConnections: 0 };
@@ -400,7 +400,7 @@ export class Pool implements LimitedPool {
     this.#remove(session);
   }
 
-  /** A call is silent if two looks in a row find no response, so there are two looks in each interval. */
+  /** Starts the health checks. They run twice per interval, because a call counts as silent after two checks without a response. */
   #startChecking(isSecondHalf = false): void {
     if (this.#checkTimer !== undefined || this.#phase !== 'open') return;
     const { host, checkIntervalMs } = this.#settings;
@@ -464,7 +464,7 @@ export class Pool implements LimitedPool {
         connection.close(error);
         if (connection.socket.receivedBytes === session.heardSocketBytes) silentSockets.add(connection.socket);
       }
-      // The other channels of these sockets would wait for the same retransmission.
+      // Close the silent sockets too, because their other channels would wait for the same TCP retransmission.
       for (const socket of silentSockets) socket.close(error);
       if (!isStillLeader) this.#leaderLost(silent);
     } catch {

@@ -28,11 +28,11 @@ export class PooledSession extends LeaderSession {
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
   isAltered = false;
   isReserved = false;
-  /** The latest temporary objects that its statements may have created. */
+  /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY`. */
   temporary: ConnectionUse['created'] = [];
   /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
   isResumed = false;
-  /** Whether it may have temporary tables or settings that change what a read returns. */
+  /** Whether the session may have temporary tables or settings that change what a read returns. */
   hasState = false;
   /** The number of fast reads sharing this session, or 0 if it is not shared. */
   sharers = 0;
@@ -40,7 +40,7 @@ export class PooledSession extends LeaderSession {
   usedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
   heardBytes = -1;
-  /** The bytes received as of that check on the whole socket, which may have other channels. */
+  /** The bytes received as of the pool's last check on the whole socket, which may have other channels. */
   heardSocketBytes = 0;
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
   silentMs: number = Infinity;

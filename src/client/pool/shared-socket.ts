@@ -53,7 +53,7 @@ export class SharedSocket {
   /** Closes the channel unless the leader responds on it promptly. A socket can die without any error. */
   async #reachesLeader(channel: WireConnection): Promise<boolean> {
     const leads = leaderNamedBy(channel).then(leader => this.#finder.isStillLeader(channel, leader));
-    // After an error, a new socket either works or reports the cause.
+    // Ignore errors: the caller then opens a new socket, which either works or reports the cause.
     const outcome = await within(this.#host.clock, HEAD_START_MS, leads, false).catch(() => 'failed' as const);
     if (outcome === true) return true;
     channel.close();

@@ -30,7 +30,7 @@ interface Tracked extends ObjectName {
 interface TrackedRun {
   /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
   readonly plan: Plan;
-  /** Must be called when the statement has finished. `isDone` is true if it succeeded. */
+  /** Must be called when the statement has finished. `isSuccess` is true if it succeeded. */
   readonly end: (isDone: boolean) => void;
 }
 
@@ -47,7 +47,7 @@ interface Level {
   readonly changes: Change[];
 }
 
-/** Triggers have a namespace of their own. */
+/** Returns an object's key. Triggers have a separate namespace from tables, views and indexes. */
 const keyOf = ({ type, name }: ObjectName): string => `${type === 'trigger' ? type : 'table'} ${name}`;
 
 const changesOf = (levels: readonly Level[]): Change[] => levels.flatMap(({ changes }) => changes);
@@ -95,7 +95,7 @@ export class TemporaryObjects {
     return connection.isResumed || (!connection.isReserved && (this.#hasOneConnection || connection === this.home));
   }
 
-  /** Throws DqliteError USAGE if the statement needs an object that the connection does not have. */
+  /** Starts tracking a statement. Throws DqliteError USAGE if it needs an object that the connection does not have. */
   begin(connection: TempOwner, plan: Plan): TrackedRun {
     if (plan.connectionUse.created.length > 0 && this.#keeps(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
