@@ -9,11 +9,11 @@ export interface Capabilities {
    */
   readonly hasOldMembers: boolean;
   /**
-   * Whether all members can apply parts of transactions. A member that has not replied yet does not count: it gets a
-   * snapshot if it cannot.
+   * Whether all members can apply transaction parts. A member that has not replied yet is assumed to support them; if it does
+   * not, it gets a snapshot instead.
    */
   readonly acceptsParts: boolean;
-  /** The same for forks. */
+  /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
   readonly acceptsForks: boolean;
   /** Whether all members that have replied can keep their databases on disk. */
   readonly hasPagedMembers: boolean;

@@ -10,17 +10,14 @@ import type { ServerRole } from '../../protocol/report.ts';
 export type { ServerRole };
 
 export interface RaftServer {
-  /** Never 0. */
+  /** The server id, which is never 0. */
   readonly id: bigint;
   /** The address that peers connect to. Compared byte by byte; has no NUL. */
   readonly address: string;
   readonly role: ServerRole;
 }
 
-/**
- * 1. No two servers have the same id or the same address.
- * 2. Servers are in the order in which they were added.
- */
+/** The members of a cluster, in the order in which they were added. No two servers have the same id or address. */
 export interface Configuration {
   readonly servers: readonly RaftServer[];
 }
@@ -28,14 +25,14 @@ export interface Configuration {
 const FORMAT = 1;
 /** Role codes in messages and files. The client protocol and `info.yaml` use other numbers. */
 const ROLES: readonly ServerRole[] = ['standby', 'voter', 'spare'];
-/** An id, an empty address with its NUL, and a role. */
+/** The smallest encoded server: an id, an empty address with its NUL, and a role. */
 const SERVER_SIZE_MIN = 10;
 /** Configurations are padded to a multiple of 8 bytes. */
 const PADDING_SIZE_MAX = 7;
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** `configuration` must have a server. */
+/** Encodes a configuration, which must have at least one server. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(configuration.servers.length > 0, 'a configuration without servers cannot be stored');
   const writer = new Writer();
@@ -99,7 +96,7 @@ function decodeServer(reader: Reader): RaftServer {
   return { id, address, role };
 }
 
-/** Decodes strictly: after a lossy decoding, encoding would return another address. */
+/** Decodes strict UTF-8, because a lossily decoded address would change when it is encoded again. */
 function decodeAddress(bytes: Uint8Array, offset: number): string {
   try {
     return strictUtf8.decode(bytes);
@@ -130,7 +127,7 @@ export function withoutServer(configuration: Configuration, id: bigint): Configu
   return { servers: configuration.servers.filter(server => server.id !== id) };
 }
 
-/** Returns the configuration with another role for member `id`, which must exist. */
+/** Returns a copy of the configuration in which member `id` has `role`. The member must exist. */
 export function withRole(configuration: Configuration, id: bigint, role: ServerRole): Configuration {
   assert(findServer(configuration, id) !== undefined, `server ${id} is not a member`);
   return { servers: configuration.servers.map(server => (server.id === id ? { ...server, role } : server)) };

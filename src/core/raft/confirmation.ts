@@ -1,10 +1,10 @@
 /**
- * Confirms that this node still leads, for reads that it has executed: by a lease, or by a round of probes to other
- * voters. `reads.ts` keeps the rounds and the lease.
+ * Confirms that this node is still the leader after it has executed a read, by a lease or by a round of probes to other voters.
+ * `reads.ts` tracks the rounds and the lease.
  *
- * A round asks as many voters as a majority needs: those that answered their last probe soonest. The first round after
- * each heartbeat asks all of them, which shows who is quick now. So does a round after one that is not answered within
- * `READ_PATIENCE_MS`.
+ * A round normally probes only enough voters for a majority, choosing the fastest responders. Two kinds of rounds probe all
+ * voters to measure their speed again: the first round after each heartbeat, and the round that follows a round left unanswered
+ * for `READ_PATIENCE_MS`.
  */
 
 import type { RaftServer } from './configuration.ts';
@@ -15,13 +15,13 @@ import { Reads } from './reads.ts';
 import type { Index, RequestId, ServerId } from './types.ts';
 
 /**
- * After this time without a response, the leader asks all voters. The host checks the clock as often, so that a silent
- * voter delays reads by at most twice this time, once.
+ * If a probe round is unanswered for this long, the leader probes all voters. The host checks the clock at the same interval, so
+ * an unresponsive voter causes a single read delay of at most twice this time.
  */
 export const READ_PATIENCE_MS = 10;
 
 /**
- * A voter is replaced only by one that answers this many times faster. Alternating between equally fast voters makes
+ * A probed voter is replaced only by a voter that responds this many times faster. Alternating between equally fast voters makes
  * both slower, because their caches go cold.
  */
 const SWITCH_FACTOR = 2;
@@ -46,11 +46,11 @@ export class Confirmation {
   readonly #progress: ReadonlyMap<ServerId, PeerProgress>;
   readonly #leader: { readonly firstIndex: Index };
   readonly #reads: Reads;
-  /** The number of the newest round that has asked all voters. */
+  /** The number of the newest round that probed all voters. */
   #askedAll = 0;
-  /** The next round asks all voters. */
+  /** Whether the next round must probe all voters. */
   #mustAskAll = true;
-  /** The voters that the other rounds ask. */
+  /** The fastest voters. A round probes only these unless it must probe all voters. */
   #fastest: readonly PeerProgress[] = [];
 
   constructor(core: Core, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
@@ -93,7 +93,7 @@ export class Confirmation {
     return current.servers.every(isOurs) && (!isChanging || committed.servers.every(isOurs));
   }
 
-  /** Repeats probes that may be lost, and renews the lease. */
+  /** Resends probes that may have been lost, and renews the lease. */
   tick(): void {
     const { nowMs, settings } = this.#core;
     this.#mustAskAll = true;
@@ -101,17 +101,17 @@ export class Confirmation {
     if (number !== undefined) this.#probe(number);
   }
 
-  /** Asks all voters if those that were asked have not answered in time. */
+  /** Probes all voters if the oldest round has been unanswered for `READ_PATIENCE_MS`. */
   hurry(): void {
     const { nowMs } = this.#core;
     const { oldest } = this.#reads;
     if (oldest === undefined || oldest.number <= this.#askedAll || nowMs - oldest.sentMs < READ_PATIENCE_MS) return;
-    // The first voter to respond is used from then on.
+    // Reset the response times, so that later rounds probe the voters that respond first.
     for (const progress of this.#progress.values()) progress.responseMs = Infinity;
     this.#probe(this.#reads.startRound(nowMs));
   }
 
-  /** Takes the response to the probe with this number. */
+  /** Handles a voter's response to the probe with this number. */
   answered(progress: PeerProgress, number: number): void {
     const sentMs = this.#reads.sentAt(number);
     if (sentMs === undefined) return;
@@ -139,7 +139,7 @@ export class Confirmation {
     this.#reads.endLeases();
   }
 
-  /** Answers all waiting reads, because this node does not lead any more. */
+  /** Fails all waiting reads. Called when this node stops being the leader. */
   end(): void {
     for (const request of this.#reads.drain()) this.#core.emit({ kind: 'readFinished', request, confirmed: false });
   }
@@ -155,7 +155,7 @@ export class Confirmation {
     this.complete();
   }
 
-  /** Returns the voters that the round with this number asks. */
+  /** Returns the voters to probe in the round with this number. */
   #asked(number: number): readonly PeerProgress[] {
     const others = this.#otherVoters();
     const own = this.#core.configurations.isVoter ? 1 : 0;
@@ -172,7 +172,7 @@ export class Confirmation {
     return others;
   }
 
-  /** Returns the voters except this node. One whose responses do not count appears as if it had never answered. */
+  /** Returns the progress of the other voters. An untrusted voter gets a blank entry, as if it had never responded. */
   #otherVoters(): PeerProgress[] {
     const core = this.#core;
     const others: PeerProgress[] = [];

@@ -34,7 +34,7 @@ import type {
 } from './types.ts';
 import { Witness } from './witness.ts';
 
-/** Limit of the outputs that wait for a durable term. Beyond it messages are dropped, as a network may drop them. */
+/** Maximum number of outputs held until the term is durable. Further messages are dropped, which Raft tolerates. */
 const MAX_HELD = 10_000;
 
 export class Core {
@@ -58,13 +58,13 @@ export class Core {
    * snapshot's index, because any entry before it may have made a database smaller.
    */
   shrunkIndex: Index;
-  /** Writing to the log has failed. Nothing is appended until writing works again. */
+  /** Whether a log write has failed. Nothing is appended until writing works again. */
   storeFailed = false;
-  /** The newest demotion of a voter that had lost entries, if this node has not tried to undo it. */
+  /** The latest demotion of a voter that lost entries. Cleared once this node has tried to promote that member again. */
   demotion: Demotion | undefined = undefined;
-  /** Members that this node's log does not name yet (see `addProven`): their addresses by id. */
+  /** Addresses, by id, of verified members that this node's log does not list yet (see `addProven`). */
   readonly #proven = new Map<ServerId, string>();
-  /** The transfer after which this node stepped down. It is answered when the next leader is known. */
+  /** The leadership transfer for which this node stepped down. The request is answered when the next leader is known. */
   #transfer: { readonly request: RequestId; readonly endMs: number } | undefined = undefined;
   #term: Term;
   #votedFor: ServerId | undefined;
@@ -100,7 +100,7 @@ export class Core {
           };
   }
 
-  /** Asks the leader to announce commits at once, or no longer, from the next response on. */
+  /** Sets whether this node's responses ask the leader to announce each commit immediately. */
   wantCommits(isWanted: boolean): void {
     this.#wantsCommits = isWanted;
     this.features = this.#encodeFeatures();
@@ -143,9 +143,8 @@ export class Core {
   }
 
   /**
-   * Returns whether a peer may belong to this cluster. A node that its own configurations do not name accepts every
-   * peer: while it receives the log from the beginning, its configurations may name only members that were removed long
-   * ago.
+   * Returns whether a peer may belong to this cluster. A node that is not listed in its own configurations accepts every peer:
+   * while it replays the log from the beginning, its configurations may list only members that were removed long ago.
    */
   mayBeMember({ id, address, isSameCluster }: PeerSender): boolean {
     const { configurations } = this;
@@ -208,10 +207,7 @@ export class Core {
     this.#isTermDirty = true;
   }
 
-  /**
-   * Handles the end of one write of term and vote. If no newer one is pending, releases the held outputs and returns
-   * true.
-   */
+  /** Handles a completed write of term and vote. If no newer write is pending, releases the held outputs and returns true. */
   termStored(): boolean {
     assert(this.#termWrites > 0, 'termStored answers a storeTerm');
     this.#termWrites--;
@@ -234,8 +230,8 @@ export class Core {
   }
 
   /**
-   * Answers a transfer as soon as the next leader is known. If there is none within one election timeout, the transfer
-   * counts as successful all the same, because this node no longer leads.
+   * Defers the answer to a transfer request until the next leader is known. If no leader appears within one election timeout, the
+   * transfer still succeeds, because this node has stepped down.
    */
   transferred(request: RequestId): void {
     this.#transfer = { request, endMs: this.nowMs + this.settings.electionTimeoutMs };
@@ -280,7 +276,7 @@ export class Core {
     return true;
   }
 
-  /** A write has failed: drops all entries that are not on disk from the log. */
+  /** Handles a failed write by dropping all log entries that are not on disk. */
   dropUnstored(): void {
     this.storeFailed = true;
     // `append`s that the host has not seen yet are dropped too. Truncations still have to be carried out.

@@ -1,14 +1,14 @@
 /**
  * Elections (Raft paper, section 5.2; dissertation, sections 4.2.3 and 9.6; raft and disk spec section 6.3).
  *
- * Candidates: after an election timeout a candidate first asks for pre-votes, even if its last election failed (design
- * rules, "Pre-vote and quorum").
+ * Candidates: after an election timeout a candidate first asks for pre-votes, even if its last election failed (design rules,
+ * "Pre-vote and quorum").
  *
- * Voters: a node that has a leader refuses to vote. So does a node that has heard from a leader within the last
- * election timeout, even if it has learned of a higher term since, because that leader's lease may depend on it (design
- * rules, "Leases"). A node that has just started does not know whether it supports a lease, so it grants no votes,
- * itself included, for one election timeout. Only an election that the leader itself asked for overrides these
- * refusals. A leader that is a candidate in a later term does not count as a leader any more.
+ * Voters: a node refuses to vote while it has a leader. It also refuses for one election timeout after it last heard from a
+ * leader, even if it has seen a higher term since, because that leader's lease may depend on it (design rules, "Leases"). A node
+ * that has just started does not know whether a lease depends on it, so it grants no votes, even to itself, for one election
+ * timeout. Only an election that the leader itself requested overrides these refusals. A leader that campaigns in a later term no
+ * longer counts as a leader.
  */
 
 import { SeededRandom } from '../../base/lib/random.ts';
@@ -22,8 +22,8 @@ import type { RaftPeer, ServerId, Term } from './types.ts';
 const GRANT_MS = 100;
 
 /**
- * An only voter skips fewer terms than this in each election (design rules, "Terms of an only voter"). A member that was
- * away during thousands of restarts must still accept the term (`oddities.ts`).
+ * A sole voter skips a random number of terms below this limit in each election (design rules, "Terms of an only voter"). The
+ * limit is low so that a member that missed thousands of restarts still accepts the term (see `messageError`).
  */
 const SKIPPED_TERMS = 1000;
 
@@ -42,15 +42,15 @@ export class Election {
   readonly #granted = new Set<ServerId>();
   #timeoutMs = 0;
   #lastContactMs = 0;
-  /** Whether `forgiveLateTick` has extended the timeout since the last contact with the leader. It does so once. */
+  /** Whether `forgiveLateTick` has already extended the timeout since the last contact with the leader. */
   #hasForgivenLateTick = false;
   #refuseUntilMs = -Infinity;
   /** When this node last granted a vote or a pre-vote. */
   #grantedMs = -Infinity;
   #followed: LastLeader | undefined = undefined;
-  /** A TimeoutNow that waits until this node's log is durable. C leaders send it before that. */
+  /** A TimeoutNow deferred until this node's log is durable. C leaders send TimeoutNow without waiting for durability. */
   #pendingTimeoutNow: { readonly from: RaftPeer; readonly message: TimeoutNow } | undefined = undefined;
-  /** A received snapshot is replacing the log. */
+  /** Whether a received snapshot is currently replacing the log. */
   isInstalling = false;
 
   constructor(core: Core, transitions: Transitions) {
@@ -67,14 +67,13 @@ export class Election {
     this.leadIfOnlyVoter();
   }
 
-  /** Lets the only voter lead without waiting for an election timeout, unless it is held. */
+  /** Makes a sole voter the leader without waiting for an election timeout, unless `witness.isHeld` blocks it. */
   leadIfOnlyVoter(): void {
     const core = this.#core;
     const { configurations } = core;
     if (!configurations.isOnlyVoter || core.witness.isHeld) return;
-    // The founder of a cluster leads term 1 without an election, as in C. After that another node may have been the
-    // leader, even if the configuration names only this node now, or this directory may be an older copy. So this node
-    // needs a separate term.
+    // The bootstrap node leads term 1 without an election, as in C. Any later start needs a new term: another node may
+    // have been the leader even if the configuration now lists only this node, or this directory may be an older copy.
     if (core.log.lastIndex <= 1 && core.term <= 1) this.#transitions.becomeLeader();
     // An uncommitted change may have made this node the only voter. The leader that made the change may still hold a
     // lease that depends on this node, so wait for one election timeout. If the change is committed, that leader has
@@ -111,9 +110,9 @@ export class Election {
   }
 
   /**
-   * Forgives a late tick: this node was suspended, and the leader may have been too, if it runs on the same machine.
-   * Only one late tick is forgiven until the leader is heard from again. On a node with too little CPU time every tick
-   * is late, and it too must notice that its leader is down (design rules, "Late ticks").
+   * Extends the election timeout after a late tick: this node was suspended, and so was the leader if it shares the machine. The
+   * timeout is extended only once per contact with the leader, because a CPU-starved node, whose ticks are all late, must still
+   * notice that its leader is down (design rules, "Late ticks").
    */
   forgiveLateTick(ms: number): void {
     if (!this.#hasForgivenLateTick) this.#lastContactMs += ms;
@@ -157,8 +156,8 @@ export class Election {
   }
 
   /**
-   * Starts a term that this node leads without a vote, because the witness has named it. The peer cannot win any term
-   * without this node's vote. But it may hold a lease, and this node waits for that to end.
+   * Starts a term that this node leads without an election, because the witness has chosen it. The peer cannot win any term
+   * without this node's vote, but it may hold a lease, so this node first waits for that lease to expire.
    */
   takeOver(): void {
     const core = this.#core;
@@ -243,16 +242,13 @@ export class Election {
       if (core.votedFor === undefined) core.setTerm(core.term, message.candidate);
       this.restartTimer();
     }
-    // The response to a pre-vote repeats the term of the request. But if this node's own term is higher, the response
-    // has that term, so that a candidate in an older term learns of it.
+    // A pre-vote response echoes the term of the request, unless this node's term is higher. Sending the higher term
+    // lets an outdated candidate learn of it.
     const term = message.preVote ? Math.max(message.term, core.term) : core.term;
     core.send(from, { kind: 'requestVoteResult', term, granted, preVote: message.preVote });
   }
 
-  /**
-   * Returns whether to grant the vote. Adopts a higher term, but not from a pre-vote, and not while there may be a live
-   * leader.
-   */
+  /** Returns whether to grant the vote. Adopts the candidate's higher term, except in a pre-vote or while a leader may be alive. */
   #decide(message: RequestVote): boolean {
     const core = this.#core;
     if (!message.disruptLeader && this.#hasLeader(message)) return false;
@@ -304,7 +300,7 @@ export class Election {
     else this.#pendingTimeoutNow = { from, message };
   }
 
-  /** Handles a TimeoutNow that waited for the log, after a write or a truncation has become durable. */
+  /** Retries the deferred TimeoutNow, if any. Called after a write or a truncation has become durable. */
   stored(): void {
     const pending = this.#pendingTimeoutNow;
     if (pending !== undefined) this.timeoutNow(pending.from, pending.message);

@@ -1,17 +1,17 @@
 /**
- * The feature word of the 32-byte AppendEntriesResult. C leaders store it and never use it. dqlite-node puts its
- * signature in the upper half. This signature promises that the member acknowledges only entries that it has compared
- * with the leader's log (design rules, "Shrinking databases"). The election timeout next to it promises that the member
- * refuses to vote for that time after it has heard from its leader, and after it starts. It is 0 without leases (design
- * rules, "Leases"). The lowest bit promises that the member can apply parts of transactions (design rules, "Large
- * transactions"). The next one asks the leader to announce commits (design rules, "Local reads"). The third one
- * promises that transactions of any size need no more memory on the member (design rules, "The page file"). The fourth
- * one promises that it can apply forks (design rules, "Forks"). The fifth one asks the leader for a snapshot, because
- * the member's databases are damaged (design rules, "Repair"). Bit 5 allows the leader to send page deltas. The core
- * never sets it: `peers` does (design rules, "Page deltas"). Bit 9 allows snapshots that contain shared pages once
- * (design rules, "Forks"). Bit 12 promises that the member, as a leader, rejects clients of old epochs (design rules,
- * "Fencing"). Bit 15 promises that the member, as a leader, rejects writes to frozen databases (design rules, "Frozen
- * databases").
+ * The feature word of the 32-byte AppendEntriesResult. C leaders store it and never use it. Quoted names are design rules.
+ * - Top byte: the dqlite-node signature. The member acknowledges only entries that it has compared with the leader's log
+ * ("Shrinking databases").
+ * - Bits 32-55: the election timeout, or 0 without leases. The member refuses to vote for this long after it hears from its
+ * leader, and after it starts ("Leases").
+ * - Bit 0: the member can apply transaction parts ("Large transactions").
+ * - Bit 1: the member asks the leader to announce commits ("Local reads").
+ * - Bit 2: the member applies transactions of any size without extra memory ("The page file").
+ * - Bit 3: the member can apply forks ("Forks"). Bit 9: it accepts snapshots that store shared pages once ("Forks").
+ * - Bit 4: the member's databases are damaged, so it asks the leader for a snapshot ("Repair").
+ * - Bit 5: the member accepts page deltas. `peers` sets this bit; the core never does ("Page deltas").
+ * - Bit 12: as a leader, the member rejects clients of old epochs ("Fencing").
+ * - Bit 15: as a leader, the member rejects writes to frozen databases ("Frozen databases").
  */
 
 /** The highest byte of the word, by which a dqlite-node member is recognised. */
@@ -82,7 +82,7 @@ export function isDamaged(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & IS_DAMAGED) !== 0n;
 }
 
-/** Returns whether a member wants to know of each commit at once. */
+/** Returns whether a member wants each commit announced immediately. */
 export function wantsCommits(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & WANTS_COMMITS) !== 0n;
 }

@@ -29,7 +29,7 @@ function tryDecode(data: Uint8Array): Configuration | undefined {
   }
 }
 
-/** The only cause of a difference between committed entries that is known, and what to do. */
+/** Error message suffix: the only known cause of conflicting committed entries, and the remedy. */
 const OLDER_COPY =
   ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
 
@@ -37,7 +37,7 @@ export class Follower {
   readonly #core: Core;
   readonly #election: Election;
   readonly #transitions: Transitions;
-  /** The log is the same as the leader's up to here. */
+  /** This node's log matches the leader's log up to this index. */
   #matchIndex: Index = 0;
   #leaderCommit: Index = 0;
   /**
@@ -45,7 +45,7 @@ export class Follower {
    * after a liveness probe, which is the only heartbeat that a member gets while it waits for a snapshot.
    */
   reportedCommit: Index | undefined = 0;
-  /** The last index of each message whose entries are not durable yet, and so not acknowledged. */
+  /** The last index of each AppendEntries that is not acknowledged yet, because its entries are not durable. */
   #unacknowledged: Index[] = [];
   #receiving: Receiving | undefined = undefined;
   #installing: SnapshotInfo | undefined = undefined;
@@ -56,12 +56,12 @@ export class Follower {
     this.#transitions = transitions;
   }
 
-  /** The last entry that the leader had committed, by its last message that fits this log. 0 if there was none in this term. */
+  /** The highest commit index in the AppendEntries messages accepted from the current leader; 0 if there were none. */
   get leaderCommit(): Index {
     return this.#leaderCommit;
   }
 
-  /** Forgets what was compared with the last leader's log. Called when the term or the role changes. */
+  /** Discards the replication state for the previous leader. Called when the term or the role changes. */
   reset(): void {
     this.#matchIndex = 0;
     this.#leaderCommit = 0;
@@ -115,10 +115,10 @@ export class Follower {
   }
 
   /**
-   * Handles the entries of a leader that this node's configurations do not name. Either the leader was added by an
-   * entry that this node lacks, or it leads another cluster. Until that entry arrives, this node stores nothing and
-   * keeps its term. Returns whether the message contains the entry. If it comes later in the log, the leader's list of
-   * members decides.
+   * Handles AppendEntries from a leader that this node's configurations do not list. The leader was either added by an entry that
+   * this node is missing, or leads another cluster. Until that entry arrives, this node stores nothing and keeps its term.
+   * Returns whether the message contains the entry. If the entry comes later in the log, this node asks for the leader's member
+   * list instead.
    */
   #proveMembership(from: PeerSender, message: AppendEntries): boolean {
     const core = this.#core;
@@ -165,7 +165,7 @@ export class Follower {
     this.#commit();
     const isComplete = this.#unacknowledged.some(index => index <= core.storedIndex);
     if (!isComplete || core.leader === undefined) return;
-    // One response acknowledges all complete messages, so there are never more answers than messages.
+    // One response acknowledges all messages that are now durable, so there are never more responses than messages.
     this.#unacknowledged = this.#unacknowledged.filter(index => index > core.storedIndex);
     this.#answer(core.leader, 0, Math.min(core.storedIndex, this.#matchIndex));
   }
@@ -196,8 +196,8 @@ export class Follower {
     }
     const { electionTimeoutMs } = core.settings;
     const { from: sender, progressMs = -Infinity } = this.#receiving ?? {};
-    // The leader before may have died while it sent its snapshot. If this one were ignored, the member would wait until
-    // the new leader tries again.
+    // Ignore a repeated offer only if it comes from the current sender. The previous leader may have died mid-transfer,
+    // and ignoring the new leader's offer would make this node wait for a retry.
     if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) return;
     this.#receiving = { from, index: message.lastIndex, progressMs: core.nowMs };
     core.emit({ kind: 'receiveSnapshot', from, message });
@@ -347,8 +347,8 @@ export class Follower {
   }
 
   /**
-   * If this node already has the last entry of a snapshot, acknowledges the snapshot, once that entry is durable.
-   * Returns whether it has the entry.
+   * Acknowledges a snapshot whose last entry is already in this node's log, as soon as that entry is durable. Returns whether the
+   * log has the entry.
    */
   #acknowledgeIfKnown(from: RaftPeer, message: InstallSnapshot): boolean {
     const core = this.#core;

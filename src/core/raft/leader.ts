@@ -54,20 +54,20 @@ export class Leader {
   readonly #core: Core;
   readonly #transitions: Transitions;
   readonly #replicator: LogReplicator;
-  /** The index of the barrier, the first entry of this leadership. `#leadWithoutBarrier` has the exception. */
+  /** The index of the barrier, the first entry of this term. `#leadWithoutBarrier` sets it to the last index instead. */
   firstIndex: Index;
   readonly confirmation: Confirmation;
   readonly #progress = new Map<ServerId, PeerProgress>();
-  /** Replaced whenever the members or their feature words change. */
+  /** What all members support. The object is replaced whenever the members or their feature words change. */
   capabilities: Capabilities = NO_CAPABILITIES;
   #quorumCheckMs: number;
-  /** Whether `forgiveLateTick` has postponed the next quorum check. It does so only once for each. */
+  /** Whether `forgiveLateTick` has already postponed the next quorum check. Each check is postponed at most once. */
   #hasForgivenLateTick = false;
   /** The request whose change is in the log but not committed. */
   #changeRequest: RequestId | undefined = undefined;
   /** A change that waits until the barrier is committed. */
   #deferred: RequestedChange | undefined = undefined;
-  /** A change that waits until the witness has closed the configuration. */
+  /** A change that waits for the witness to close the current configuration (that is, to rule out a takeover in it). */
   #closing: RequestedChange | undefined = undefined;
   #promotion: Promotion | undefined = undefined;
   #transfer: Transfer | undefined = undefined;
@@ -95,7 +95,7 @@ export class Leader {
     return this.#progress.size > 0;
   }
 
-  /** Whether followers may have entries that are not durable here. This term must not use those indexes again. */
+  /** Whether followers may have entries that are not durable on this node. If so, this term must not reuse their indexes. */
   get hasSentUnstored(): boolean {
     return this.hasPeers || this.#replicator.sentIndex > this.#core.storedIndex;
   }
@@ -104,7 +104,7 @@ export class Leader {
     return !this.#core.storeFailed && this.#transfer === undefined;
   }
 
-  /** Whether a member that wants to know of each commit does not know of the last one. */
+  /** Whether a member that asked for commit announcements has not been sent the latest commit index. */
   get hasUnannounced(): boolean {
     for (const progress of this.#progress.values()) if (progress.isMissingCommit(this.#core.commitIndex)) return true;
     return false;
@@ -153,15 +153,15 @@ export class Leader {
     if (transfer !== undefined && core.nowMs - transfer.startMs >= electionTimeoutMs) {
       this.#transfer = undefined;
       core.finish(transfer.request, 'noConnection');
-      // The promotion waited for the transfer. Check it now: if the server has caught up meanwhile, it sends no further
-      // answer.
+      // A pending promotion was blocked by the transfer. Check it now, because a server that has caught up meanwhile
+      // sends no further response.
       if (this.#promotion !== undefined) this.#checkPromotion(this.#progress.get(this.#promotion.server));
     }
     this.#forgetLostEntries();
     this.#restore();
   }
 
-  /** If a voter has lost entries that it had acknowledged, makes it a spare and later a voter again. */
+  /** Demotes a voter that has lost acknowledged entries to a spare, and later promotes it again. */
   #restore(): void {
     const core = this.#core;
     if (!this.canPropose || this.#isChanging || core.commitIndex < this.firstIndex) return;
@@ -172,7 +172,7 @@ export class Leader {
     this.change(INTERNAL_REQUEST, change);
   }
 
-  /** Records why this leader has just made a voter a spare. */
+  /** Appends a barrier that records the demotion of `server`, so that any later leader knows to promote it again. */
   #noteDemotion(server: ServerId): void {
     const core = this.#core;
     core.emit({ kind: 'lostEntries', peer: server });
@@ -180,7 +180,7 @@ export class Leader {
     core.demotion = { server, index: core.log.lastIndex };
   }
 
-  /** Starts again with a standby that has lost entries, for example a former voter that returns from an old copy. */
+  /** Resets the progress of each standby that has lost entries, such as a former voter restored from an old copy. */
   #forgetLostEntries(): void {
     for (const [id, { hasLostEntries }] of this.#progress) {
       if (!hasLostEntries || findServer(this.#core.configurations.current, id)?.role !== 'standby') continue;
@@ -189,7 +189,7 @@ export class Leader {
     }
   }
 
-  /** Forgives one late tick per quorum check: members could not be heard while this node was suspended. */
+  /** Postpones the next quorum check, at most once, because this node could not receive replies while it was suspended. */
   forgiveLateTick(ms: number): void {
     if (!this.#hasForgivenLateTick) this.#quorumCheckMs += ms;
     this.#hasForgivenLateTick = true;
@@ -260,8 +260,8 @@ export class Leader {
   }
 
   /**
-   * Appends the configuration again. That needs no closing, so it works even if the store is lost: the voters stay the
-   * same, so nothing commits without the peer, and once the peer has the entry it cannot use an earlier claim.
+   * Appends the current configuration again. This needs no witness close, so it works even if the witness store is lost: the
+   * voters stay the same, so nothing commits without the peer, and a peer that has the entry cannot use an earlier claim.
    */
   renew(request: RequestId): void {
     const core = this.#core;
@@ -270,19 +270,19 @@ export class Leader {
     else this.#appendConfiguration(request, core.configurations.current);
   }
 
-  /** Appends or rejects the change that waits for the witness. */
+  /** Appends or rejects the change that was waiting for the witness to close the configuration. */
   closeEnded(isClosed: boolean): void {
     const core = this.#core;
     const closing = this.#closing;
     if (closing === undefined) return;
     this.#closing = undefined;
     if (this.canPropose && isClosed) return this.#appendAllowed(closing);
-    // The change may have been the promotion of a spare.
+    // If the rejected change was the promotion of a spare, stop replicating to that spare.
     this.#syncProgress();
     core.finish(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
   }
 
-  /** Makes this node the only voter, because the witness has named it. The configuration is known to be committed. */
+  /** Makes this node the only voter after the witness has chosen it. The current configuration is known to be committed. */
   takeOver(peer: ServerId): void {
     const core = this.#core;
     if (core.storeFailed) return;
@@ -309,8 +309,8 @@ export class Leader {
   }
 
   /**
-   * Handles the loss of entries that could not be written. A membership change may be among them. Called only for a
-   * leader without peers: others step down.
+   * Handles the loss of entries that could not be written, which may include a membership change. Called only on a leader without
+   * peers, because a leader with peers steps down instead.
    */
   unstoredDropped(): void {
     this.#leadWithoutBarrier();
@@ -398,9 +398,8 @@ export class Leader {
       if (role === 'spare' && this.#promotion?.server !== id) continue;
       const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
       progress.heardMs = core.nowMs;
-      // This member did not receive the log before. So earlier leaders may have appended entries that shrink a
-      // database, which C dqlite 1.11.1 cannot apply. A voter has these entries already: it caught up before it became
-      // a voter.
+      // This member has not received the log so far, so earlier leaders may have appended entries that shrink a
+      // database, which C dqlite 1.11.1 cannot apply. Voters are exempt: they caught up before their promotion.
       const known = findServer(core.configurations.committed, id)?.role ?? 'spare';
       if (role !== 'voter' && known === 'spare') progress.maybeShrunkIndex = this.firstIndex - 1;
       this.#progress.set(id, progress);
@@ -475,8 +474,8 @@ export class Leader {
     this.#changeRequest = undefined;
     if (request !== undefined) core.finish(request, undefined);
     if (core.configurations.isVoter || core.configurations.isChanging) return;
-    // This leader is no voter any more. Tell the others that the change is committed. Then ask the most up-to-date
-    // voter to take over, so that the cluster need not wait for an election timeout.
+    // This leader is no longer a voter. Announce the commit to the other members, then ask the most up-to-date voter to
+    // take over, so that the cluster need not wait for an election timeout.
     const successor = this.#successor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     if (successor !== undefined && successor.match === core.log.lastIndex) this.#sendTimeoutNow(successor);

@@ -17,9 +17,10 @@ interface IndexedConfiguration {
 }
 
 /**
- * 1. The newest configuration in the log is in use, committed or not (Raft dissertation, section 4.1).
- * 2. A leader appends a new one only after the one before is committed. A follower may hold several uncommitted ones,
- *    because it learns late what is committed.
+ * The committed configuration and the uncommitted configurations that follow it in the log.
+ * 1. The newest configuration is in use, committed or not (Raft dissertation, section 4.1).
+ * 2. A leader appends a configuration only after the previous one is committed. A follower learns of commits late, so it may hold
+ * several uncommitted configurations.
  */
 export class Configurations {
   readonly #self: ServerId;
@@ -57,8 +58,8 @@ export class Configurations {
   }
 
   /**
-   * Whether this server may become a candidate. A voter whose removal is not committed may, because it can be the only
-   * server whose log can win (dissertation, section 4.2.2).
+   * Whether this server may become a candidate. A voter whose removal is uncommitted may still campaign, because it can be the
+   * only server whose log can win (dissertation, section 4.2.2).
    */
   get mayLead(): boolean {
     return this.isVoter || (this.isChanging && voters(this.committed).some(server => server.id === this.#self));
@@ -74,9 +75,9 @@ export class Configurations {
   }
 
   /**
-   * Returns whether `later`, oldest first, can be configurations that this cluster had after those of this node. Each
-   * must share a member other than this node with an earlier one, unless it has no other members. The address must
-   * match as well as the id, because founders of different clusters usually have the same id.
+   * Returns whether the configurations in `later`, oldest first, could follow this node's configurations in the same cluster.
+   * Each must share a member other than this node with an earlier configuration, unless it has no other members. Both id and
+   * address must match, because the bootstrap nodes of different clusters usually have the same id.
    */
   leadTo(...later: readonly { readonly servers: readonly RaftPeer[] }[]): boolean {
     const known: RaftPeer[] = [];
@@ -106,7 +107,7 @@ export class Configurations {
     return isCommitted;
   }
 
-  /** Removes the configurations from `index` on. Returns whether another one is in use now. */
+  /** Removes the configurations from `index` on. Returns whether the current configuration changed. */
   truncate(index: Index): boolean {
     const count = this.#uncommitted.length;
     this.#uncommitted = this.#uncommitted.filter(placed => placed.index < index);
@@ -114,7 +115,7 @@ export class Configurations {
     return this.#uncommitted.length !== count;
   }
 
-  /** Replaces all configurations by that of a snapshot. */
+  /** Replaces all configurations with the configuration of a snapshot. */
   reset(configuration: Configuration, index: Index): void {
     this.#committed = { index, configuration };
     this.#uncommitted = [];

@@ -22,21 +22,21 @@ export interface RequestVote {
 
 export interface RequestVoteResult {
   readonly kind: 'requestVoteResult';
-  /** In the response to a pre-vote the term of the request, or the voter's if that is higher; else the voter's term. */
+  /** The voter's term. In a pre-vote response, the higher of the voter's term and the request's term. */
   readonly term: Term;
   readonly granted: boolean;
   /** Whether this answers a pre-vote. Undefined in the 16-byte form, which omits it. */
   readonly preVote: boolean | undefined;
 }
 
-/** A heartbeat if `entries` is empty. */
+/** Replicates log entries, or serves as a heartbeat if `entries` is empty. */
 export interface AppendEntries {
   readonly kind: 'appendEntries';
   readonly term: Term;
   /** The index of the entry before `entries`; 0 if there is none. */
   readonly previousIndex: Index;
   readonly previousTerm: Term;
-  /** May be higher than the receiver's last index. */
+  /** The leader's commit index, which may be higher than the receiver's last index. */
   readonly commitIndex: Index;
   readonly entries: readonly RaftEntry[];
 }
@@ -53,7 +53,7 @@ export interface AppendEntriesResult {
    * members do not (raft and disk spec section 6.6). If rejected: the highest index where the logs may still match.
    */
   readonly lastIndex: Index;
-  /** Undefined in the 24-byte form, which only C dqlite 1.11.1 sends. */
+  /** The sender's feature word (see `features.ts`). Undefined in the 24-byte form, which only C dqlite 1.11.1 sends. */
   readonly features: bigint | undefined;
 }
 

@@ -1,17 +1,17 @@
 /**
- * Messages that no version of dqlite sends, whatever its log and term. Accepting one could exhaust the terms or
- * indexes, or leave a log with which no node can win an election.
+ * Rejects messages that no version of dqlite would ever send. Accepting such a message could exhaust the terms or indexes, or
+ * leave a log with which no node can win an election.
  */
 
 import { voters } from './configuration.ts';
 import type { RaftMessage } from './messages.ts';
 import type { Index, RaftPeer, Term } from './types.ts';
 
-/** The term of a message may be this far ahead of this node's. An election every second takes half a year for that. */
+/** How far a message's term may be ahead of this node's term. At one election per second, this gap takes half a year. */
 const MAX_TERM_LEAP = 2 ** 24;
 /** The highest term that a node accepts while its own term is still 0. */
 const MAX_FIRST_TERM = 2 ** 52;
-/** The highest index at which a snapshot may end. A million entries a second take nine years to get there. */
+/** The highest index at which a snapshot may end. At a million entries per second, reaching it takes nine years. */
 const MAX_INDEX: Index = 2 ** 48;
 
 /** Returns why the message must be rejected; undefined if it may be handled. `term` is this node's current term. */

@@ -29,13 +29,13 @@ export interface RaftOptions {
   readonly address: string;
   /** Seeds the random election timeouts. Use a random number: nodes with the same seed campaign at the same time. */
   readonly seed?: number;
-  /** The interval of `tick`, default 500. */
+  /** The interval between `tick` inputs, default 500. */
   readonly heartbeatMs?: number;
-  /** Default 3000. A follower starts an election after one to two times this long without a message of its leader. */
+  /** A follower starts an election after one to two times this long without a message from its leader. Default 3000. */
   readonly electionTimeoutMs?: number;
   /** How long the leader waits for the acknowledgement of a sent snapshot before it tries again, default 30,000. */
   readonly installSnapshotTimeoutMs?: number;
-  /** Most entry data in one AppendEntries, default 4 MiB. A single larger entry is sent alone. */
+  /** Maximum entry data in one AppendEntries, default 4 MiB. A single larger entry is sent alone. */
   readonly maxBatchBytes?: number;
   /** Limits of entry data (default 16 MiB) and messages (256) that one peer has not acknowledged yet. */
   readonly maxInflightBytes?: number;
@@ -51,25 +51,25 @@ export interface RaftOptions {
    */
   readonly leases?: boolean;
   /**
-   * Whether a leader may hold a lease that depends on an earlier run of this node, default true. Then this node grants
-   * no votes for one election timeout after it starts.
+   * Whether a leader may hold a lease that depends on an earlier run of this node, default true. If true, this node grants no
+   * votes for one election timeout after it starts.
    */
   readonly mayOweLease?: boolean;
-  /** The index of the configuration that this node was last bound to (`witness.ts`), default 0: none. */
+  /** The index of the configuration that this node was last bound to (see `witness.ts`). The default, 0, means none. */
   readonly witnessIndex?: Index;
   /**
-   * Returns whether the data of a command is a part of a transaction, which some members cannot apply (design rules,
-   * "Large transactions"). By default there are none.
+   * Returns whether a command is a transaction part, which some members cannot apply (design rules, "Large transactions"). The
+   * default always returns false.
    */
   readonly isPart?: (data: Uint8Array) => boolean;
-  /** The same for a fork (design rules, "Forks"). */
+  /** Returns whether a command is a fork, which some members cannot apply (design rules, "Forks"). */
   readonly isFork?: (data: Uint8Array) => boolean;
 }
 
 export type RaftSettings = Required<RaftOptions>;
 
 const MIB = 1024 * 1024;
-/** The three times are those of C dqlite (raft and disk spec section 6.1). */
+/** The heartbeat interval and the two timeouts match C dqlite (raft and disk spec section 6.1). */
 const DEFAULTS = {
   seed: 1,
   heartbeatMs: 500,

@@ -2,15 +2,14 @@
  * The replication state of one member, as the leader knows it (raft and disk spec section 6.7).
  *
  * - probe: the leader does not know where the logs match, and sends one message at a time.
- * - pipeline: the logs match. The leader sends entries at once, up to a limit of unacknowledged ones.
- * - snapshot: the member needs entries that are no longer in the log, or that its version cannot apply. It gets a
- *   snapshot, and meanwhile heartbeats only.
+ * - pipeline: the logs match. The leader sends entries immediately, up to a limit of unacknowledged entries.
+ * - snapshot: the member needs entries that are no longer in the log, or that its version cannot apply. It gets a snapshot, and
+ * meanwhile heartbeats only.
  *
- * A dqlite-node member acknowledges only entries that it has compared with the leader's log. A C member acknowledges
- * its last durable index, even if the entries there come from another leader, and does not indicate which message it
- * responds to. Once the member has the barrier of this leadership, all that follows in its log comes from this leader.
- * Until then, the leader does not know which message a response belongs to. It assumes the unanswered message that
- * proves least (section 6.6).
+ * A dqlite-node member acknowledges only entries that it has compared with the leader's log. A C member acknowledges its last
+ * durable index, even if those entries come from another leader, and does not indicate which message it responds to. Once the
+ * member has this leader's barrier, all later entries in its log come from this leader. Until then, the leader conservatively
+ * attributes each response to the unanswered message with the lowest last index (section 6.6).
  */
 
 import { Queue } from '../../base/lib/queue.ts';
@@ -27,7 +26,7 @@ import {
 } from './features.ts';
 import type { Index, RaftPeer } from './types.ts';
 
-/** Each snapshot sends all databases, so the pause doubles with each failure. */
+/** Base delay before a failed snapshot is resent. It doubles with each failure, because a snapshot sends all databases. */
 const SNAPSHOT_PAUSE_MS = 1000;
 const MAX_SNAPSHOT_PAUSE_MS = 600_000;
 
@@ -46,14 +45,14 @@ interface UnackedMessage {
 }
 
 /**
- * A member has lost entries if it rejects an entry that it had acknowledged this many times in a row. Fewer rejections
- * may be late responses to old messages. The leader gets one rejection per heartbeat. Until it has counted enough, the
- * member does not count towards a majority, and a leader without a majority steps down after one election timeout. So
- * this must be less than the number of heartbeats in that time.
+ * A member counts as having lost entries after this many consecutive rejections of an entry that it had acknowledged. Fewer
+ * rejections may be late responses to old messages. The limit must be less than the number of heartbeats per election timeout:
+ * the leader gets one rejection per heartbeat, the member does not count towards a majority meanwhile, and a leader without a
+ * majority steps down after one election timeout.
  */
 const MAX_REFUSED_MATCHES = 5;
 
-/** Limit of remembered unanswered messages. Those that would prove most are forgotten first, which is safe. */
+/** Maximum number of unanswered messages to track. Those with the highest last index are dropped first, which is safe. */
 const MAX_UNACKED = 64;
 export class PeerProgress {
   readonly peer: RaftPeer;
@@ -64,22 +63,22 @@ export class PeerProgress {
   next: Index;
   /** In the probe state: send no entries before the member answers or the next heartbeat is due. */
   isWaiting = false;
-  /** The host is reading entries from the disk for this member. */
+  /** Whether the host is reading entries from disk for this member. */
   isReading = false;
   lastSentMs: number = -Infinity;
-  /** The member has replied since the last quorum check. */
+  /** Whether the member has replied since the last quorum check. */
   isActive = false;
   /** When the member last replied, or when this leader began to replicate to it. */
   heardMs: number = -Infinity;
-  /** How long the member took to answer its last read probe; Infinity if it is overdue, or if there was none. */
+  /** How long the member took to answer its last read probe; Infinity if the response is overdue or no probe was sent. */
   responseMs: number = Infinity;
   /** The number of the newest read probe that the member has answered. */
   ackedProbe = 0;
-  /** When that probe was sent; -Infinity if the member does not count towards the lease. */
+  /** When the probe `ackedProbe` was sent; -Infinity if the member does not count towards the lease. */
   leaseFromMs: number = -Infinity;
   /**
-   * The last index of the snapshot that the member is receiving, and when it must have acknowledged it. There is no
-   * deadline (Infinity) until all of the snapshot is sent.
+   * The last index of the snapshot that the member is receiving, and the deadline for its acknowledgement. The deadline is
+   * Infinity until the whole snapshot is sent.
    */
   snapshotIndex: Index = 0;
   snapshotDeadlineMs: number = Infinity;
@@ -89,44 +88,44 @@ export class PeerProgress {
   /** The election timeout that a dqlite-node member announced; undefined for a C member and before the first reply. */
   electionTimeoutMs: number | undefined = undefined;
   /**
-   * Whether the member has replied since its connection was lost. It may have been restarted with another version in
-   * between. Before that, it gets nothing that some versions cannot apply.
+   * Whether the member has replied since its connection was last lost. Until it replies, it may have restarted with another
+   * version, so it gets only entries that every version can apply.
    */
   isVersionKnown = false;
   /** Whether the member runs C dqlite 1.11.1, whose results have 24 bytes; undefined before the first result. */
   isOld: boolean | undefined = undefined;
-  /** Entries up to here may shrink a database: earlier leaders appended them when this member did not get the log. */
+  /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: Index = 0;
   /** Whether the member can apply parts of transactions, and forks; undefined before the first reply. */
   acceptsParts: boolean | undefined = undefined;
   acceptsForks: boolean | undefined = undefined;
   /** Whether the member can keep its databases on disk; undefined before the first reply. */
   hasPageFile: boolean | undefined = undefined;
-  /** Undefined until the member has answered this leader. */
+  /** Whether the member enforces fencing when it leads; undefined before the first reply. */
   fences: boolean | undefined = undefined;
-  /** Undefined until the member has answered this leader. */
+  /** Whether the member rejects writes to frozen databases when it leads; undefined before the first reply. */
   freezes: boolean | undefined = undefined;
-  /** Whether the member wants to know of each commit at once, because clients read its copy. */
+  /** Whether the member wants each commit announced immediately, because clients read its local replica. */
   wantsCommits = false;
   /** The commit index in the last message to the member. */
   announcedCommit: Index = 0;
   /** The last entry that was not sent to this member, because it is a part of a transaction. */
   withheldPart: Index = 0;
-  /** The same for a fork. */
+  /** The last entry that was not sent to this member, because it is a fork. */
   withheldFork: Index = 0;
   /** Whether the member has reported that its databases are damaged. */
   isDamaged = false;
   /** Whether a snapshot for the member may omit the pages that databases share. */
   acceptsSharedPages = false;
-  /** The member gets a snapshot instead of the entries up to here, to repair it (`repair.ts`). */
+  /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
   repairIndex: Index = 0;
-  /** When a running repair is given up unless its snapshot is being sent, or when the next one may begin. */
+  /** During a repair, the deadline for the snapshot transfer to start. Otherwise, the earliest time for the next repair. */
   repairMs: number = -Infinity;
   /** The number of snapshots that have failed to repair the current damage. */
   failedRepairs = 0;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
   refusedMatches = 0;
-  /** The feature word of the last reply. Decoding it for each reply would allocate a dozen big integers. */
+  /** The feature word of the last reply, cached because decoding it for each reply would allocate a dozen BigInts. */
   #features: bigint | undefined = undefined;
   readonly #inflight = new Queue<InflightMessage>();
   #inflightBytes = 0;
@@ -137,14 +136,14 @@ export class PeerProgress {
     this.next = next;
   }
 
-  /** Whether the member is to be told of this commit, and does not know of it yet. */
+  /** Returns whether the member wants commit announcements and has not been sent this commit index yet. */
   isMissingCommit(index: Index): boolean {
     return this.wantsCommits && this.state === 'pipeline' && this.announcedCommit < index;
   }
 
   /**
-   * Whether the member's responses count towards a majority. They do not while it rejects entries that it had
-   * acknowledged, because it may have forgotten its term and vote too.
+   * Whether the member's responses count towards a majority. False while the member rejects entries that it had acknowledged,
+   * because it may have forgotten its term and vote too.
    */
   get isTrusted(): boolean {
     return this.refusedMatches === 0;
@@ -176,7 +175,7 @@ export class PeerProgress {
     return this.electionTimeoutMs === undefined && this.match < barrierIndex;
   }
 
-  /** Returns whether they may have changed. */
+  /** Records the feature word of a reply. Returns whether the member's features may have changed. */
   noteFeatures(features: bigint | undefined): boolean {
     if (this.isVersionKnown && features === this.#features) return false;
     this.#features = features;
@@ -247,8 +246,8 @@ export class PeerProgress {
   }
 
   /**
-   * Handles an acknowledgement of `lastIndex`, and forgets the message that it answers. Returns the index up to which
-   * it proves that the logs match.
+   * Handles an acknowledgement of `lastIndex` and stops tracking the message that it answers. Returns the highest index at which
+   * the logs are proven to match.
    */
   provenMatch(lastIndex: Index, barrierIndex: Index): Index {
     if (!this.mayOverstateMatch(barrierIndex)) {

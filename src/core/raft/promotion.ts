@@ -6,12 +6,12 @@
 
 import type { Index, RequestId, ServerId } from './types.ts';
 
-/** The limits of C dqlite. */
+/** The round limits match those of C dqlite. */
 const MAX_ROUNDS = 100;
 const MAX_ROUND_MS = 50_000;
 /**
- * A server that has sent nothing for this long, and for two election timeouts, counts as down. No other membership
- * change can begin while a promotion waits for the server.
+ * A server counts as down once it has been silent for this long and for at least two election timeouts. The limit is needed
+ * because a pending promotion blocks all other membership changes.
  */
 const MAX_SILENCE_MS = 10_000;
 
@@ -31,7 +31,7 @@ export class Promotion {
     this.#electionTimeoutMs = electionTimeoutMs;
   }
 
-  /** Takes the server's new match index, which may end the round. Returns whether the server has caught up. */
+  /** Records the server's new match index, which may end the round. Returns whether the server has caught up. */
   progress(match: Index, lastIndex: Index, nowMs: number): boolean {
     if (match < this.#target) return false;
     if (match === lastIndex || nowMs - this.#startMs < this.#electionTimeoutMs) return true;

@@ -55,9 +55,9 @@ export class RaftLog {
     return this.#lastIndex + 1 - this.#entries.length;
   }
 
-  /** Returns the term of an entry, or of the one before the first; undefined if it is not known. */
+  /** Returns the term of an entry from `firstIndex - 1` to `lastIndex`; undefined if the term is not known. */
   termAt(index: Index): Term | undefined {
-    // After a start the term before the first entry is known only if a snapshot ends there.
+    // After a restart, the term of the entry before `firstIndex` is known only if a snapshot ends at that entry.
     if (index === this.#firstIndex - 1) return index > 0 && this.#previousTerm === 0 ? undefined : this.#previousTerm;
     if (index < this.#firstIndex || index > this.#lastIndex) return undefined;
     let low = 0;

@@ -31,7 +31,7 @@ import type {
 } from './types.ts';
 import type { Witness } from './witness.ts';
 
-/** Why this node neither follows nor elects a peer whose cluster has none of the members that this node knows. */
+/** Returns the warning about a peer whose cluster has none of the members that this node knows. Such a peer is ignored. */
 const unknownCluster = (peer: RaftPeer, self: ServerId): string =>
   'its cluster has a member with the address of this node, but this node knows none of the other members. If they were all ' +
   'replaced while this node was down, this node must rejoin: stop it, move its directory aside, and start it with ' +
@@ -39,14 +39,14 @@ const unknownCluster = (peer: RaftPeer, self: ServerId): string =>
   `"dqlite-node cluster -s ${peer.address} remove ${self}"`;
 
 /**
- * The messages from which a node learns of a new leader. TimeoutNow is not one: a node obeys only the leader that it
- * follows.
+ * The message kinds from which a node learns of a new leader. TimeoutNow is excluded, because a node accepts it only from the
+ * leader that it already follows.
  */
 const SENT_BY_LEADERS = { appendEntries: true, readProbe: true, installSnapshot: true };
 
 /**
- * Every member keeps this much entry data, so that a new leader can usually update the others without reading its disk.
- * More would cost a page fault or a cache miss for each new entry.
+ * Every member keeps this much recent entry data in memory, so that a new leader can usually update followers without reading its
+ * disk. Keeping more would cost a page fault or a cache miss for each new entry.
  */
 const RECENT_BYTES = 256 * 1024;
 
@@ -100,7 +100,7 @@ export class Raft {
     return this.#core.storedIndex;
   }
 
-  /** The newest configuration in the log, committed or not: that is the one in use (Raft dissertation, section 4.1). */
+  /** The configuration in use: the newest in the log, committed or not (Raft dissertation, section 4.1). */
   get configuration(): Configuration {
     return this.#core.configurations.current;
   }
@@ -128,7 +128,7 @@ export class Raft {
     return this.#core.leader;
   }
 
-  /** Follower: the last entry that its leader had committed, as far as is known. 0 if nothing is known in this term. */
+  /** On a follower, the highest commit index received from the current leader; 0 if none was received in this term. */
   get leaderCommit(): Index {
     return this.#follower.leaderCommit;
   }
@@ -172,7 +172,7 @@ export class Raft {
     return this.#core.role !== 'leader' || this.#leader?.hasPeers === true;
   }
 
-  /** The same object is returned until they may have changed. */
+  /** What all members support. Returns the same object until the members or their features change. */
   get capabilities(): Capabilities {
     return this.#leader?.capabilities ?? NO_CAPABILITIES;
   }
@@ -182,7 +182,7 @@ export class Raft {
     this.#core.isDamaged = isDamaged;
   }
 
-  /** Leader: whether a member that wants to know of each commit does not know of the last one. See `announce`. */
+  /** On a leader, whether a member is still waiting for the announcement of the latest commit. See `announce`. */
   get hasUnannounced(): boolean {
     return this.#leader?.hasUnannounced === true;
   }
@@ -192,7 +192,7 @@ export class Raft {
     return this.#leader?.oldestNeeded;
   }
 
-  /** Leader: whether a lease confirms reads that were executed before the clock was read as `nowMs`. */
+  /** Returns whether this node holds a leader lease at `nowMs`. The lease confirms reads executed before that time. */
   hasLease(nowMs: number): boolean {
     return this.#leader?.confirmation.hasLease(nowMs) === true;
   }
@@ -337,7 +337,7 @@ export class Raft {
         this.#leader?.entriesRead(input.peer, input.firstIndex, input.entries);
         break;
       case 'demoted':
-        // This leader knows its own demotions already.
+        // Ignore a demotion from this node's current term as leader: it was recorded when it was appended.
         if (this.#leader === undefined || input.index < this.#leader.firstIndex) {
           core.demotion = { server: input.server, index: input.index };
         }
@@ -386,7 +386,7 @@ export class Raft {
       this.#becomeFollower(core.term, undefined);
   }
 
-  /** Called after every input until this node has made itself the only voter. A leader keeps its term. */
+  /** Advances the takeover; called after every input until this node is the only voter. A leader keeps its term. */
   #takeOver(): void {
     if (this.#leader === undefined) this.#election.takeOver();
     else this.#leader.takeOver(this.#core.witness.peer!.id);
@@ -427,7 +427,8 @@ export class Raft {
    */
   #isAccepted(from: PeerSender, message: RaftMessage): boolean {
     const core = this.#core;
-    // Every response could extend the lease that the winner of the witness's decision is waiting out.
+    // After winning the witness's decision, this node waits for the peer's lease to expire. Any response could extend
+    // it.
     if (core.witness.hasWon) return false;
     const oddity = messageError(from, message, core.term);
     if (oddity !== undefined) {
@@ -475,7 +476,7 @@ export class Raft {
         return;
       case 'appendEntriesResult':
       case 'readProbeResult':
-        // Only members were asked, so a higher term counts only from a member.
+        // This node sends requests only to members, so it adopts a higher term only from a member's response.
         if (message.term > core.term && core.configurations.names(from.id)) {
           this.#becomeFollower(message.term, undefined);
         }

@@ -1,15 +1,14 @@
 /**
- * Read barriers (Raft dissertation, section 6.4; design rules, "Read probes" and "Leases"): they prove that this node
- * was the leader at some time after a read was executed. All waiting reads share one round, that is one probe to as many
- * voters as a majority needs (`confirmation.ts`). The round confirms them when a majority of the voters has answered its
- * probe or a later one.
+ * Read barriers (Raft dissertation, section 6.4; design rules, "Read probes" and "Leases") prove that this node was the leader at
+ * some time after a read was executed. All waiting reads share one round, which sends a probe to enough voters for a majority
+ * (`confirmation.ts`). The reads are confirmed when a majority has answered that probe or a later one.
  *
- * With the option `leases`, the responses also extend a lease. While it lasts, no majority can have voted for another
- * candidate, so reads need no round. Suppose that a dqlite-node voter with the same election timeout answers a probe
- * that was sent at time S. Then it heard from its leader at S or later. Until S plus one election timeout it refuses to
- * vote, even after a restart, unless the leader itself asked for the election. The lease is a fifth shorter, to allow
- * for clocks that run at different speeds. There are no leases while any voter may be a C node. If the leader's clock
- * stood still while its machine was suspended, the leader trusts a lease that has ended.
+ * With the option `leases`, the responses also extend a lease. While the lease lasts, no majority can have voted for another
+ * candidate, so reads need no round. Suppose that a dqlite-node voter with the same election timeout answers a probe sent at time
+ * S. Then it heard from its leader at S or later, and refuses to vote until S plus one election timeout, even after a restart,
+ * unless the leader itself requested the election. The lease is 20% shorter than the timeout, to allow for clock drift. Leases
+ * are off while any voter may be a C node. If the leader's clock stops while its machine is suspended, the leader wrongly trusts
+ * an expired lease.
  */
 
 import { Queue } from '../../base/lib/queue.ts';
@@ -20,22 +19,22 @@ import type { RequestId, Term } from './types.ts';
 export interface ReadVoter {
   /** The number of the newest probe that the voter answered. */
   readonly ackedProbe: number;
-  /** When that probe was sent; -Infinity if the voter does not count towards the lease. */
+  /** When the probe `ackedProbe` was sent; -Infinity if the voter does not count towards the lease. */
   readonly leaseFromMs: number;
 }
 
 interface Round {
-  /** The number of its probes. */
+  /** The sequence number that this round's probes carry. */
   readonly number: number;
   readonly sentMs: number;
   readonly requests: RequestId[];
 }
 
-/** New reads start no round while this many rounds wait for answers. */
+/** New reads do not start a round while this many rounds are unanswered. */
 const MAX_ROUNDS = 4;
-/** Each heartbeat may start another round, because probes may be lost. This is the limit of all waiting rounds. */
+/** Maximum number of unanswered rounds, including those that heartbeats start in case probes were lost. */
 const MAX_REPEATED_ROUNDS = 16;
-/** The length of a lease, as a part of the election timeout. */
+/** The length of a lease, as a fraction of the election timeout. */
 const LEASE_FRACTION = 0.8;
 /** A probe number consists of the term, modulo `TERMS`, and a counter. All numbers are safe integers. */
 const TERMS = 2 ** 20;
@@ -52,7 +51,7 @@ export class Reads {
   isLeasing: boolean;
 
   constructor(term: Term, isLeasing: boolean) {
-    // A voter may answer a probe of an earlier term late, even one from before a restart. So numbers never repeat.
+    // Include the term so that probe numbers never repeat: a voter may answer a probe from an earlier term or run late.
     this.#lastNumber = (term % TERMS) * PROBES_PER_TERM;
     this.isLeasing = isLeasing;
   }
@@ -80,7 +79,7 @@ export class Reads {
     return this.#rounds.peek();
   }
 
-  /** Starts a round if reads wait and fewer than `MAX_ROUNDS` rounds run. Returns its probe number. */
+  /** Starts a round if reads are waiting and fewer than `MAX_ROUNDS` rounds are unanswered. Returns its probe number. */
   nextRound(nowMs: number): number | undefined {
     if (this.#waiting.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
     return this.startRound(nowMs);
@@ -95,7 +94,7 @@ export class Reads {
     return this.startRound(nowMs);
   }
 
-  /** Starts a round, with or without reads that wait. Returns its probe number. */
+  /** Starts a round even if no reads are waiting. Returns its probe number. */
   startRound(nowMs: number): number {
     const number = ++this.#lastNumber;
     if (this.#rounds.length >= MAX_REPEATED_ROUNDS) {

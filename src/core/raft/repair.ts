@@ -1,6 +1,6 @@
 /**
- * Decides when the leader repairs a member whose databases are damaged (design rules, "Repair"). The leader appends an
- * entry that it withholds from the member, so the member needs a snapshot like any other that is behind.
+ * Decides when the leader repairs a member whose databases are damaged (design rules, "Repair"). The leader appends an entry and
+ * withholds it from the member, which then needs a snapshot like any lagging member.
  */
 
 import type { Core } from './core.ts';
@@ -30,12 +30,12 @@ function canDoWithout(core: Core, members: Members, member: PeerProgress): boole
   return voters.filter(({ id }) => id === core.id || isAvailable(members.get(id))).length >= majorityOf(voters.length);
 }
 
-/** Lets members receive entries again if their repair blocks commits, gets no snapshot, or has failed. */
+/** Cancels each repair that blocks commits, has timed out waiting for a snapshot, or has failed. Replication then resumes. */
 export function abandonStalledRepairs(core: Core, members: Members): void {
   for (const member of members.values()) {
     if (!isInRepair(member)) continue;
     if (member.state === 'snapshot') {
-      // Without the next entry, the member would need the snapshot anyway.
+      // Keep the transfer if the member's next entry is no longer in the log: it would need the snapshot anyway.
       const canResume = member.match + 1 >= core.log.firstIndex && core.log.termAt(member.match) !== undefined;
       if (!canResume || canDoWithout(core, members, member)) continue;
       member.probe(member.match + 1);

@@ -50,7 +50,7 @@ export class LogReplicator {
     if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendHeartbeat(progress);
   }
 
-  /** Sends the commit index to the member if it wants that, and has had no message since this entry was committed. */
+  /** Sends a heartbeat with the commit index if the member wants announcements and does not know that `index` is committed. */
   announce(progress: PeerProgress, index: Index): void {
     if (progress.isMissingCommit(index)) this.#sendHeartbeat(progress);
   }
@@ -74,7 +74,8 @@ export class LogReplicator {
       // While the responses of a C member are ambiguous, send one message at a time.
       if (!progress.mayOverstateMatch(this.#barrierIndex)) progress.pipeline();
       else if (isMore) progress.probe(progress.match + 1);
-      // The member acknowledges more than this response proves. Send again at once, to learn more.
+      // The member reported a higher index than this response can prove. Send the next message immediately to verify
+      // it.
       else if (lastIndex > index) progress.isWaiting = false;
     }
     this.replicate(progress);
@@ -86,7 +87,7 @@ export class LogReplicator {
     switch (progress.state) {
       case 'probe': {
         if (rejected !== progress.next - 1) return;
-        // A late response to an old message, or the member has lost entries. The next heartbeat asks again.
+        // Either this is a late response to an old message, or the member has lost entries. The next heartbeat retries.
         if (rejected <= progress.match) {
           progress.refusedMatches++;
           return;
@@ -108,7 +109,7 @@ export class LogReplicator {
     }
   }
 
-  /** Sends entries or a snapshot to a member that has answered a liveness probe, and so is alive. */
+  /** Resumes replication to a member that has answered a liveness probe. */
   livenessProbeAnswered(progress: PeerProgress): void {
     if (progress.state !== 'probe') return;
     progress.isWaiting = false;
@@ -162,8 +163,8 @@ export class LogReplicator {
   #sendEntries(progress: PeerProgress): boolean {
     const { log, settings } = this.#core;
     const { next } = progress;
-    // A member that has not answered yet counts as C dqlite 1.11.1. If it then needs a snapshot, `#sendSnapshot` only
-    // sends a liveness probe.
+    // A member that has not replied yet is assumed to run C dqlite 1.11.1. If that assumption calls for a snapshot,
+    // `#sendSnapshot` sends only a liveness probe.
     const needsSnapshot = next <= this.#unsafeIndex(progress);
     if (needsSnapshot || log.termAt(next - 1) === undefined || next < log.firstIndex) {
       this.#sendSnapshot(progress);
@@ -215,7 +216,7 @@ export class LogReplicator {
     } else if (progress.isReading) {
       this.#sendLivenessProbe(progress);
     } else {
-      // A new snapshot has replaced the entries that the member was to get next.
+      // The member's next entries were compacted into a new snapshot.
       progress.probe(progress.match + 1);
       this.#sendEntries(progress);
     }
@@ -261,7 +262,7 @@ export class LogReplicator {
     const core = this.#core;
     const { nowMs, settings, snapshot } = core;
     if (!progress.isActive || !progress.isVersionKnown) {
-      // The member may be down, or need no snapshot. Ask first, instead of sending possibly gigabytes.
+      // The member may be down or may not need a snapshot. Probe it first, because a snapshot can be gigabytes.
       progress.probe(progress.resumeIndex);
       this.#sendLivenessProbe(progress);
       return;
@@ -271,7 +272,7 @@ export class LogReplicator {
     if (isMissing || nowMs < progress.nextSnapshotMs) {
       if (isMissing) core.emit({ kind: 'takeSnapshot', index: wanted });
       progress.probe(progress.match + 1);
-      // Every response leads here again, so send at most one probe per heartbeat interval.
+      // Every probe response calls this method again, so send at most one probe per heartbeat interval.
       if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
       else progress.isWaiting = true;
       return;

@@ -1,11 +1,10 @@
 /**
- * Decides what happens to a voter that has lost entries which it had acknowledged. Its disk was replaced by an older
- * copy or by an empty one, so it may have forgotten its term and vote too. The leader ignores its responses, makes it a
- * spare, and makes it a voter again once it has caught up, like any new voter.
+ * Decides what happens to a voter that has lost acknowledged entries. Its disk was replaced by an older or empty copy, so it may
+ * have forgotten its term and vote too. The leader ignores its responses, demotes it to a spare, and promotes it again once it
+ * has caught up, like any new voter.
  *
- * The leader may change in between. So a barrier with the id of the voter follows the change that makes it a spare.
- * From this barrier the next leader knows that it must make this spare a voter again, unlike other spares (design rules,
- * "Lost entries").
+ * The leader may change between the demotion and the promotion. A barrier with the voter's id therefore follows the demotion, and
+ * tells the next leader which spare to promote (design rules, "Lost entries").
  */
 
 import { findServer, voters } from './configuration.ts';
@@ -13,17 +12,17 @@ import type { Configurations } from './membership.ts';
 import type { PeerProgress } from './progress.ts';
 import type { MembershipChange, Index, ServerId } from './types.ts';
 
-/** The configuration in the entry before `index` has made this voter a spare. */
+/** Records that the configuration entry at `index - 1` demoted `server` from voter to spare. */
 export interface Demotion {
   readonly server: ServerId;
   readonly index: Index;
 }
 
-/** "restore" and a zero, followed by the id. C dqlite treats the entry as an ordinary barrier. */
+/** The first 8 bytes of a demotion barrier: "restore" and a NUL. The server id follows. C dqlite sees an ordinary barrier. */
 const MARK = 0x0065726f_74736572n;
 const SIZE = 16;
 
-/** Returns the data of the barrier. */
+/** Returns the data of the barrier that records the demotion of `server`. */
 export function encodeDemotion(server: ServerId): Uint8Array {
   const data = new Uint8Array(SIZE);
   const view = new DataView(data.buffer);
@@ -32,7 +31,7 @@ export function encodeDemotion(server: ServerId): Uint8Array {
   return data;
 }
 
-/** Returns the id in a barrier's data; undefined for other barriers. */
+/** Returns the server id in a demotion barrier; undefined for other barriers. */
 export function decodeDemotion(data: Uint8Array): ServerId | undefined {
   if (data.length !== SIZE) return undefined;
   const view = new DataView(data.buffer, data.byteOffset, SIZE);
@@ -40,8 +39,8 @@ export function decodeDemotion(data: Uint8Array): ServerId | undefined {
 }
 
 /**
- * Returns the next membership change that is needed. `demotion`: the newest one that the leader knows and has not tried
- * to undo yet.
+ * Returns the next demotion or promotion needed to restore a voter, if any. `demotion` is the latest demotion that the leader has
+ * not yet tried to undo.
  */
 export function nextRestoration(
   { current, currentIndex }: Configurations,

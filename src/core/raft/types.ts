@@ -63,21 +63,21 @@ export type MembershipChange =
   | { readonly kind: 'assign'; readonly id: ServerId; readonly role: ServerRole }
   | { readonly kind: 'remove'; readonly id: ServerId };
 
-/** What the witness has decided for a two-voter configuration: this voter continues alone, or neither does. */
+/** The witness's decision for a two-voter configuration: the id of the voter that continues alone, or 'closed' if neither may. */
 export type WitnessDecision = ServerId | 'closed';
 
 /** The host's number for a request. The core repeats it in the response. */
 export type RequestId = number;
 
 export type RaftInput =
-  /** Must be the first input: starts the timers. `isHeld`: an only voter does not lead before `release`. */
+  /** Must be the first input; starts the timers. With `isHeld`, a sole voter does not become leader until `release`. */
   | { readonly kind: 'start'; readonly isHeld?: boolean }
-  /** The host has found no sign that this node's directory is an old copy. */
+  /** Lifts `isHeld`, because the host has found no sign that this node's directory is an old copy. */
   | { readonly kind: 'release' }
   /** Makes this node the only member of a new cluster. Its log must be empty or hold only an installed snapshot. */
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
   /**
-   * Comes every heartbeat interval. Besides `hurry` and `announce` the core has no other timer: timeouts take effect at
+   * Sent every heartbeat interval. Apart from `hurry` and `announce`, this is the core's only timer, so timeouts take effect at
    * the next tick.
    */
   | { readonly kind: 'tick' }
@@ -85,9 +85,7 @@ export type RaftInput =
   | { readonly kind: 'received'; readonly from: PeerSender; readonly message: Exclude<RaftMessage, InstallSnapshot> }
   /** The response to `readMembers`. */
   | { readonly kind: 'membersRead'; readonly from: RaftPeer; readonly servers: readonly RaftPeer[] }
-  /**
-   * The leader's process is down, as the host has found out. Ignored with leases, which rely on the election timeout.
-   */
+  /** The host has detected that the leader's process is down. Ignored with leases, which rely on the election timeout. */
   | { readonly kind: 'leaderGone'; readonly leader: ServerId }
   /** Starts a pre-vote before the election timeout. Ignored if this node knows a leader, or has just granted a vote. */
   | { readonly kind: 'campaign' }
@@ -104,34 +102,34 @@ export type RaftInput =
   | { readonly kind: 'transfer'; readonly request: RequestId; readonly target: ServerId }
   /** Asks for proof that this node still leads, for reads that were already executed. */
   | { readonly kind: 'read'; readonly request: RequestId }
-  /** Comes every `READ_PATIENCE_MS` while a `read` is not answered: the core may ask further voters. */
+  /** Sent every `READ_PATIENCE_MS` while a `read` is unanswered, so that the core can probe more voters. */
   | { readonly kind: 'hurry' }
 
   /**
-   * Binds this node to the two-voter configuration at `index`, on behalf of the leader of `term`. The follower is bound
-   * only while `witness.mayArm` holds on that leader. If `witness.index` is `index` afterwards, the host makes it durable.
+   * Binds this node to the two-voter configuration at `index`, on behalf of the leader of `term`. The follower is bound only
+   * while `witness.mayArm` holds on that leader. If the bind succeeds, `witness.index` equals `index` and the host persists it.
    */
   | { readonly kind: 'bind'; readonly index: Index; readonly term: Term }
   /** Both voters are durably bound to the configuration at `index`. */
   | { readonly kind: 'arm'; readonly index: Index }
-  /** The other of two voters seems to be down. May be wrong, and may be repeated. */
+  /** The other voter of a two-voter cluster seems to be down. This input may be a false alarm and may be repeated. */
   | { readonly kind: 'peerLost' }
-  /** The store shows the configuration at `index` as armed, with this decision or none yet. May come at any time. */
+  /** The witness store shows the configuration at `index` as armed, with its decision, if any. May arrive at any time. */
   | { readonly kind: 'witnessAnswered'; readonly index: Index; readonly decision: WitnessDecision | undefined }
   /** The cluster has a witness, so a configuration may be armed although this node is not bound to it. */
   | { readonly kind: 'witnessUsed' }
-  /** Answers a 'close' on a node that is not bound: the peer is not bound either, or this process appended the entry. */
+  /** Answers a 'close' on an unbound node: the configuration was never armed (the peer is unbound too, or this process appended it). */
   | { readonly kind: 'notArmed' }
-  /** The store did not confirm a 'close'. It may still carry it out. */
+  /** The witness store did not confirm a 'close' request, but may still execute it. */
   | { readonly kind: 'closeFailed' }
   /** Appends the latest configuration again, which gives it a new key in the witness. Answered by `finished`. */
   | { readonly kind: 'renew'; readonly request: RequestId }
 
-  /** Whether clients read this node's local replica. Then it asks its leader to announce each commit at once. */
+  /** Sets whether this node asks its leader to announce each commit immediately. Needed when clients read its local replica. */
   | { readonly kind: 'wantCommits'; readonly isWanted: boolean }
   /**
-   * Comes up to about 1 ms after this entry was committed, while `hasUnannounced`. Followers that want to know of commits,
-   * and got no entries meanwhile, get an empty AppendEntries.
+   * Sent up to about 1 ms after the entry at `index` commits, if `hasUnannounced` is true. The leader sends an empty
+   * AppendEntries to each follower that wants commit announcements and has received no message since.
    */
   | { readonly kind: 'announce'; readonly index: Index }
 
@@ -139,7 +137,7 @@ export type RaftInput =
   | { readonly kind: 'termStored' }
   /** All entries up to this index are durable here. */
   | { readonly kind: 'stored'; readonly index: Index }
-  /** Entries after the last `stored` could not be written. But after a restart the log may have them all the same. */
+  /** Writing the entries after the last `stored` failed. They may nevertheless be in the log after a restart. */
   | { readonly kind: 'storeFailed' }
   /** Writing works again after `storeFailed`. */
   | { readonly kind: 'storeRecovered' }
@@ -167,9 +165,9 @@ export type RaftInput =
   | { readonly kind: 'snapshotNotSent'; readonly peer: ServerId }
   /** The header of an InstallSnapshot has arrived; its data follows. Answered by `receiveSnapshot`, or not at all. */
   | { readonly kind: 'snapshotOffered'; readonly from: PeerSender; readonly message: InstallSnapshot }
-  /** More data of the snapshot has arrived, so the leader is alive. May come at any rate. */
+  /** More snapshot data has arrived, which shows that the leader is alive. May be sent at any rate. */
   | { readonly kind: 'snapshotProgress'; readonly from: RaftPeer }
-  /** This node has all the data in a file. Answered by `installSnapshot` or `discardSnapshot`. */
+  /** The whole snapshot has been received into a file. Answered by `installSnapshot` or `discardSnapshot`. */
   | { readonly kind: 'snapshotReceived'; readonly from: RaftPeer; readonly message: InstallSnapshot }
   /** The connection ended, the data is not a valid snapshot, or it could not be stored. */
   | { readonly kind: 'snapshotNotReceived'; readonly from: RaftPeer; readonly message: InstallSnapshot }

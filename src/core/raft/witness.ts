@@ -31,19 +31,16 @@ interface Core {
 
 export class Witness {
   readonly #core: Core;
-  /** The index of the configuration that this node is bound to; 0 if there is none. The host keeps it on disk. */
+  /** The index of the configuration that this node is bound to; 0 if there is none. The host persists it. */
   index: Index;
   /** Whether the cluster has or had a witness, as far as this node knows. */
   isUsed = false;
-  /** What the store has answered about that configuration. */
+  /** Whether the witness store shows the bound configuration as armed, and the store's decision for it. */
   isArmed = false;
   decision: WitnessDecision | undefined = undefined;
-  /**
-   * Whether this node has had all committed entries at some time since its start. Until then its directory may be an
-   * old copy.
-   */
+  /** Whether this node has held all committed entries at some point since it started. Until then, its directory may be an old copy. */
   isInStep = false;
-  /** Whether this node must not lead as the only voter yet, for the same reason. */
+  /** Whether this node is barred from leading as the only voter, because its directory may be an old copy. */
   isHeld = false;
 
   constructor(core: Core, index: Index) {
@@ -58,7 +55,7 @@ export class Witness {
     return configurations.voters.find(voter => voter.id !== id);
   }
 
-  /** Whether the rules apply to the latest configuration. */
+  /** Whether this node is bound to the latest configuration, so that the witness rules apply to that configuration. */
   get isBound(): boolean {
     return this.index === this.#core.configurations.currentIndex && this.peer !== undefined;
   }
@@ -79,8 +76,8 @@ export class Witness {
   }
 
   /**
-   * Whether this node leads two voters, and has committed the configuration and an entry of its term. A change that an
-   * earlier leader appended without closing can then never be committed.
+   * Whether this node leads a two-voter cluster and has committed both the configuration and an entry of its own term. That
+   * ensures that no unclosed membership change from an earlier leader can still commit.
    */
   get mayArm(): boolean {
     const { role, configurations, log, commitIndex, term } = this.#core;
@@ -98,12 +95,12 @@ export class Witness {
     this.decision = undefined;
   }
 
-  /** Rule 1. */
+  /** Rule 1: asks the host to record the configuration at `index` as armed in the witness store. */
   arm(index: Index): void {
     if (index === this.index && this.isBound && this.mayArm) this.request('arm');
   }
 
-  /** Rule 2. A node that cannot write, or whose data is damaged, leaves the claim to its peer. */
+  /** Rule 2: claims the configuration. A node that cannot write, or whose data is damaged, leaves the claim to its peer. */
   peerLost(): void {
     const { storeFailed, isDamaged } = this.#core;
     if (!this.isBound || this.decision !== undefined || storeFailed || isDamaged) return;
@@ -114,7 +111,7 @@ export class Witness {
     this.#core.emit({ kind: 'witnessRequest', action, index: this.#core.configurations.currentIndex });
   }
 
-  /** Takes a response of the store. Returns whether the decision is new to this node. */
+  /** Records a response from the witness store. Returns whether it carries a decision that this node did not know. */
   answered(index: Index, decision: WitnessDecision | undefined): boolean {
     if (index !== this.index) return false;
     this.isArmed = true;

@@ -5,17 +5,17 @@
 
 import type { CoreLoop } from './core-loop.ts';
 
-/** A busy leader sends further entries within this time, and the commit index with them. */
+/** How long to delay an announcement. A busy leader sends more entries within this time, and they carry the commit index. */
 const ANNOUNCE_MS = 1;
-/** After a shorter pause between a commit and the next entry, the leader expects another entry just as soon. */
+/** If the last gap between a commit and the next entry was shorter than this, the leader counts as busy. */
 const SHORT_PAUSE_MS = 0.5;
 
 export class CommitAnnouncer {
   readonly #loop: CoreLoop;
-  /** Clients that read this node's local replica. */
+  /** The number of clients that read this node's local replica. */
   #readers = 0;
   #isWaiting = false;
-  /** Since when all entries have been committed, or undefined if some are not. */
+  /** The time since which all entries have been committed; undefined while any entry is uncommitted. */
   #idleSinceMs: number | undefined = undefined;
   #lastPauseMs = Infinity;
 
@@ -23,10 +23,7 @@ export class CommitAnnouncer {
     this.#loop = loop;
   }
 
-  /**
-   * Must be called when a client begins to read this node's local replica. The returned function must be called at its
-   * end.
-   */
+  /** Registers a client that reads this node's local replica. Returns a function that unregisters it. */
   addLocalReader(): () => void {
     this.#count(1);
     return () => this.#count(-1);
@@ -55,7 +52,7 @@ export class CommitAnnouncer {
       this.#isWaiting = false;
       if (!this.#loop.isStopped) this.#loop.guardedStep({ kind: 'announce', index });
     };
-    // Deferred, so that the writer gets its response first.
+    // Defer the announcement, so that the client that wrote gets its response first.
     if (isIdle && this.#lastPauseMs >= SHORT_PAUSE_MS) clock.defer(announce);
     else clock.setTimer(ANNOUNCE_MS, announce);
   }

@@ -1,6 +1,4 @@
-/**
- * Applies committed entries in order. After a start it reads them from the disk, otherwise the core has them in memory.
- */
+/** Applies committed entries in order, from the core's in-memory log or, after a restart, from disk. */
 
 import { commandError, isFork, type ObstacleKind } from '../engine/index.ts';
 import { DamagedSlot } from '../pages/index.ts';
@@ -8,17 +6,17 @@ import { decodeDemotion, type AppendEntries, type RaftEntry, type Index } from '
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
 
-/** Entry data read from the disk at once, in bytes. */
+/** Maximum bytes of entry data per disk read. */
 const READ_BYTES = 4 * 1024 * 1024;
 
 export interface ApplierEvents {
-  /** Some versions of dqlite cannot apply the entry at this index. */
+  /** Called after applying an obstacle: an entry that some dqlite versions cannot apply. */
   obstacleApplied(index: Index, obstacle: ObstacleKind): void;
-  /** An entry needs this damaged slot of the page file. Resolves with whether another attempt can do without it. */
+  /** Called when an entry needs a damaged slot of the page file. Resolves with true if a retry can succeed without the slot. */
   unreadable(slot: number): Promise<boolean>;
-  /** No transaction is incomplete any more, as one was before this entry. Further entries may follow at once. */
+  /** Called when an entry completes the last unfinished multi-part transaction. More entries may be applied right after. */
   transactionsComplete(): void;
-  /** All committed entries are applied. */
+  /** Called when all committed entries have been applied. */
   caughtUp(): void;
 }
 
@@ -27,7 +25,7 @@ export class Applier {
   readonly #identity: ClusterIdentity;
   readonly #events: ApplierEvents;
   #lastIndex: Index;
-  /** No entry after this one is a fork. */
+  /** An upper bound on the index of the last fork entry. */
   #lastForkIndex: Index;
   #isApplying = false;
   /** Whether the databases are about to be replaced by a snapshot of another node. */
@@ -58,8 +56,8 @@ export class Applier {
   }
 
   /**
-   * Returns the first entry of a message that this node could not apply, and why. `logBytes`: the size of the entries
-   * that are stored, and may not be applied yet.
+   * Returns the position of the first entry in a message that this node could not apply, and the reason. `logBytes` is the size
+   * of the stored entries that may not be applied yet.
    */
   refusalOf(
     { entries, previousIndex }: AppendEntries,
@@ -78,11 +76,11 @@ export class Applier {
     return undefined;
   }
 
-  /** Returns the size in pages that a database can have without the pages of the unapplied entries. */
+  /** Returns an upper bound on a database's size in pages, not counting pages that unapplied entries add. */
   growingSizeOf(key: string): number {
     const { catalog } = this.#loop.engine;
     if (this.#lastForkIndex <= this.#lastIndex) return catalog.growingSizeOf(key);
-    // An unapplied fork can make it as large as any other.
+    // An unapplied fork could make this database as large as the largest database.
     return catalog.sizes().reduce((most, other) => Math.max(most, catalog.growingSizeOf(other.key)), 0);
   }
 
@@ -146,7 +144,7 @@ export class Applier {
     this.#leadIfReady();
   }
 
-  /** A barrier does nothing to the databases, but may carry a note of dqlite-node. */
+  /** Applies a barrier, which changes no database but may carry the cluster identity or a demotion record. */
   #applyBarrier(index: Index, data: Uint8Array): void {
     this.#identity.committed(data);
     const server = decodeDemotion(data);
@@ -163,7 +161,7 @@ export class Applier {
     engine.startLeading();
   }
 
-  /** Applies nothing more until `resume`. */
+  /** Stops applying entries until `resume` is called. */
   pause(): void {
     this.#isPaused = true;
   }

@@ -1,4 +1,4 @@
-/** Sends members that are behind what the leader has on its disk: old entries, or a snapshot. */
+/** Helps lagging members catch up from the leader's disk, by sending them old entries or a snapshot. */
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Peers } from '../peers/index.ts';

@@ -1,9 +1,9 @@
 /**
- * The identity of this node's cluster: 16 random bytes, which the founder generates. Members send it when they connect,
- * and reject members of another cluster.
+ * The identity of this node's cluster: 16 random bytes, generated at bootstrap. Members send it when they connect, and reject
+ * members of another cluster.
  *
- * A cluster that was bootstrapped by C dqlite has none, so its leader proposes one as a log entry. If several leaders
- * propose one, the first that is committed counts.
+ * A cluster that was bootstrapped by C dqlite has no identity, so its leader proposes one in a log entry. If several leaders do
+ * so, the first committed proposal wins.
  */
 
 import type { Clock, Logger, Random } from '../../base/host/types.ts';
@@ -12,7 +12,7 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { PeerWarnings, type Peers } from '../peers/index.ts';
 import type { RaftPeer, Raft, Term } from '../raft/index.ts';
 
-/** The file of the directory that keeps the identity. */
+/** The file in the data directory that stores the identity. */
 interface IdentityFile {
   note(key: string): string | undefined;
   write(self: RaftPeer, changes: Readonly<Record<string, string>>): Promise<void>;
@@ -52,7 +52,7 @@ export class ClusterIdentity {
   #id: string | undefined;
   /** The term in which this node proposed an identity. */
   #proposedIn: Term = 0;
-  /** False while this leader is asking whether other members already archive under a provisional identity. */
+  /** Returns false while this leader is asking the other members whether they already archive under a provisional id. */
   mayCreate: () => boolean = () => true;
   /** Called when this node learns the identity. */
   changed: () => void = () => {};
@@ -72,13 +72,13 @@ export class ClusterIdentity {
     return this.#id;
   }
 
-  /** The archive's id until the cluster has one. The leader proposes it as the cluster id to keep the same archive. */
+  /** The id that the archive uses until the cluster has an identity. The leader proposes it as the identity, to keep the archive. */
   get provisionalId(): string | undefined {
     const id = this.#file.note(PROVISIONAL_KEY);
     return id !== undefined && /^[\da-f]{32}$/.test(id) ? id : undefined;
   }
 
-  /** Rejects with FileError. */
+  /** Persists the provisional id. Rejects with FileError. */
   keepProvisionalId(id: string): Promise<void> {
     return this.#file.write(this.#self, { [PROVISIONAL_KEY]: id });
   }
@@ -104,8 +104,8 @@ export class ClusterIdentity {
   }
 
   /**
-   * Must be called at every tick while this node knows no identity. A follower takes the identity of its leader. A
-   * leader takes that of another voter. If all voters follow this leader and none has an identity, returns the data of
+   * Tries to learn the cluster identity; call it at every tick until the identity is known. A follower adopts its leader's
+   * identity, and a leader adopts another voter's. If all voters follow this leader and none has an identity, returns the data of
    * a barrier that the leader must propose.
    */
   seek(raft: Raft, peers: Peers, isLeading: boolean, random: Random): Uint8Array | undefined {
@@ -133,7 +133,7 @@ export class ClusterIdentity {
     return encodeClusterEntry(this.provisionalId ?? newClusterId(random));
   }
 
-  /** Returns whether a peer must not connect, and logs why. */
+  /** Returns whether to refuse a peer's connection, and logs the reason if so. */
   isRefused({ id, address }: RaftPeer, cluster: string | undefined): boolean {
     if (id === this.#self.id) {
       const reason =

@@ -1,4 +1,4 @@
-/** The interface of the loop around the consensus core (`replica.ts`) for its helpers. */
+/** The interface that the loop around the consensus core (`replica.ts`) offers to its components. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 import type { Engine } from '../engine/index.ts';
@@ -11,7 +11,7 @@ export interface CoreLoop {
   readonly engine: Engine;
   readonly clock: Clock;
   readonly logger: Logger;
-  /** The node is being stopped: nothing new begins. */
+  /** Whether the node is stopping. No new work may start. */
   readonly isStopped: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
   archiveNeeds(): Index | undefined;
@@ -19,7 +19,7 @@ export interface CoreLoop {
   step(input: RaftInput): void;
   /** Like `step`, but an error stops the node instead of being thrown. */
   guardedStep(input: RaftInput): void;
-  /** Runs a callback of the clock, the disk or the network. An error that it throws ends the node. */
+  /** Runs a timer, disk or network callback. If the callback throws, the node stops. */
   guard(work: () => void): void;
   /** Stops the node because of this error. */
   fail(error: unknown): void;

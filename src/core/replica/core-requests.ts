@@ -9,7 +9,7 @@ import {
 } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
-/** Time that open transactions get to end before another node takes over. */
+/** How long open transactions get to finish before a leadership transfer. */
 const HANDOVER_GRACE_MS = 500;
 
 export type Finished = (error: RaftErrorCode | undefined) => void;
@@ -25,14 +25,14 @@ export class CoreRequests {
   readonly #electionTimeoutMs: number;
   readonly #waiting = new Map<RequestId, Finished>();
   #lastId: RequestId = 0;
-  /** Reads of this turn of the loop that wait for a confirmation of leadership. */
+  /** Reads from this event loop turn that are waiting for a leadership confirmation. */
   #reads: ((leads: boolean) => void)[] = [];
-  /** Reads that the core has not answered. */
+  /** The number of read requests that the core has not answered yet. */
   #unconfirmed = 0;
   #isHurrying = false;
-  /** The last confirmation was for one read: probably there is only one caller. */
+  /** Whether the last confirmation covered a single read, which suggests that there is only one caller. */
   #wasSingleRead = true;
-  /** Began before the read that runs now, which may wait for it. */
+  /** The round that `confirmDuring` started ahead of the currently running read, which may join it. */
   #early: Round | undefined = undefined;
 
   constructor(loop: CoreLoop, electionTimeoutMs: number) {
@@ -65,7 +65,7 @@ export class CoreRequests {
     if (this.#reads.length === 1) this.#loop.clock.defer(() => this.#loop.guard(() => this.#confirmReads()));
   }
 
-  /** A single caller gets its response sooner if the other members are asked before its read runs, not after. */
+  /** Runs `read`. If there seems to be a single caller, starts the confirmation first, so that it overlaps with the read. */
   confirmDuring(read: () => void): void {
     const { raft, clock } = this.#loop;
     const isBusy = this.#reads.length > 0 || this.#unconfirmed > 0 || !this.#wasSingleRead;
@@ -100,7 +100,7 @@ export class CoreRequests {
     this.#hurry();
   }
 
-  /** Lets the core ask further voters while reads wait. Messages that have arrived count before the clock. */
+  /** Sends `hurry` inputs while reads are unconfirmed. Each is deferred so that pending responses are handled first. */
   #hurry(): void {
     if (this.#isHurrying || this.#unconfirmed === 0) return;
     this.#isHurrying = true;
@@ -117,8 +117,8 @@ export class CoreRequests {
   change(change: MembershipChange, finished: Finished): void {
     const { engine, raft } = this.#loop;
     const begin = (done: Finished): void => this.#loop.step({ kind: 'change', request: this.#begin(done), change });
-    // Wait until the log is applied. Only then the leader knows which entries shrink databases, and whether the new
-    // member needs a snapshot because of them (design rules, "Shrinking databases").
+    // Wait until the log is applied. Only then does the leader know which entries shrink databases, and thus whether
+    // the new member needs a snapshot (design rules, "Shrinking databases").
     if (change.kind === 'assign' && change.id !== raft.id) return engine.whenReady(() => begin(finished));
     const takesVote = change.kind === 'remove' || (change.kind === 'assign' && change.role !== 'voter');
     if (takesVote && change.id === raft.id) this.#handOver(begin, finished);
@@ -135,8 +135,8 @@ export class CoreRequests {
   }
 
   /**
-   * Waits until all executed writes are committed, for up to one election timeout, before the leader steps down.
-   * Clients whose writes are not committed by then do not learn whether they will be.
+   * Waits up to one election timeout for all executed writes to commit, then calls `begin`, which ends this leadership. Writes
+   * still uncommitted by then have an unknown outcome for their clients.
    */
   #handOver(begin: (finished: Finished) => void, finished: Finished): void {
     const { engine, raft } = this.#loop;

@@ -5,7 +5,7 @@ import type { Finding } from '../../base/lib/finding.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 const INTERVAL_MS = 2000;
-/** A check that fails or hangs for this long is reported. */
+/** Checks that keep failing or hanging for this long are reported as a finding. */
 const OVERDUE_MS = 8000;
 const NAMED_FILES = 3;
 
@@ -14,10 +14,10 @@ const DETACHED =
 
 export class FileWatch {
   readonly #loop: CoreLoop;
-  /** Never rejects. */
+  /** The check in progress, if any. The promise never rejects. */
   #running: Promise<void> | undefined = undefined;
   #nextMs = -Infinity;
-  /** When the first check began that has not succeeded. */
+  /** The start time of the first check since the last successful check; undefined if there is none. */
   #pendingSinceMs: number | undefined = undefined;
   #error: string | undefined = undefined;
 
@@ -30,7 +30,7 @@ export class FileWatch {
     this.#running = this.#check().finally(() => (this.#running = undefined));
   }
 
-  /** Checks a last time, while the node can still repair the directory. Does not reject. */
+  /** Runs a final check, while the node can still repair the directory. Never rejects. */
   async stop(): Promise<void> {
     await this.#running;
     await this.#check();

@@ -1,6 +1,6 @@
 /**
- * Watches the other members while this node leads: which are gone, and how far the others lag. Logs a change only once
- * it has lasted 5 s, so that a flapping member does not fill the log.
+ * While this node leads, tracks which members are down and how far the rest lag. A state change is logged only after it has
+ * lasted 5 s, so that a flapping member does not fill the log.
  */
 
 import type { Following } from '../../protocol/report.ts';
@@ -25,9 +25,7 @@ interface FollowerRecord {
 
 /** A change is logged once it has lasted this long. */
 const LOG_AFTER_MS = 5000;
-/**
- * When there are more samples, old ones are dropped. The age of an entry then has an error of at most 1 / `PRECISION`.
- */
+/** Above this count the samples are thinned out. An entry's age then has a relative error of at most 1 / `PRECISION`. */
 const MAX_SAMPLES = 2000;
 const PRECISION = 50;
 
@@ -37,16 +35,16 @@ export class Followers {
   /** The last index of the log at different times since this node became leader, the oldest first. */
   #samples: Sample[] = [];
   readonly #seen = new Map<ServerId, FollowerRecord>();
-  /** The core makes a new map each time this node becomes leader. */
+  /** The core's progress map at the last sample. A different map means that a new leadership has begun. */
   #progress: Raft['progress'] = undefined;
 
-  /** `limitMs`: a member is down after this silence, and behind if it lacks an entry that is older than this. */
+  /** A member counts as down after `limitMs` of silence, and as behind if it is missing an entry older than `limitMs`. */
   constructor(logger: Logger, limitMs: number) {
     this.#logger = logger;
     this.#limitMs = limitMs;
   }
 
-  /** Must be called at every tick. */
+  /** Samples the log and updates each member's state. Must be called at every tick. */
   sample({ progress, log: { lastIndex } }: LeaderView, nowMs: number): void {
     if (progress !== this.#progress) {
       this.#progress = progress;
@@ -65,7 +63,7 @@ export class Followers {
     return this.lagMs(member, nowMs) >= this.#limitMs ? 'behind' : 'upToDate';
   }
 
-  /** The age of the oldest entry that a member lacks. */
+  /** Returns the age of the oldest entry that a member is missing. */
   lagMs({ match }: Progress, nowMs: number): number {
     const sample = this.#samples.find(({ lastIndex }) => lastIndex > match);
     return sample === undefined ? 0 : nowMs - sample.ms;
@@ -95,7 +93,7 @@ export class Followers {
   }
 }
 
-/** Drops samples whose neighbours are close together, compared with their age. */
+/** Drops each sample whose neighbors are close together relative to their age. */
 function downsample(samples: readonly Sample[], nowMs: number): Sample[] {
   const kept: Sample[] = [];
   for (const [position, sample] of samples.entries()) {

@@ -1,6 +1,6 @@
 /**
- * `dqlite-node-id`: the id and address of the directory's node, and notes that C dqlite's files have no place for
- * (raft and disk spec section 5.1). The first line is `<id> <address>`, further lines are `<key> <value>`. Lines with
+ * The file `dqlite-node-id` holds the id and address of the directory's node, and settings that do not fit in C dqlite's files
+ * (raft and disk spec section 5.1). The first line is `<id> <address>`; each further line is a note, `<key> <value>`. Lines with
  * unknown keys are kept, because a later version may have written them.
  */
 
@@ -97,7 +97,7 @@ export class IdFile {
     this.#isChanged = true;
   }
 
-  /** Writes what `change` has changed. Rejects with FileError. */
+  /** Writes the file if `change` has left unsaved changes. Rejects with FileError. */
   async save(): Promise<void> {
     if (this.#isChanged) await this.restore();
   }
@@ -120,7 +120,7 @@ export class IdFile {
     return this.#self === undefined ? Promise.resolve() : this.write(this.#self);
   }
 
-  /** After a crash the file has the old or the new text. */
+  /** Replaces the file atomically: after a crash it has either the old or the new text. */
   async #replace(text: string): Promise<void> {
     const files = this.#files;
     const path = files.join(this.#directory, ID_FILE);

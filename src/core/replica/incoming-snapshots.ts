@@ -14,7 +14,7 @@ import {
 } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
-/** The leader retries sooner than this, unless it has made this node a spare, which needs no snapshot. */
+/** How long a failure to store a snapshot is reported. A leader retries sooner, unless it has made this node a spare. */
 const REPORTED_MS = 15 * 60_000;
 
 /** The size of a snapshot without databases. */
@@ -59,7 +59,7 @@ export class IncomingSnapshots {
     return this.#receive(from, message, size);
   }
 
-  /** Explains why this node stays behind, until it has the entries of the failed snapshot. */
+  /** Reports that this node could not store a snapshot, until its log has caught up to that snapshot's index. */
   get findings(): Finding[] {
     if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
     if (this.#loop.clock.monotonicMs() - this.#failure.ms > REPORTED_MS) return [];
@@ -118,7 +118,7 @@ export class IncomingSnapshots {
     };
   }
 
-  /** Returns a complete snapshot, which the caller installs or removes. */
+  /** Hands a fully received snapshot to the caller, which must install or discard it. */
   take({ index, term }: SnapshotKey): ReceivedSnapshot | undefined {
     const position = this.#complete.findIndex(({ snapshot }) => snapshot.index === index && snapshot.term === term);
     return position === -1 ? undefined : this.#complete.splice(position, 1)[0];

@@ -8,7 +8,7 @@ import type { RaftPeer } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 
 const INTERVAL_MS = 1000;
-/** Limits the addresses asked in a second: a peer can claim any address. */
+/** Maximum number of addresses queried per second. The limit is needed because a peer can claim any address. */
 const MAX_ADDRESSES = 100;
 
 export type ReadMembers = (address: string) => Promise<readonly RaftPeer[] | undefined>;

@@ -1,10 +1,10 @@
 /**
- * Notices that the leader's process or machine is down long before the election timeout (design rules, "Dead leaders").
+ * Detects that the leader's process or machine is down, long before the election timeout (design rules, "Dead leaders").
  *
- * A leader that is only busy may be silent for seconds, and should not be replaced. But its operating system accepts
- * connections meanwhile. So when the leader's connection breaks, or the leader has missed two heartbeats, this node
- * connects to its address. If that is refused, or is not answered, the leader is down. Then this node forgets it, which
- * allows a vote for another one, and campaigns after a short random time.
+ * A busy leader may be silent for seconds and should not be replaced, but its operating system still accepts connections. So when
+ * the leader's connection breaks, or the leader misses two heartbeats, this node connects to the leader's address. If the
+ * connection is refused or times out, the leader is down. This node then forgets the leader, so that it can vote for another
+ * candidate, and campaigns after a short random delay.
  */
 
 import type { Random, Timer } from '../../base/host/types.ts';
@@ -25,16 +25,16 @@ export const EXTRA_SILENCE_MS = 100;
  * The leader's address must accept a connection within this time. It is longer than a round trip to another continent.
  */
 export const RESPONSE_MS = 400;
-/** Each check of a busy leader doubles `#silenceMs`. While heartbeats arrive again, it shrinks by this factor. */
+/** `#silenceMs` doubles at each check of a busy leader, and shrinks by this factor while heartbeats arrive. */
 const SILENCE_DECAY = 0.8;
 /**
- * The pause between a broken connection and the check. When a process ends, the system closes its connections first,
- * and the socket that it listens on a moment later.
+ * The delay between a broken connection and the check. When a process exits, the operating system closes its listening socket
+ * slightly later than its connections.
  */
 export const CHECK_DELAY_MS = 10;
 /** The first campaign begins within this time, so that two followers rarely campaign at the same moment. */
 const FIRST_CAMPAIGN_MS = 100;
-/** The second campaign follows after 1 to 2 times this long. The pause doubles before each further one. */
+/** The second campaign follows after 1 to 2 times this delay. The delay doubles for each later campaign. */
 const NEXT_CAMPAIGN_MS = 150;
 
 export class LeaderWatch {
@@ -42,7 +42,7 @@ export class LeaderWatch {
   readonly #options: LeaderWatchOptions;
   /** The leader, once its address has accepted a connection. */
   #leader: RaftPeer | undefined = undefined;
-  /** After this silence of the leader, this node checks whether it is down. */
+  /** How long the leader may be silent before this node checks whether it is down. */
   #silenceMs = 0;
   #timer: Timer | undefined = undefined;
 
@@ -52,20 +52,20 @@ export class LeaderWatch {
   }
 
   /**
-   * This node has started. If a member leads, it hears of it soon. If all members start together, none leads, so none
-   * needs to wait for an election timeout.
+   * Schedules early campaigns after startup. An existing leader makes contact before they begin. If all members start together,
+   * there is no leader, and they need not wait for an election timeout.
    */
   started(): void {
     const { raft, clock } = this.#loop;
     if (raft.leader !== undefined || raft.usesLeases) return;
     const { electionTimeoutMs } = this.#options;
-    // Members that were stopped together grant no votes at first.
+    // A restarted member that may owe a lease grants no votes for one election timeout, so wait that long.
     const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#shortestSilenceMs;
     const endMs = clock.monotonicMs() + 2 * electionTimeoutMs;
     this.#campaign(waitMs + this.#random(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
   }
 
-  /** This node knows another leader, or none. */
+  /** Must be called when the known leader changes, or becomes unknown. */
   leaderChanged(): void {
     const { raft } = this.#loop;
     this.#leader = undefined;
@@ -75,7 +75,7 @@ export class LeaderWatch {
     if (raft.leader.id !== raft.id && !raft.usesLeases) void this.#begin(raft.leader);
   }
 
-  /** A connection to another member broke. */
+  /** Must be called when a connection to another member breaks. */
   unreachable(peer: bigint): void {
     if (this.#leader?.id === peer) this.#after(CHECK_DELAY_MS, () => this.#check());
   }
@@ -86,8 +86,8 @@ export class LeaderWatch {
   }
 
   /**
-   * Watches a leader only if its address accepts a connection now. Behind some proxies and firewalls it never does, so
-   * that a live leader would look dead.
+   * Starts watching a leader, but only if its address accepts a connection now. Behind some proxies and firewalls the address
+   * never does, and a live leader would look dead.
    */
   async #begin(leader: RaftPeer): Promise<void> {
     const isReachable = await this.#options.accepts(leader.address, RESPONSE_MS);
@@ -117,7 +117,7 @@ export class LeaderWatch {
     void this.#options.accepts(leader.address, RESPONSE_MS).then(isThere => {
       if (this.#loop.isStopped || this.#leader !== leader) return;
       if (isThere || raft.leaderHeardMs !== heardMs) {
-        // Ask a busy leader, or one with slow heartbeats, less often.
+        // Back off, so that a busy leader, or a leader with slow heartbeats, is checked less often.
         if (isThere) this.#silenceMs = Math.min(2 * this.#silenceMs, this.#options.electionTimeoutMs);
         this.#after(this.#silenceMs, () => this.#listen());
         return;
@@ -129,10 +129,7 @@ export class LeaderWatch {
     });
   }
 
-  /**
-   * Asks for votes again and again until there is a leader, but only until `endMs`. After that, the core campaigns at
-   * its election timeout.
-   */
+  /** Campaigns repeatedly until there is a leader or `endMs` is reached. After that, only the core's election timeout starts campaigns. */
   #campaign(delayMs: number, nextMs: number, endMs: number): void {
     this.#after(delayMs, () => {
       const { raft, clock } = this.#loop;

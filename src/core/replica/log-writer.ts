@@ -12,11 +12,11 @@ export interface LogWriterEvents {
   /** All entries up to `last` are durable. The next write has begun already. */
   stored(entries: readonly RaftEntry[], last: Index): void;
   truncated(): void;
-  /** The log begins with the snapshot now. */
+  /** Called when the snapshot is installed and the log continues after it. */
   installed(received: ReceivedSnapshot): void;
   /** Entries could not be written. None of them is in the log, and the queue is empty. */
   appendFailed(error: unknown): void;
-  /** An error after which the content of the disk is unknown. */
+  /** Called with an error that leaves the disk in an unknown state. */
   failed(error: unknown): void;
 }
 
@@ -37,12 +37,9 @@ export class LogWriter {
   #queue: Work[] = [];
   #busy: Work['kind'] | undefined = undefined;
   #idle: (() => void) | undefined = undefined;
-  /** Settles when the snapshot that is being taken is written. Until then the log only grows. */
+  /** Settles when the snapshot in progress is written. Until then, truncations and snapshot installs must wait. */
   snapshotTaken: Promise<void> | undefined = undefined;
-  /**
-   * Called before each write. Returns whether this thread may wait for the disk, because no client and no member needs
-   * it meanwhile.
-   */
+  /** Called before each write. Returns whether this thread may block on the disk, because no client or member needs the thread. */
   readonly #mayBlock: () => boolean;
 
   /** Waits before another attempt. Resolves with false if the node is being stopped. */
@@ -68,7 +65,7 @@ export class LogWriter {
     return this.#busy !== undefined;
   }
 
-  /** Whether a snapshot may be taken now, because nothing but appends is being written or waits. */
+  /** Whether a snapshot may be taken now: all running and queued writes are appends. */
   get allowsSnapshot(): boolean {
     return (this.#busy ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
   }
@@ -113,7 +110,7 @@ export class LogWriter {
       () => {
         this.#busy = undefined;
         if (work.kind === 'append') this.#observed?.observer?.logWritten(this.#observed.clock.monotonicMs() - startMs);
-        // Begin the next write before answering clients, so that the disk does not wait for that.
+        // Start the next write before answering clients, to keep the disk busy.
         this.#next();
         this.#done(work);
       },
@@ -135,8 +132,8 @@ export class LogWriter {
   }
 
   /**
-   * Tries again while the disk is full or too many files are open. The removed entries were never committed, and no
-   * client waits for this.
+   * Truncates the log, retrying while the disk is full or too many files are open. The removed entries were never committed, so
+   * no client is waiting.
    */
   async #truncate(firstIndex: Index): Promise<void> {
     let attempt = (): Promise<void> => this.#log.truncate(firstIndex);

@@ -16,15 +16,15 @@ const SWEEP_PAUSE_RATIO = 10;
 /** The file is shrunk if it exceeds this multiple of the data, plus room for the changes of several snapshots. */
 const SPARSE_RATIO = 1.5;
 const SPARE_FLUSHES = 4;
-/** Shrinking moves pages into this multiple of the data's size, up to 256 MiB of them at a time. */
+/** Shrinking targets a file of `TARGET_RATIO` times the data size, and moves up to `MOVED_PAGES` (256 MiB) at a time. */
 const TARGET_RATIO = 1.125;
 const MOVED_PAGES = 65_536;
-/** All pages are verified once in this time. */
+/** The duration of one scrub cycle, which verifies every page once. */
 const SCRUB_MS = 86_400_000;
-/** The most tables that one tick verifies, for example after the clock has jumped. */
+/** Maximum number of page tables that one tick verifies, for example after the clock has jumped. */
 const SCRUB_TABLES = 8;
 const FAILURE_PAUSE_MS = 10_000;
-/** The minimum interval between checks whether a damaged slot is readable again. */
+/** The minimum interval between attempts to reread a damaged slot. */
 const RECHECK_MS = 10_000;
 /** The minimum time between handovers because of damage, in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
@@ -44,9 +44,9 @@ const DETACHED = 'the node writes whole snapshots instead of root files. Restart
 type Table = readonly [version: StoredVersion, number: number];
 
 export interface PageMaintenanceEvents {
-  /** Both root files on disk should be replaced, so that their slots become free. */
+  /** Requests snapshots that replace both root files on disk, so that the slots they refer to become free. */
   snapshotsWanted(): void;
-  /** Another voter should lead. */
+  /** Requests a leadership transfer to another voter. */
   handoverWanted(): void;
 }
 
@@ -56,11 +56,11 @@ export class PageMaintenance {
   readonly #events: PageMaintenanceEvents;
   /** The running task. Never rejects. */
   #running: Promise<void> | undefined = undefined;
-  /** Why this node's pages cannot be trusted. */
+  /** A description of the page file's damage; undefined while the file is intact. */
   damage: string | undefined = undefined;
   /** How often a snapshot from another node has replaced the databases. */
   #replacements = 0;
-  /** The slot that failed its last verification; undefined if a read error did not name one. */
+  /** The slot that failed its last verification; undefined if the read error did not identify a slot. */
   #damagedSlot: number | undefined = undefined;
   #nextRecheckMs = 0;
   #isDetachmentLogged = false;
@@ -73,7 +73,7 @@ export class PageMaintenance {
   #mayRelocate = false;
   /** The sizes of the file and the data when snapshots were last requested. */
   #requestedFor = '';
-  /** The table that the scrub verifies next, counted over all databases. */
+  /** The position of the next page table to scrub, in the list of all databases' tables. */
   #scrubbed: number | undefined = undefined;
   #listed: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
     tables: [],
@@ -104,8 +104,8 @@ export class PageMaintenance {
   }
 
   /**
-   * Resolves when no task runs. A damaged page can be the reason for the stop. It must be recorded now, or the node would
-   * stop at the same entry after each start. Does not reject.
+   * Waits for the running task and verifies any suspect page. If a damaged page caused the stop, it must be recorded now, or the
+   * node would stop at the same entry after every restart. Never rejects.
    */
   async stop(hasFailed: boolean): Promise<void> {
     await this.#running;
@@ -138,7 +138,7 @@ export class PageMaintenance {
     return this.#pages.markTableLost(slot, this.#versions);
   }
 
-  /** The versions that the node continues with. Damage in older ones disappears by itself. */
+  /** The database versions still in use. Damage in older versions can be ignored, because they will be discarded. */
   get #versions(): StoredVersion[] {
     const { engine, log } = this.#loop;
     return [
@@ -170,7 +170,7 @@ export class PageMaintenance {
   async #work(): Promise<void> {
     const { slots } = this.#pages.file;
     await this.#isAtPath();
-    // Large transactions write without syncing. Left to the next snapshot, that would be one long sync.
+    // Large transactions write without syncing. Sync now, so that the next snapshot does not need one long sync.
     if (slots.takenCount !== this.#syncedCount) {
       this.#syncedCount = slots.takenCount;
       await this.#pages.sync();
@@ -182,7 +182,7 @@ export class PageMaintenance {
     await (this.damage === undefined ? this.#scrub() : this.#recheck());
   }
 
-  /** Ends the damage if its page is intact again or unused, and then all other pages are intact too. */
+  /** Clears `damage` if the damaged page is intact again or unused, and all other pages pass verification too. */
   async #recheck(): Promise<void> {
     const { clock } = this.#loop;
     const startMs = clock.monotonicMs();
@@ -264,7 +264,7 @@ export class PageMaintenance {
     return this.#listed.tables;
   }
 
-  /** A read error counts as damage only if it repeats, and if the data has not been replaced since `replacements`. */
+  /** Runs `check`, and records damage if it fails twice, unless a snapshot has replaced the data since `replacements` was read. */
   async #verify(check: () => Promise<void>, replacements: number = this.#replacements): Promise<void> {
     try {
       await check().catch(check);
@@ -287,7 +287,7 @@ export class PageMaintenance {
     logger.error({ error: reason, hint }, 'the page file is damaged');
   }
 
-  /** Whether the other voters have no majority. They could not remove this node, so it must be able to start. */
+  /** Whether the other voters lack a majority without this node. They could not remove it, so it must remain able to start. */
   get #isIndispensable(): boolean {
     const { raft } = this.#loop;
     const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');
@@ -302,7 +302,7 @@ export class PageMaintenance {
   }
 }
 
-/** Lists each table once, although forks share tables. */
+/** Returns the page tables of these versions. A table that several forks share is listed once. */
 function tablesOf(versions: readonly StoredVersion[]): Table[] {
   const bySlot = new Map<number, Table>();
   for (const stored of versions) {

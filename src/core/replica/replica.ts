@@ -57,27 +57,27 @@ export interface ReplicaOptions extends SnapshotOptions {
   readonly logger: Logger;
   readonly heartbeatMs: number;
   readonly electionTimeoutMs: number;
-  /** Makes the connections to the other members. They call `received` and the methods after it. */
+  /** Creates the connections to the other members, which call back into `received` and the related methods. */
   readonly peers: (replica: Replica) => Peers;
   readonly identity: ClusterIdentity;
   readonly witness: WitnessOptions;
   /** Watches the other members while this node leads. */
   readonly followers: Followers;
-  /** For the identity of a cluster that has none. */
+  /** Used to generate an identity for a cluster that has none. */
   readonly random: Random;
   /** See `Host.accepts`. */
   readonly accepts: Host['accepts'];
   /** Resolves with the members of a server's cluster, as that server knows them. Never rejects. */
   readonly readMembers: ReadMembers;
-  /** Whether nothing else runs on this thread. */
+  /** Whether this node has its thread to itself. */
   readonly dedicatedThread: boolean;
   /**
-   * Whether this node belongs to no cluster yet. It answers no member until `admitted`: its address, and possibly its
-   * id, may still be those of a voter that has lost its data. A leader that counted its responses could commit entries,
-   * and confirm reads, without a majority.
+   * Whether this node belongs to no cluster yet. A new node answers no member until it is admitted, because its address, and
+   * possibly its id, may still belong to a voter that lost its data. A leader that counted its responses could commit entries and
+   * confirm reads without a real majority.
    */
   readonly isNew: boolean;
-  /** Hands all messages to the network at once, because other members wait for them. */
+  /** Writes all buffered messages to the network immediately, because other members are waiting for them. */
   readonly flush: () => void;
   readonly onEvent: (event: ReplicaEvent) => void;
   /** Called with an error after which the node must stop. */
@@ -110,7 +110,7 @@ export class Replica implements Replicator, CoreLoop {
   /** Outputs of the core that are not carried out yet. Each one is carried out completely before the next. */
   readonly #outputs = new Queue<RaftOutput>();
   #isExecuting = false;
-  /** What the engine was last configured with. */
+  /** The capabilities that were last passed to the engine. */
   #capabilities: Raft['capabilities'] | undefined = undefined;
   readonly #requests: CoreRequests;
   readonly #announcements: CommitAnnouncer = new CommitAnnouncer(this);
@@ -119,7 +119,7 @@ export class Replica implements Replicator, CoreLoop {
   readonly #warnings: PeerWarnings;
   readonly #leaderWatch: LeaderWatch;
   #isStopped = false;
-  /** Whether an error has occurred after which the databases may be wrong. Then no snapshot is taken of them. */
+  /** Whether an error may have left the databases inconsistent. If so, no snapshot is taken of them. */
   #hasFailed = false;
   #isNew: boolean;
   /** Returns the first entry that the log must keep for the archive of the cluster. */
@@ -213,12 +213,12 @@ export class Replica implements Replicator, CoreLoop {
     this.#snapshots.want(index);
   }
 
-  /** What is wrong with this node's page file, and what to do about it. */
+  /** A description of the damage to this node's page file, with the remedy; undefined if there is no damage. */
   get pageDamage(): string | undefined {
     return this.#pageMaintenance?.damage;
   }
 
-  /** What is wrong with the data directory. */
+  /** The current problems with the data directory, for health reports. */
   get storageFindings(): Finding[] {
     return [...this.#fileWatch.findings, ...this.#incoming.findings];
   }
@@ -247,14 +247,14 @@ export class Replica implements Replicator, CoreLoop {
     this.step({ kind: 'found' });
   }
 
-  /** Like `found`, but starts from a snapshot with term 1 and this node as sole member. A failure stops the node. */
+  /** Bootstraps a cluster from a snapshot that has term 1 and this node as its only member. A failure stops the node. */
   bootstrapWith(staged: ReceivedSnapshot): void {
     this.#applier.pause();
     this.#writer.install(staged);
   }
 
   #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
-    // A new node accepts no snapshot from others, so this one came from `bootstrapWith`.
+    // A new node accepts no snapshot from its peers, so this snapshot came from `bootstrapWith`.
     if (this.#isNew) {
       this.admitted();
       return this.step({ kind: 'found', snapshot });
@@ -300,7 +300,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#requests.renew(finished);
   }
 
-  /** Makes another voter the leader: `target`, or with 0 one that the core chooses. */
+  /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
   transfer(target: ServerId, finished: Finished): void {
     this.#requests.transfer(target, finished);
   }
@@ -359,8 +359,8 @@ export class Replica implements Replicator, CoreLoop {
   // --- Ending ---------------------------------------------------------------------------------------------------
 
   /**
-   * Ends the loop. Resolves when all proposals are written. First takes a snapshot if other versions of dqlite could not
-   * use the log as it is.
+   * Stops the loop, and resolves when all proposals are written. Takes a final snapshot if other dqlite versions could not use
+   * the log as it is.
    */
   async stop(): Promise<void> {
     if (!this.#hasFailed) await this.#snapshots.transactionsComplete();
@@ -421,9 +421,9 @@ export class Replica implements Replicator, CoreLoop {
       this.guard(() => this.witness.tick());
       this.#tick();
     };
-    // Node.js runs timers before it reads sockets. Let it read them first, so that messages that have arrived count
-    // before the tick (design rules, "Late ticks"). The timer keeps the process alive: the only voter of a cluster does
-    // not listen before it leads.
+    // Node.js runs timers before it polls sockets. Defer the tick, so that messages that have already arrived are
+    // handled first (design rules, "Late ticks"). The timer also keeps the process alive, because a sole voter does not
+    // listen until it leads.
     this.#ticker = clock.setTimer(heartbeatMs, () => clock.defer(() => clock.defer(tick)), true);
   }
 
@@ -442,7 +442,7 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   step(input: RaftInput): void {
-    // While the node stops, clients still get the responses of proposals that are being written.
+    // While the node stops, still handle `stored`, so that clients get responses to proposals that are being written.
     if (this.#isStopped && input.kind !== 'stored') return;
     for (const output of this.raft.step(input, this.clock.monotonicMs())) this.#outputs.push(output);
     if (this.raft.capabilities !== this.#capabilities) this.#useCapabilities();
@@ -525,7 +525,7 @@ export class Replica implements Replicator, CoreLoop {
       }
       case 'roleChanged':
         logger.info({ role: output.role, term: output.term }, 'role changed');
-        // The only voter wins as soon as its vote is durable: requests can wait for that.
+        // A sole voter wins as soon as its vote is durable, so requests can wait instead of failing.
         if (output.role === 'leader' || (output.role === 'candidate' && this.raft.isOnlyVoter)) {
           this.engine.electionWon();
         } else {
@@ -541,7 +541,7 @@ export class Replica implements Replicator, CoreLoop {
       case 'configurationChanged': {
         const { servers } = output.configuration;
         const members = servers.map(({ id, address, role }) => `${id} ${address} ${role}`);
-        // While a new member reads the log, it meets the configurations from before it joined. They are history.
+        // A new member replays configurations from before it joined. Log those at debug level only.
         const isHistory = !servers.some(({ id }) => id === this.raft.id);
         logger[isHistory ? 'debug' : 'info']({ servers: members }, 'configuration changed');
         this.#peers.keepOnly(servers);
@@ -574,7 +574,8 @@ export class Replica implements Replicator, CoreLoop {
 
   #stored(entries: readonly RaftEntry[], last: Index): void {
     this.#snapshots.entriesStored(entries);
-    // While another write runs, that may be the engine's append, and what is stored now only a barrier of the core.
+    // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append
+    // to follow.
     if (!this.#isStopped && !this.#writer.isBusy) this.engine.appendStored();
     this.step({ kind: 'stored', index: last });
   }

@@ -12,8 +12,8 @@ import type { LogWriter } from './log-writer.ts';
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
 const LOG_BYTES = 64 * 1024 * 1024;
 /**
- * The bytes of log that stay before a snapshot, as a multiple of `LOG_BYTES`. With them the log usually reaches back to
- * the previous snapshot. For a member that is behind, the same multiple of the databases' size may stay.
+ * How much log is retained before a snapshot, as a multiple of `LOG_BYTES`. That usually reaches back to the previous snapshot.
+ * For a lagging member, up to the same multiple of the databases' size is retained.
  */
 const RETAINED_RATIO = 1.25;
 /** A node with a page file takes a snapshot when it stops, if its next start would otherwise replay this much log. */
@@ -23,14 +23,14 @@ const STOP_LOG_BYTES = 4 * 1024 * 1024;
  * `OBSTACLE_PAUSE_MS`, or `OBSTACLE_PAUSE_RATIO` times as long as the snapshot took, whichever is longer.
  */
 const OBSTACLE_PAUSE_MS = 10_000;
-/** Time before the next attempt after a failed one. */
+/** The delay before a failed snapshot is retried. */
 const FAILURE_PAUSE_MS = 10_000;
 const OBSTACLE_PAUSE_RATIO = 20;
 
-/** The pause between removals of entries that waited for the archive. */
+/** The minimum interval between removals of entries that were retained only for the archive. */
 const RELEASE_PAUSE_MS = 1000;
 
-/** How long a node that is being stopped waits for the rest of a large transaction. */
+/** How long a stopping node waits for the remaining parts of a large transaction. */
 const PARTS_MS = 2000;
 const POLL_MS = 10;
 const UNARCHIVED =
@@ -47,7 +47,7 @@ const CONVERTED =
 export interface SnapshotOptions {
   /** Take a snapshot after this many entries. With 0, only the size of the log matters. */
   readonly snapshotThreshold: number;
-  /** Entries that stay on disk before a snapshot. */
+  /** The number of entries to retain on disk before a snapshot. */
   readonly snapshotTrailing: number;
 }
 
@@ -56,18 +56,18 @@ export class Snapshots {
   readonly #applier: Applier;
   readonly #writer: LogWriter;
   readonly #options: SnapshotOptions;
-  /** The index of the last snapshot, and of the one that this process began with. */
+  /** The index of the latest snapshot, and the index of the snapshot that this process started from. */
   #lastIndex: Index;
   readonly #startIndex: Index;
-  /** A member needs a snapshot of at least this index. */
+  /** The lowest snapshot index that satisfies a member's request for a snapshot. */
   #wantedIndex: Index = 0;
   #logBytes: number;
   /**
-   * The last applied entry that some versions of dqlite cannot apply. They must not find it in the log (design rules,
-   * "Shrinking databases" and "Large transactions").
+   * The index of the last applied obstacle: an entry that some dqlite versions cannot apply, and so must not find in the log
+   * (design rules, "Shrinking databases" and "Large transactions").
    */
   #obstacleIndex: Index = 0;
-  /** No snapshot is taken because of that entry before this time. */
+  /** The earliest time at which an obstacle may trigger another snapshot. */
   #obstaclePausedUntilMs = 0;
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
@@ -84,7 +84,7 @@ export class Snapshots {
     this.#lastIndex = applier.lastIndex;
     this.#startIndex = applier.lastIndex;
     this.#logBytes = loop.log.bytesAfter(applier.lastIndex);
-    // Until a large whole snapshot is replaced by a root file, each start has to convert it again.
+    // Replace a large full snapshot with a root file soon. Until then, every start has to convert it again.
     if (this.#isPaged && loop.log.storedDatabases === undefined) this.replaceAll();
   }
 
@@ -116,8 +116,8 @@ export class Snapshots {
   }
 
   /**
-   * Whether the log has excess entries that the archive has stopped needing. Their removal cannot wait for the next
-   * snapshot: that takes new writes, which fail if these entries have filled the disk.
+   * Whether the log has excess entries that the archive no longer needs. They must be removed without waiting for the next
+   * snapshot, which only new writes trigger: those writes fail if the excess entries have filled the disk.
    */
   get #isReleaseDue(): boolean {
     const { clock, log } = this.#loop;
@@ -176,10 +176,7 @@ export class Snapshots {
     return needed.length === 0 ? undefined : Math.min(...needed);
   }
 
-  /**
-   * Whether the last attempt failed a short time ago. Without this pause, each write would begin and log another
-   * attempt.
-   */
+  /** Whether a snapshot failed recently. Without this pause, every write would trigger and log another attempt. */
   get #isPaused(): boolean {
     return this.#pausedUntilMs > 0 && this.#loop.clock.monotonicMs() < this.#pausedUntilMs;
   }
@@ -235,12 +232,12 @@ export class Snapshots {
     this.#obstacleIndex = index;
   }
 
-  /** Whether the log on disk has such an entry. */
+  /** Whether the log on disk still contains an obstacle. */
   get hasObstacle(): boolean {
     return this.#loop.log.firstIndex <= this.#obstacleIndex;
   }
 
-  /** Whether it is time for a snapshot because of that entry. */
+  /** Whether it is time to take a snapshot in order to remove the obstacle. */
   get #isObstacleDue(): boolean {
     if (!this.hasObstacle || this.#loop.clock.monotonicMs() < this.#obstaclePausedUntilMs) return false;
     return this.#lastIndex < this.#obstacleIndex || !this.#isObstacleNeeded;
@@ -251,7 +248,7 @@ export class Snapshots {
     this.#obstaclePausedUntilMs = nowMs + Math.max(OBSTACLE_PAUSE_MS, OBSTACLE_PAUSE_RATIO * (nowMs - startMs));
   }
 
-  /** Removes the entries before the last snapshot that are not needed, such as that entry. Does not reject. */
+  /** Removes unneeded entries, including obstacles, from before the last snapshot. Never rejects. */
   async #removeEntries(): Promise<void> {
     const { clock, log, logger } = this.#loop;
     const startMs = clock.monotonicMs();
@@ -270,8 +267,8 @@ export class Snapshots {
   }
 
   /**
-   * Whether a member or the archive may still need that entry, as far as this node knows. When the node stops, only
-   * the archive counts, because a member can catch up from a snapshot.
+   * Whether a member or the archive may still need the obstacle entry. While the node stops, only the archive counts, because a
+   * member can catch up from a snapshot.
    */
   get #isObstacleNeeded(): boolean {
     if ((this.#loop.archiveNeeds() ?? Infinity) <= this.#obstacleIndex) return true;
@@ -279,10 +276,7 @@ export class Snapshots {
     return !this.#loop.isStopped && members.some(({ match }) => match < this.#obstacleIndex);
   }
 
-  /**
-   * Waits until the rest of a large transaction is applied, but no longer than `PARTS_MS`. Without it no snapshot can be
-   * taken.
-   */
+  /** Waits a limited time for the remaining parts of a large transaction, because no snapshot can be taken until they are applied. */
   async transactionsComplete(): Promise<void> {
     const { clock, engine } = this.#loop;
     const endMs = clock.monotonicMs() + PARTS_MS;
@@ -302,7 +296,8 @@ export class Snapshots {
   async #removeObstacles(): Promise<void> {
     const { engine, log, logger, raft } = this.#loop;
     try {
-      // A killed process or an older version may have left such an entry, which this process has not applied.
+      // A killed process or an older version may have left an obstacle in the part of the log that this process did not
+      // apply.
       if (!this.hasObstacle) this.#obstacleIndex = await findObstacle(log, log.firstIndex, this.#startIndex);
     } catch (error) {
       logger.warn(
@@ -323,7 +318,7 @@ export class Snapshots {
 
   // --- From another member --------------------------------------------------------------------------------------
 
-  /** Replaces the databases by the content of a received snapshot, with which the log now begins. */
+  /** Replaces the databases with the content of a received snapshot, which is already installed in the log. */
   restore({ snapshot: { index } }: ReceivedSnapshot, loaded: () => void): void {
     const { engine, log } = this.#loop;
     this.#applier.whenPaused(() => {

@@ -1,9 +1,9 @@
 /**
- * Detects that this process gets too little CPU time to lead. A leader that runs for some milliseconds in every
- * election timeout still sends heartbeats, so no follower replaces it. But it answers almost no client.
+ * Detects that this process gets too little CPU time to lead. A leader that runs for only a few milliseconds per election timeout
+ * still sends heartbeats, so no follower replaces it, but it serves almost no clients.
  */
 
-/** The shortest window: a busy machine may pause for longer than a short election timeout. */
+/** The minimum measurement window. A busy machine may pause for longer than a short election timeout. */
 const MIN_WINDOW_MS = 10_000;
 const WINDOW_PER_ELECTION_TIMEOUT = 4;
 
@@ -20,8 +20,8 @@ export class StarvationDetector {
   }
 
   /**
-   * Records the delay of a tick. Returns true at the end of a window if late ticks took more than half of it. Of each
-   * pause at most one election timeout counts, so a single long pause does not count as starvation.
+   * Records the delay of a tick. Returns true at the end of a window if late ticks took more than half of it. Each pause counts
+   * as at most one election timeout, so a single long pause is not starvation.
    */
   ticked(nowMs: number, lateMs: number): boolean {
     if (lateMs > this.#electionTimeoutMs / 2) this.#lostMs += Math.min(lateMs, this.#electionTimeoutMs);

@@ -60,10 +60,7 @@ export class WriteRecovery {
     this.#loop.guardedStep({ kind: 'termStored' });
   }
 
-  /**
-   * Whether this node is the only voter and has not led yet. `Node.start` still waits for that, and rejects with the
-   * error.
-   */
+  /** Whether this node is the only voter and has not led yet. `Node.start` is then still pending, and rejects with a write error. */
   get #cannotStart(): boolean {
     return !this.#applier.hasLed && this.#loop.raft.isOnlyVoter;
   }
@@ -76,10 +73,7 @@ export class WriteRecovery {
 
   // --- Entries --------------------------------------------------------------------------------------------------
 
-  /**
-   * Handles entries that could not be written, none of which is in the log. Rejects writes, and answers the clients
-   * that wait.
-   */
+  /** Handles a failed append, none of whose entries is in the log. Rejects new writes and answers the waiting clients. */
   appendFailed(error: unknown): void {
     const { engine, log, logger, raft } = this.#loop;
     // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be
@@ -101,7 +95,7 @@ export class WriteRecovery {
       this.#retryLater();
       return;
     }
-    // After a failed sync the content of the disk is unknown, and another sync proves nothing.
+    // After a failed sync the content of the disk is unknown, and a successful retry would not prove durability.
     logger.fatal({ error: messageOf(error) }, 'the log cannot be written: restart this node once the disk is well');
     if (isAlone) engine.writeFailed(outcomeUnknown);
     this.#loop.step({ kind: 'storeFailed' });
@@ -132,7 +126,7 @@ export class WriteRecovery {
     this.#retryTimer?.cancel();
   }
 
-  /** Resolves when nothing is being written here. */
+  /** Resolves when no term write or recovery attempt is in progress. */
   async idle(): Promise<void> {
     await this.#termStored;
     await this.#recovery;

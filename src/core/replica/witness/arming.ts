@@ -1,4 +1,4 @@
-/** The leader's work that keeps a two-voter configuration armed: proving the store, binding both voters, and renewing. */
+/** Keeps a two-voter configuration armed while this node leads: verifies the store, binds both voters, and renews the key. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, RaftPeer, Term } from '../../raft/index.ts';
@@ -13,7 +13,7 @@ export class Arming {
   readonly #task: BackgroundTask;
   /** Settles when the current attempt has ended. */
   #running: Promise<unknown> = Promise.resolve();
-  /** The index of the latest configuration, if this process has appended it. */
+  /** The index of the latest configuration, if this process appended it as leader. */
   #appendedIndex: Index | undefined = undefined;
   /** The key of the configuration that this node was last bound to. */
   lastKey: WitnessKey | undefined;
@@ -47,8 +47,8 @@ export class Arming {
   }
 
   /**
-   * Answers the core's request to close a configuration that this node is not bound to. The binding may have been lost
-   * with an old copy of the directory, so the peer must confirm that it has none either.
+   * Answers the core's request to close a configuration that this node is not bound to. Restoring an old copy of the directory
+   * may have lost the binding, so the peer must confirm that it is unbound too.
    */
   async closeWithoutBinding(): Promise<void> {
     const { node } = this.#context;
@@ -71,7 +71,7 @@ export class Arming {
     return running;
   }
 
-  /** Proves that the store works for this node and these members, and that all see the same one. Resolves with its id. */
+  /** Verifies that this node and `members` can use the store and all see the same store. Resolves with the store id. */
   async verifyStore(location: string, members: readonly RaftPeer[]): Promise<string> {
     const [store, { random }] = [this.#context.storeAt(location), this.#context.options];
     const storeId = await store.establishId(random);
@@ -107,7 +107,7 @@ export class Arming {
     return key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed';
   }
 
-  /** Whether exactly one of the two voters is bound. That is repaired at once, whether or not the store works. */
+  /** Whether exactly one of the two voters is bound. This state is repaired immediately, even if the store is down. */
   get #isHalfBound(): boolean {
     const { witness, configurationIndex } = this.#context.node.raft;
     const answer = this.#exchange.answerOf(witness.peer!.id);
@@ -122,14 +122,14 @@ export class Arming {
     if (setting?.location === undefined || answer === 'unsupported') return this.#renew();
     if (this.#isHalfBound) await this.#renew();
     const { location, version } = setting;
-    // The old key stays until a new one is known to work: the peer may still be able to use it.
+    // Keep the old key until the new store is verified, because the peer may still be able to use the old key.
     const storeId = await this.verifyStore(location, [peer]);
     if (this.key !== undefined && !this.#isNeeded) return;
     if (this.key !== undefined) await this.#renew();
     if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw changed();
     const { term, configurationIndex: index, configuration } = raft;
     const binding = { index, version, storeId, voters: voterIds(configuration), location };
-    // The follower comes first. If it is lost meanwhile, this node is not bound, and can demote it without the store.
+    // Bind the follower first. If it fails in between, this node is still unbound and can demote it without the store.
     await this.#exchange.send(peer, { kind: 'bind', term, binding: encodeBinding(binding) });
     const key = await this.bind(binding, term);
     node.step({ kind: 'arm', index });
@@ -139,11 +139,11 @@ export class Arming {
     node.logger.info({ location, peer: peer.address }, 'the witness is armed');
   }
 
-  /** Replaces the configuration by an identical one. That works even if the old key cannot be closed. */
+  /** Appends an identical configuration to get a new key. This works even if the old key cannot be closed. */
   async #renew(): Promise<void> {
     const { node } = this.#context;
     const { key } = this;
-    // The new entry cannot commit without the peer. If that is down, a takeover or demotion must come first.
+    // The new entry cannot commit without the peer. If the peer is down, a takeover or demotion must come first.
     const confirm = async (): Promise<void> => {
       if (!(await this.#context.leads()) || !node.raft.witness.mayArm || this.key !== key) throw changed();
     };

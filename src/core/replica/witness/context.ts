@@ -1,4 +1,4 @@
-/** What the parts of the witness's driver share: the node, its setting, its stores, and a way to run background work. */
+/** State shared by the parts of the witness driver: the node, its witness setting, its stores, and background tasks. */
 
 import { FileError, sleep, type Clock } from '../../../base/host/index.ts';
 import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
@@ -15,7 +15,7 @@ export interface WitnessOptions {
   readonly open: OpenStore;
   /** Sends WITNESSSYNC. Resolves with the response, 'unsupported', or undefined if there is none. Never rejects. */
   readonly ask: (address: string, json: string) => Promise<string | undefined>;
-  /** The location in the node's options. */
+  /** The witness location from the node's options, if any. */
   readonly option: string | undefined;
   /** Whether this node, as the leader, makes a second member a voter. */
   readonly promotes: boolean;
@@ -30,11 +30,11 @@ export interface WitnessedNode extends CoreLoop {
   confirmLeadership(confirmed: (leads: boolean) => void): void;
 }
 
-/** The interval of routine checks. It is above a minute, so that no minute has two of them. */
+/** The interval between routine checks. It exceeds a minute, so that there is at most one check in any minute. */
 export const CHECK_MS = 61_000;
-/** For work that needs the store. */
+/** The retry backoff for tasks that use the witness store. */
 export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
-/** The stores of the setting, of the binding, and of a location that is being tried. */
+/** Maximum number of open stores: one each for the setting, the binding, and a location that is being tested. */
 const OPEN_STORES = 3;
 const IDENTITY_TICKS = 6;
 
@@ -42,7 +42,7 @@ export class WitnessContext {
   readonly node: WitnessedNode;
   readonly options: WitnessOptions & LeaderWatchOptions;
   setting: Setting | undefined;
-  /** By location, the least recently used first. */
+  /** The open stores by location, least recently used first. */
   readonly #stores = new Map<string, WitnessStore>();
 
   constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
@@ -61,7 +61,7 @@ export class WitnessContext {
     return configuration.servers.filter(server => server.id !== id);
   }
 
-  /** A node that its own configuration does not name is still receiving the log, and accepts every sender. */
+  /** Returns whether `sender` may be a member. A node missing from its own configuration is still catching up, and accepts all. */
   mayBeMember(sender: string): boolean {
     const { configuration, leader, id } = this.node.raft;
     const ids = configuration.servers.map(server => server.id);
@@ -76,7 +76,7 @@ export class WitnessContext {
     }
   }
 
-  /** Throws DqliteError if the cluster has no id yet. */
+  /** Returns the store at `location`, opening it if necessary. Throws DqliteError if the cluster has no id yet. */
   storeAt(location: string): WitnessStore {
     const { identity, clock, isStopped } = this.node;
     if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
@@ -117,7 +117,7 @@ export class WitnessContext {
     if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');
   }
 
-  /** Makes the lines durable. Rejects with FileError, or DqliteError if the node has stopped. */
+  /** Durably writes these lines to `dqlite-node-id`. Rejects with FileError, or DqliteError if the node has stopped. */
   async write(lines: Readonly<Record<string, string | undefined>>): Promise<void> {
     const { raft, isStopped } = this.node;
     if (isStopped) throw new DqliteError('CLOSED', 'the node is stopping');
@@ -129,14 +129,14 @@ export class WitnessContext {
   }
 }
 
-/** Returns the text of a failure of the store, the disk or a member. Throws any other error, which is a bug. */
+/** Returns the message of a store, disk or member failure. Rethrows any other error, because it indicates a bug. */
 export function problemOf(error: unknown): string {
   if (error instanceof FileError) return error.message;
   if (!(error instanceof DqliteError)) throw error;
   return error.hint === undefined ? error.message : `${error.message}: ${error.hint}`;
 }
 
-/** Background work that runs once at a time, and pauses for longer after each failure. */
+/** A background task whose runs never overlap, with a growing backoff after failures. */
 export class BackgroundTask {
   readonly #node: Pick<CoreLoop, 'fail'> & { readonly clock: Clock };
   readonly #backoff: Backoff;

@@ -31,7 +31,7 @@ import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
 
 /** A problem or a wait is logged once it has lasted this many election timeouts. */
 const LOG_AFTER_TIMEOUTS = 2;
-/** Below the sender's timeout, so that it learns the reason. */
+/** Timeout for a store check requested by a peer. It is below the peer's own timeout, so that the peer learns the reason. */
 const CHECK_LIMIT_MS = 4000;
 
 export class WitnessDriver {
@@ -47,7 +47,7 @@ export class WitnessDriver {
   #watch: PeerWatch | undefined = undefined;
   #isLeaving = false;
   #takeovers = 0;
-  /** What is wrong, since when, and whether that was logged. */
+  /** The current problem, when it began, and whether it has been logged. */
   #lastProblem: { readonly text: string | undefined; readonly sinceMs: number; isLogged: boolean } | undefined =
     undefined;
 
@@ -70,16 +70,16 @@ export class WitnessDriver {
     return this.#context.setting !== undefined;
   }
 
-  /** Whether the core must start held. */
+  /** Whether the core must be barred from leading as the only voter until the staleness check passes. */
   get mustHold(): boolean {
     const { setting, options, others, node } = this.#context;
-    // A copy from before the witness was set has no setting.
+    // A directory copied before the witness was configured has no setting, so fall back to the option.
     const hasWitness =
       setting === undefined ? options.option !== undefined && others.length > 0 : setting.location !== undefined;
     return hasWitness && node.raft.isOnlyVoter;
   }
 
-  /** Resolves when a held node has been released, or has found that it must wait. */
+  /** Resolves when the first staleness check has ended, whether or not it allows this node to lead. */
   get checked(): Promise<void> {
     return this.#context.node.raft.witness.isHeld ? this.#stalenessCheck.attempted : Promise.resolve();
   }
@@ -95,7 +95,7 @@ export class WitnessDriver {
     return setting !== undefined && setting.location === undefined;
   }
 
-  /** Undefined if the cluster has no witness. */
+  /** The witness state for status reports; undefined if the cluster has no witness. */
   get state(): WitnessState | undefined {
     const { node, setting, options } = this.#context;
     const location = setting === undefined && node.raft.witness.isHeld ? options.option : setting?.location;
@@ -109,7 +109,7 @@ export class WitnessDriver {
       const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#milestones.problem) : undefined;
       return { ...common, protection: 'one-copy', problem };
     }
-    // A third member that does not vote cannot know. The voters report it.
+    // A non-voting third member cannot know whether the cluster is protected. The voters report that.
     if (node.raft.witness.peer === undefined) return { ...common, protection: 'majority' };
     const problem = this.#arming.problem ?? this.#obstacle ?? this.#peerObstacle;
     return { ...common, protection: problem === undefined ? 'protected' : 'no-failover', problem };
@@ -204,7 +204,7 @@ export class WitnessDriver {
     });
   }
 
-  /** Never rejects. */
+  /** Stops the peer watch and closes the stores. Never rejects. */
   stop(): Promise<void> {
     this.#watch?.stop();
     return this.#context.close();
@@ -218,7 +218,8 @@ export class WitnessDriver {
     if (leader === undefined || this.#context.setting === undefined) return;
     this.#exchange.greet([leader]);
     const { key } = this.#arming;
-    // An older version would change the membership without closing, so this node must not be able to claim.
+    // A leader on an older version changes the membership without closing, so close now to keep this node from
+    // claiming.
     const isDowngraded = this.#exchange.answerOf(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
       this.#demotion.run(() => key.decide('closed'));
@@ -240,7 +241,7 @@ export class WitnessDriver {
       // A downgraded leader may have changed the membership without closing.
       if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotes) {
-      // If the configuration is closed or not armed, the leader can still leave it.
+      // If the configuration is closed or not armed, the leader can demote the peer without a claim.
       this.#demotion.run(() => this.#context.assign(peer, 'standby'));
     }
   }
@@ -251,7 +252,7 @@ export class WitnessDriver {
     if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
     await context.identified();
     if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
-    // A member that `recover` has left behind must not learn the new setting: the store marks only the old one as superseded.
+    // Hide the new setting from members that `recover` removed: the store marks only the old setting as superseded.
     if (!context.mayBeMember(message.from))
       throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
     if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
@@ -282,7 +283,7 @@ export class WitnessDriver {
     else await this.#context.assign(peer!, 'standby');
   }
 
-  /** Reads the id first, so that nothing is written into the directory of an unmounted share. */
+  /** Verifies the store. Reads its id first, so that nothing is written to the mount point of an unmounted share. */
   async #check(location: string, storeId: string): Promise<void> {
     const store = this.#context.storeAt(location);
     if ((await store.id()) === storeId) return store.verifyStore(this.#context.options.random);
@@ -306,7 +307,7 @@ export class WitnessDriver {
     return isInStep ? undefined : `${raft.address} has not caught up since its start`;
   }
 
-  /** The leader also reports why its follower could not take over. */
+  /** On the leader, why the follower could not take over now. On either voter, also reports a peer without witness support. */
   get #peerObstacle(): string | undefined {
     const { role, witness } = this.#context.node.raft;
     const peer = witness.peer!;

@@ -9,15 +9,15 @@ import { CHECK_MS, BackgroundTask, type WitnessContext } from './context.ts';
 import { decodeSetting, encodeSetting } from './notes.ts';
 
 export type Action =
-  /** Only exchange the settings. */
+  /** Exchanges settings and does nothing else. */
   | { readonly kind: 'greet' }
-  /** Confirm that the store at this location has this id. */
+  /** Asks the receiver to confirm that the store at `location` has this id. */
   | { readonly kind: 'check'; readonly location: string; readonly storeId: string }
-  /** Bind yourself durably. `binding` is the line of `dqlite-node-id`. */
+  /** Asks the receiver to bind itself durably. `binding` is the line to write to `dqlite-node-id`. */
   | { readonly kind: 'bind'; readonly term: Term; readonly binding: string }
-  /** Read the key, which was just armed. */
+  /** Asks the receiver to read the key that was just armed. */
   | { readonly kind: 'read' }
-  /** Make the sender a standby, because it is stopping. */
+  /** Asks the receiver to demote the sender to a standby, because the sender is stopping. */
   | { readonly kind: 'leave' };
 
 export type WitnessMessage = Action & {
@@ -32,22 +32,22 @@ export interface WitnessResponse {
   readonly setting?: string | undefined;
   /** The last entry that the member knows to be committed. */
   readonly committed: Index;
-  /** The index of the configuration that it is bound to. */
+  /** The index of the configuration that the member is bound to. */
   readonly bound: Index;
-  /** Why it could not take over now. */
+  /** Why the member could not take over now. */
   readonly obstacle?: string | undefined;
   readonly uptimeMs: number;
 }
 
-/** A response, and when the member started by this node's clock. */
+/** A response, with the member's start time converted to this node's clock. */
 export type TimedResponse = WitnessResponse & { readonly startedMs: number };
 
 interface Contact {
   readonly task: BackgroundTask;
-  /** The situation in which the last response was requested. */
+  /** The term, configuration index and setting version at the time of the last answered request. */
   situation: string;
   answer: TimedResponse | 'unsupported' | undefined;
-  /** The number of the request that `answer` belongs to. */
+  /** The sequence number of the request that `answer` belongs to. */
   number: number;
 }
 
@@ -67,7 +67,7 @@ export class WitnessExchange {
     this.#context = context;
   }
 
-  /** Greets these members when the situation changes, every minute, and more often while they report an obstacle. */
+  /** Greets these members every minute, when the term, configuration or setting changes, and more often while they report an obstacle. */
   greet(members: readonly RaftPeer[]): void {
     const situation = this.#situation;
     for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
@@ -80,7 +80,8 @@ export class WitnessExchange {
       contact.task.run(async () => {
         const { obstacle } = await this.send(member, { kind: 'greet' }).catch(
           (error: unknown): Partial<WitnessResponse> => {
-            // An upgrade breaks the connection, so there is no need to ask more often.
+            // Do not retry a member without witness support: its upgrade will break the connection, which triggers a
+            // new greeting.
             if (contact.answer === 'unsupported' && (error as DqliteError).code === 'UNSUPPORTED') return {};
             throw error;
           },
@@ -96,13 +97,13 @@ export class WitnessExchange {
     if (task?.problem === undefined) task?.reset();
   }
 
-  /** The member's latest response in the current situation. */
+  /** Returns the member's latest response under the current term, configuration and setting. */
   answerOf(id: ServerId): Contact['answer'] {
     const contact = this.#contacts.get(id);
     return contact?.situation === this.#situation ? contact.answer : undefined;
   }
 
-  /** Rejects with DqliteError that names the member, or with FileError. */
+  /** Sends a message and resolves with the response. Rejects with a DqliteError that names the member, or with FileError. */
   async send(member: RaftPeer, action: Action): Promise<WitnessResponse> {
     const { node, options, setting } = this.#context;
     const [number, situation] = [++this.#sent, this.#situation];
@@ -143,7 +144,7 @@ export class WitnessExchange {
   }
 }
 
-/** Returns undefined unless the text is a message with fields of the right types. */
+/** Parses a WITNESSSYNC request. Returns undefined if it is malformed. */
 export function readMessage(json: string): WitnessMessage | undefined {
   const { kind, cluster, from, setting = '', location, storeId, term, binding } = fieldsOf(json);
   const areTexts = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');

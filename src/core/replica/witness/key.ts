@@ -8,7 +8,7 @@ import type { WitnessReading } from './store.ts';
 
 /** The cluster is down while a claim fails, so it is retried more often than other requests. */
 const CLAIM_BACKOFF = { firstMs: 100, maxMs: 2000 };
-/** The time that a leader has to arm a new binding before a follower reads the key unasked. */
+/** How long a follower gives the leader to arm a new binding before it reads the key on its own. */
 const ARMING_MS = 10_000;
 
 export class WitnessKey {
@@ -21,16 +21,16 @@ export class WitnessKey {
   /** The last response of the store; undefined before the first one. */
   reading: WitnessReading['kind'] | undefined = undefined;
   #readProblem: string | undefined = undefined;
-  /** Only a create that succeeds ends it. */
+  /** Why the last create request failed. Only a successful create clears it. */
   #createProblem: string | undefined = undefined;
-  /** Whether the store has rejected a second create of this process. Credentials and mounts change at restarts. */
+  /** Whether this process has verified that the store rejects a duplicate create. Credentials and mounts can change at a restart. */
   #isProven: boolean;
-  /** The probe that the next routine check removes. */
+  /** The name of the probe object that the next routine check removes. */
   #probe: string | undefined = undefined;
   /** Settles when the leader's attempt to arm has ended. */
   arming: Promise<void> = Promise.resolve();
 
-  /** `isNew`: the configuration is about to be armed. */
+  /** `isNew` is true if the configuration is about to be armed. */
   constructor(context: WitnessContext, binding: Binding, isNew: boolean) {
     this.binding = binding;
     this.#context = context;
@@ -44,7 +44,7 @@ export class WitnessKey {
     return this.#isProven;
   }
 
-  /** Why the store fails, or why its response is useless. */
+  /** Why the store is failing, or why its response cannot be used. */
   get problem(): string | undefined {
     return this.#readProblem ?? this.#createProblem;
   }
@@ -62,7 +62,7 @@ export class WitnessKey {
     }, CHECK_MS);
   }
 
-  /** The routine check has two requests: a listing, and in turn a create, a removal and the store id. */
+  /** Runs the routine check in two requests: a listing, then in rotation a probe create, a probe removal or a store id read. */
   async #isUnchanged(): Promise<boolean> {
     const store = this.#context.storeAt(this.binding.location);
     if (!(await store.isUndecided(this.binding))) return false;
@@ -74,7 +74,7 @@ export class WitnessKey {
     return true;
   }
 
-  /** Failover still works, so this is no `problem`. */
+  /** Warns once that a probe could not be removed. This is not reported as a `problem`, because failover still works. */
   #notRemoved(error: unknown): void {
     const fields = { error: problemOf(error) };
     if (!this.#hasWarned)
@@ -93,7 +93,7 @@ export class WitnessKey {
     }
   }
 
-  /** The check finds out when the store works again, and the outcome of a request that has failed. */
+  /** Schedules an early check, to learn when the store works again and whether a failed request took effect. */
   #checkSoon(): void {
     if (this.#check.problem === undefined)
       this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
@@ -141,7 +141,7 @@ export class WitnessKey {
     }
   }
 
-  /** There is only one attempt. A later one could put the record back into a store that was emptied after a decision. */
+  /** Creates the arming record. It is never retried: a retry could recreate the record in a store emptied after a decision. */
   async #arm(): Promise<void> {
     try {
       await this.#context.storeAt(this.binding.location).arm(this.binding).catch(problemOf);
@@ -155,7 +155,8 @@ export class WitnessKey {
     const { node } = this.#context;
     const { term } = node.raft;
     await this.arming;
-    // Closing ends the protection. If the peer is down already, this waits until a claim has settled the matter.
+    // Closing disables failover, so first confirm that the peer is up. If it is down, this waits until a claim is
+    // decided.
     const leads = await this.#context.leads();
     const isWaiting = (): boolean =>
       node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;

@@ -43,7 +43,7 @@ export class Milestones {
       await store.record(version, index, voters);
       await this.#closeOrigin(location);
       this.#recorded = `${version} ${index}`;
-      // Old records do no harm, and the credentials may not allow deleting.
+      // Ignore pruning failures: old records are harmless, and the credentials may not allow deletion.
       await Promise.all([store.prune(version), store.pruneProbes()]).catch(problemOf);
     });
   }
@@ -51,7 +51,7 @@ export class Milestones {
   /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
   async newest(): Promise<Index> {
     const { setting, options } = this.#context;
-    // The cluster had a witness after this node's directory was last written.
+    // Without a setting, any record in the store means that a witness was set up after this directory was last written.
     if (setting === undefined)
       return (await this.#context.storeAt(options.option!).newestVersion()) === undefined ? 0 : Infinity;
     const { version, location } = setting;
@@ -62,7 +62,7 @@ export class Milestones {
     return newest;
   }
 
-  /** Resolves with the store if it is the one that this node was last bound to, and not an unmounted share. */
+  /** Resolves with the store. Rejects if it is not the store that this node was last bound to, as with an unmounted share. */
   async #knownStore(version: number, location: string): Promise<WitnessStore> {
     const store = this.#context.storeAt(location);
     const binding = this.#arming.lastKey?.binding;
@@ -70,7 +70,7 @@ export class Milestones {
     return store;
   }
 
-  /** The first record of a restored cluster also ends the failover of the cluster that it was restored from. */
+  /** On a restored cluster, closes the witness key of the original cluster, which disables that cluster's failover. */
   async #closeOrigin(location: string): Promise<void> {
     const { node, options } = this.#context;
     const cluster = options.restoredFrom();

@@ -3,17 +3,17 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type Configuration, type Index, type RaftPeer } from '../../raft/index.ts';
 
-/** Where a cluster's witness is. Members exchange their settings, and the newest one wins. */
+/** The location of a cluster's witness. Members exchange their settings, and the newest setting wins. */
 export interface Setting {
   /** The time of the change in milliseconds, but always above the previous version. */
   readonly version: number;
-  /** A node's option can replace only a setting that came from an option. */
+  /** Where the setting came from. A node's option can replace only a setting that also came from an option. */
   readonly origin: 'option' | 'command';
-  /** Undefined if the witness was turned off. */
+  /** The directory or S3 URL of the witness; undefined if the witness was turned off. */
   readonly location?: string | undefined;
 }
 
-/** Ties one two-voter configuration to one store. It never changes. */
+/** Ties one two-voter configuration to one witness store. A binding never changes. */
 export interface Binding {
   readonly index: Index;
   /** The version of the setting. */
@@ -31,9 +31,9 @@ export interface NoteFile {
 
 export const SETTING = 'witness';
 export const BINDING = 'witness-binding';
-/** The index of the configuration that `recover` has written. */
+/** The key of the line with the index of the configuration that `recover` wrote. */
 export const RECOVERED = 'witness-recovered';
-/** Present once a restored node has tried to close the key of the cluster that it was restored from. */
+/** The key of the line that a restored node writes after trying to close the original cluster's witness key. */
 export const ORIGIN_CLOSED = 'witness-origin-closed';
 
 const SETTING_LINE = /^(\d{1,15}) (option|command)(?: (\S+))?$/;
@@ -43,7 +43,7 @@ export function encodeSetting({ version, origin, location }: Setting): string {
   return location === undefined ? `${version} ${origin}` : `${version} ${origin} ${encodeURI(location)}`;
 }
 
-/** Throws DqliteError CONFIGURATION, like the other decoder. */
+/** Parses a setting line. Throws DqliteError CONFIGURATION if it is invalid, as `decodeBinding` does. */
 export function decodeSetting(line: string | undefined): Setting | undefined {
   return decode(SETTING, SETTING_LINE, line, ([version, origin, location]) => ({
     version: Number(version),
@@ -67,15 +67,15 @@ export function decodeBinding(line: string | undefined): Binding | undefined {
 }
 
 /**
- * Returns the binding in a node's file, unless its log ends before the configuration. The node has then lost its log,
- * and must not use an old decision when it receives that configuration again.
+ * Returns the binding in a node's file. Returns undefined if the log ends before the bound configuration: such a node has lost
+ * its log, and must not use an old decision when it receives that configuration again.
  */
 export function bindingOf(file: NoteFile, lastIndex: Index): Binding | undefined {
   const binding = decodeBinding(file.note(BINDING));
   return binding !== undefined && binding.index <= lastIndex ? binding : undefined;
 }
 
-/** Returns the voters as bindings and records name them. */
+/** Returns the voter ids separated by commas, the form used in bindings and store records. */
 export function voterIds(configuration: Configuration): string {
   return voters(configuration)
     .map(({ id }) => id)

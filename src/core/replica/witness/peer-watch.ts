@@ -1,6 +1,6 @@
 /**
- * Decides when the other of two voters counts as lost (design rules, "Witness"). A mistake costs a takeover, but no
- * data. The leader reacts sooner than the follower, so that a broken link does not move the leadership.
+ * Decides when the other of two voters counts as lost (design rules, "Witness"). A false alarm causes a takeover but loses no
+ * data. The leader reacts sooner than the follower, so that a broken link does not change the leader.
  */
 
 import type { Timer } from '../../../base/host/types.ts';
@@ -22,16 +22,16 @@ export class PeerWatch {
   readonly #context: WitnessContext;
   readonly #lost: () => void;
   readonly #startMs: number;
-  /** When the peer last did its part as a follower or leader. */
+  /** When the peer last showed that it works as a follower or leader. */
   #heardMs: number;
   /** The value of `#heardMs` when the peer was found to be lost. */
   #lostAtMs: number | undefined = undefined;
   #lastTickMs: number;
-  /** The time that this process did not run since the peer was last heard. Only one pause counts. */
+  /** How long this process was paused since it last heard from the peer. Only the first pause counts. */
   #pausedMs = 0;
   /** The follower's match index, and since when it has been behind the log at that index. */
   #stall: { readonly match: Index; readonly sinceMs: number } | undefined = undefined;
-  /** Behind some proxies and firewalls, the address of a running peer never accepts a connection. */
+  /** Whether the peer's address has ever accepted a connection. Behind some proxies and firewalls it never does. */
   #hasAccepted = false;
   #isChecking = false;
   #timer: Timer | undefined = undefined;
@@ -62,7 +62,7 @@ export class PeerWatch {
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#check(0, 2 * options.heartbeatMs);
   }
 
-  /** The connection to the peer broke. Both sides notice that at once, so a shorter head start is enough. */
+  /** Handles a broken connection. Both sides notice it immediately, so the leader needs only a short head start. */
   unreachable(): void {
     if (!this.isLost) this.#check(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
   }
@@ -86,13 +86,13 @@ export class PeerWatch {
     const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
     if (progress?.isTrusted === true && !isStalled) heardMs = progress.heardMs;
     if (heardMs <= this.#heardMs) return;
-    // The peer may have been down when this watch began.
+    // Test the address again, because the peer may have been down when this watch began.
     if (!this.#hasAccepted && (this.isLost || this.#heardMs === this.#startMs)) void this.#accepts();
     this.#heardMs = heardMs;
     this.#pausedMs = 0;
   }
 
-  /** Finds out whether the peer's process or machine is down. A follower then leaves the leader `headStartMs`. */
+  /** Checks whether the peer's process or machine is down. A follower then waits `headStartMs`, so that the leader acts first. */
   #check(delayMs: number, headStartMs: number): void {
     if (this.#isChecking) return;
     this.#isChecking = true;

@@ -6,7 +6,7 @@ import { problemOf } from './context.ts';
 import { BINDING, decodeBinding, decodeSetting, encodeSetting, nextVersion, SETTING, type NoteFile } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
-/** Returns the witness of a directory's cluster. Throws DqliteError CONFIGURATION. */
+/** Returns the witness location recorded in a directory's id file. Throws DqliteError CONFIGURATION if the line is invalid. */
 export const witnessLocationOf = (file: NoteFile): string | undefined => decodeSetting(file.note(SETTING))?.location;
 
 /**
@@ -29,7 +29,8 @@ export async function describeWitness(
   try {
     const newest = await store.newestCommitted(version);
     if (newest === undefined) return `${unknown}: the witness ${location} has no record of this cluster.`;
-    // A winner records its configuration only after it has begun to commit.
+    // Check the decision too, because the winner of a claim records its configuration only after it has begun to
+    // commit.
     const reading = binding?.index === newest.index ? await store.decide(binding, undefined, 0) : undefined;
     const decision = reading?.kind === 'armed' ? reading.decision : 'closed';
     const hasLost = typeof decision === 'bigint' && decision !== self.id;

@@ -1,4 +1,4 @@
-/** Ends the use of a witness by the members that `recover` or a restore leaves behind. */
+/** Stops former members from using the witness after `recover` or a restore has replaced their cluster. */
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { Index, RaftPeer } from '../../raft/index.ts';
@@ -62,8 +62,8 @@ export async function retireWitness(
 }
 
 /**
- * For a restored cluster: closes the key of the cluster that it was restored from, and then the store. If that cluster
- * still runs, it only arms a new key. Resolves with a warning, if there is one.
+ * Closes the witness key of the cluster that a restored cluster came from, then closes the store connection. If the original
+ * cluster is still running, it just arms a new key. Resolves with a warning, if any.
  */
 export async function closeOrigin(store: WitnessStore): Promise<string | undefined> {
   try {

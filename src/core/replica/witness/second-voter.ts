@@ -1,19 +1,19 @@
 /**
- * Makes a second member a voter when a leader with a witness is the only one. The member must have followed steadily,
- * and for longer after each recent takeover, so that a flapping link leaves the cluster with one voter.
+ * Promotes a second member to voter when the leader of a cluster with a witness is the only voter. The member must first keep up
+ * steadily, and for longer after each recent takeover, so that a flapping link leaves the cluster with one voter.
  */
 
 import type { RaftServer, ServerId } from '../../raft/index.ts';
 import { STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 
-/** The next three times are in election timeouts. */
+/** The minimum and maximum time that a standby must keep up before its promotion, in election timeouts. */
 const STEADY_TIMEOUTS = 1 / 3;
 const MAX_STEADY_TIMEOUTS = 100;
-/** Takeovers count as recent until there has been none for this long. */
+/** The count of recent takeovers resets after this many election timeouts without a takeover. */
 const CALM_TIMEOUTS = 200;
 
-/** Rejects unless the store works, and this member sees the same one. */
+/** Rejects unless the store works and `member` sees the same store as this node. */
 type VerifyStore = (location: string, member: RaftServer) => Promise<unknown>;
 
 export class SecondVoter {
@@ -21,7 +21,7 @@ export class SecondVoter {
   readonly #exchange: WitnessExchange;
   readonly #verifyStore: VerifyStore;
   readonly #task: BackgroundTask;
-  /** Since when each standby has followed without a gap. */
+  /** The time since which each standby has kept up without interruption. */
   readonly #steadySinceMs = new Map<ServerId, number>();
   /** The commit index at the previous tick. */
   #committed = 0;
@@ -86,7 +86,8 @@ export class SecondVoter {
   #isDue(id: ServerId): boolean {
     const { nowMs, options } = this.#context;
     const answer = this.#exchange.answerOf(id);
-    // A member that has restarted since the last takeover was down, so the link is not to blame.
+    // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping
+    // link.
     const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
     const isSuspect = this.#recentTakeovers > 1 && !hasRestarted;
     const timeouts = isSuspect ? Math.min(2 ** this.#recentTakeovers, MAX_STEADY_TIMEOUTS) : STEADY_TIMEOUTS;

@@ -1,4 +1,4 @@
-/** Changes the cluster's setting, for a command or for the leader's option. */
+/** Changes the cluster's witness setting, as requested by a command or by the leader's option. */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { RaftPeer } from '../../raft/index.ts';
@@ -39,7 +39,7 @@ export class WitnessSetup {
     else if (this.#isRetired) this.#task.run(() => this.set(setting!.location, setting!.origin, true));
   }
 
-  /** Rejects with DqliteError or FileError. */
+  /** Sets, moves or turns off the witness. Rejects with DqliteError or FileError. */
   async set(location: string | undefined, origin: Setting['origin'], isAutomatic = false): Promise<void> {
     if (this.#isSetting) throw retry('CONFIGURATION', 'the witness is already being changed');
     this.#isSetting = true;
@@ -58,7 +58,7 @@ export class WitnessSetup {
     return options.option !== undefined && isReplaceable && node.engine.isLeading;
   }
 
-  /** Whether `recover` has retired this node's key. If both voters still commit, it has run on a copy of a directory. */
+  /** Whether `recover` has retired this node's key. If both voters still commit, `recover` ran on a copy of a directory. */
   get #isRetired(): boolean {
     const { key } = this.#arming;
     return key?.reading === 'retired' && key.binding.version === this.#context.setting?.version;
@@ -75,7 +75,7 @@ export class WitnessSetup {
     if (location !== undefined) await this.#arming.verifyStore(location, members);
     if (!(await context.leads())) throw retry('NOT_LEADER', 'the leader changed before the witness was set');
     const { setting } = context;
-    // A new version has new keys, so repeating the command also repairs a store whose records do not fit.
+    // A new version uses new keys, so repeating the command also repairs a store with inconsistent records.
     const isUnusable =
       this.#milestones.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
@@ -88,14 +88,15 @@ export class WitnessSetup {
       throw retry('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
     }
     const { peer } = context.node.raft.witness;
-    // Two voters without a witness stop when either fails.
+    // Demote the peer, because two voters without a witness stop when either fails.
     if (location === undefined && setting?.location !== undefined && peer !== undefined && context.options.promotes) {
       await context.assign(peer, 'standby');
     }
     const isKnownToAll = answers.every(answer => typeof answer === 'object');
     if (setting?.location === undefined || setting === context.setting || !isKnownToAll || !(await context.leads()))
       return;
-    // An old copy of a directory still has the previous setting. That store may be lost, so nothing waits for it.
+    // Retire the previous setting, which old copies of a directory still have. Do not wait, because that store may be
+    // gone.
     const previous = context.storeAt(setting.location);
     previous.retire(setting.version).catch(() => {});
   }

@@ -12,7 +12,7 @@ import { RECOVERED } from './notes.ts';
 
 const BACKOFF = { firstMs: 500, maxMs: 5000 };
 
-/** Undefined if there is no evidence. */
+/** Whether this node's directory is current or an old copy; undefined if there is no evidence either way. */
 type Verdict = 'current' | 'old' | undefined;
 
 export class StalenessCheck {
@@ -34,7 +34,7 @@ export class StalenessCheck {
     this.#task = new BackgroundTask(context.node, BACKOFF);
   }
 
-  /** Whether the directory is known to be an old copy. A newer setting has other records, so the store is asked again. */
+  /** Whether the directory is known to be an old copy. The store's verdict expires when the setting changes. */
   get isOld(): boolean {
     return this.#isBehindMember || this.#supersededVersion === this.#version;
   }
@@ -80,8 +80,8 @@ export class StalenessCheck {
     if (this.isOld)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#version) return this.#check();
-    // `recover` overrides the wait, and a node without other members has nobody to wait for. Without a setting, this is
-    // probably the first start with the option.
+    // Do not wait after `recover`, without other members, or without a setting (probably the first start with the
+    // option).
     const mustWait =
       version > 0 && others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {

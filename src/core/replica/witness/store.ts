@@ -10,7 +10,7 @@ import type { WitnessDecision, Index } from '../../raft/index.ts';
 import { newClusterId as randomId } from '../cluster-identity.ts';
 import type { Binding } from './notes.ts';
 
-/** Rejects with DqliteError if the location or its credentials are invalid. */
+/** Opens the object store at `location`. Rejects with DqliteError if the location or its credentials are invalid. */
 export type OpenStore = (location: string) => Promise<Objects>;
 
 /** What the store shows for a configuration. */
@@ -30,14 +30,14 @@ const REQUEST_MS = 5000;
 /** The number of configurations whose records are kept. */
 const KEPT = 8;
 const LIST_LIMIT = 200;
-/** An older probe is not in use, even if the machines' clocks differ. */
+/** Probe objects older than this are no longer in use, even allowing for clock skew, and can be removed. */
 const PROBE_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
 const inverted = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
 const armingOf = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
 
-/** All methods reject with DqliteError IO if the store fails or does not answer in time. */
+/** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
 export class WitnessStore {
   readonly location: string;
   readonly #open: OpenStore;
@@ -62,7 +62,7 @@ export class WitnessStore {
     return id;
   }
 
-  /** Proves that this node can create an object, and that its second create fails. Each node has its own way to the store. */
+  /** Verifies that this node can create an object and that a duplicate create fails. Each node must check its own access. */
   async verifyStore(random: Random): Promise<void> {
     const name = await this.createProbe(random);
     const isCreatedTwice = await this.#create(name, 'second');
@@ -74,7 +74,7 @@ export class WitnessStore {
     });
   }
 
-  /** Creates an object with a new name, because a server can reject a taken name before it checks permissions or space. */
+  /** Creates a probe object. Its name is new, because a server can reject an existing name before checking permissions or space. */
   async createProbe(random: Random): Promise<string> {
     const name = `${this.#root}probe-${Math.floor(this.#clock.wallMs())}-${randomId(random)}`;
     await this.#create(name, 'first');
@@ -94,9 +94,9 @@ export class WitnessStore {
   }
 
   /**
-   * Creates the decision `proposal`, if given and if there is none, and reads the decision. The store id is read before
-   * and after, because a share can be unmounted at any time. The arming record is read last: if it still exists then,
-   * no earlier decision has been removed.
+   * Reads the decision, after creating it from `proposal` if a proposal is given and no decision exists. The store id is read
+   * before and after, because a share can be unmounted at any time. The arming record is read last: if it still exists, no
+   * earlier decision has been removed.
    */
   async decide(binding: Binding, proposal: WitnessDecision | undefined, committed: Index): Promise<WitnessReading> {
     const name = this.#name(binding, 'decision');
@@ -120,7 +120,7 @@ export class WitnessStore {
     return { kind: 'armed', decision: BigInt(winner), committed: Number(index) };
   }
 
-  /** A routine check in one request: the configuration is the newest, is armed, and has no decision. */
+  /** Checks in one request that the configuration is the newest, is armed, and has no decision. */
   async isUndecided({ version, index }: Binding): Promise<boolean> {
     const records = (await this.#records(version, KEPT)).filter(record => record.index >= index);
     const isArmed = records.some(({ kind }) => kind === 'armed');
@@ -161,7 +161,8 @@ export class WitnessStore {
 
   /** Removes the probes that a restart or a failed request has left. */
   async pruneProbes(): Promise<void> {
-    // Probes are stored next to the id. A separate directory would be removed when empty, under another node's create.
+    // Probes share the id's directory. A separate directory could be removed as empty while another node creates a
+    // probe in it.
     const directory = this.#root;
     const listed = await this.#request(objects => objects.list(directory, { after: 'probe-', limit: LIST_LIMIT }));
     const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);
@@ -186,7 +187,7 @@ export class WitnessStore {
     return (await this.#read(name))?.split(' ')[0];
   }
 
-  /** Rejects all pending and later requests. Never rejects itself. */
+  /** Closes the store, so that all pending and later requests fail. This method never rejects. */
   async close(): Promise<void> {
     this.#isClosed = true;
     const objects = await this.#objects?.catch(() => undefined);
