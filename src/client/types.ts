@@ -174,11 +174,11 @@ export interface ConnectOptions extends PoolOptions, Protection {
   readonly epoch?: string | undefined;
   /** Called when the leader rejects `epoch`. The application should exit. */
   readonly onFenced?: ((error: Error) => void) | undefined;
-  /** The default for queries that do not set it. */
+  /** How INTEGER values are returned, unless a query overrides it. */
   readonly integers?: Integers | undefined;
-  /** The default for queries that do not set it. */
+  /** How values in date columns are returned, unless a query overrides it. */
   readonly dates?: 'stored' | 'date' | undefined;
-  /** The default for queries that do not set it. */
+  /** How BLOBs are returned, unless a query overrides it. */
   readonly blobs?: Blobs | undefined;
   /** The format of Date parameters. */
   readonly dateParameters?: DateParameters | undefined;
@@ -228,15 +228,15 @@ export type RowChange<T = Row> = { readonly table: string; readonly key: Value[]
 );
 
 export interface ChangeEvent<T = Row> {
-  /** Pass it as `after` to continue after this event, on any node. */
+  /** The event's position. Pass it as `after` to continue after this event, on any node. */
   readonly position: string;
-  /** Apply them in this order. */
+  /** The changed rows, in the order in which they must be applied. */
   readonly changes: RowChange<T>[];
-  /** Discard everything derived from earlier events: changes were missed, or the initial rows begin. */
+  /** If true, discard everything derived from earlier events: changes were missed, or the initial rows begin. */
   readonly reset: boolean;
-  /** Further events of the same commit, or of the initial rows, follow. */
+  /** Whether more events follow for the same commit, or for the initial rows. */
   readonly partial: boolean;
-  /** The event has the net effect of several log entries, because the listener or its node had fallen behind. */
+  /** Whether the event has the net effect of several log entries, because the listener or its node had fallen behind. */
   readonly merged: boolean;
   /** The names of the tables that were created, dropped or altered. */
   readonly schema: string[];

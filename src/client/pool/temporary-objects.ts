@@ -175,11 +175,11 @@ export class TemporaryObjects {
         removed.push(object);
         added.push({ ...object, [object.table === undefined ? 'name' : 'table']: renamedTo });
       } else if (isRecreated && known.type !== 'trigger' && object.table === known.name) {
-        // The application may fill the new table before it creates the triggers again.
+        // Detach the lost triggers from the recreated table, which the application may fill before it recreates them.
         added.push({ ...object, table: undefined });
       }
     }
-    // A script may drop an object and create it again.
+    // An object that the same script has just dropped counts as new, and stays tracked.
     const isNew =
       known === undefined && created !== undefined && (this.#keeps(connection) || this.#objects.has(keyOf(created)));
     if (isNew || isRecreated) {

@@ -55,7 +55,7 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
     isUnused = uses[i]!.created !== undefined;
-    if (statement.verb === 'CREATE') continue; // inside a trigger, these functions do not depend on the connection's earlier writes
+    if (statement.verb === 'CREATE') continue; // in a trigger body, the counter functions do not depend on the connection's earlier writes
     const counter = calledCounter(text);
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';

@@ -5,7 +5,7 @@
 
 import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 
-/** All names in this file are folded. */
+/** A schema object. All names in this file are case-folded. */
 export interface ObjectName {
   /** `table`, `view`, `index` or `trigger`. */
   readonly type: string;
@@ -33,7 +33,7 @@ const TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']
 /** Keywords that end a FROM clause. After one of them, a comma no longer separates tables. */
 const ENDS_FROM: ReadonlySet<string> = new Set('select values set where group order limit returning ;'.split(' '));
 
-/** Returns one entry for each statement. */
+/** Returns the objects that each statement of the SQL uses. */
 export function objectUses(sql: string): ObjectUse[] {
   return Array.from(splitStatements(sql), ({ text, start }) => useOf(statementWords(text), start));
 }
@@ -45,7 +45,7 @@ function nameAt(words: readonly Word[], position: number): { schema: string | un
   return { schema: isQualified ? words[position]!.name : undefined, name: words[last]!.name, last };
 }
 
-/** `offset` is the position of the statement in the SQL. */
+/** Returns the objects that one statement uses. `offset` is the position of the statement in the SQL. */
 function useOf(words: readonly Word[], offset: number): ObjectUse {
   const keyword = (position: number): string => words[position]?.keyword ?? '';
   const verb = keyword(0);
@@ -97,7 +97,7 @@ function tablePositions(words: readonly Word[]): number[] {
       inFrom.splice(-1, 1, true);
       isTableNext = true;
     } else if (['join', 'into', 'update', 'in'].includes(keyword)) isTableNext = true;
-    // UPDATE OR REPLACE t
+    // Skip the conflict clause in `UPDATE OR REPLACE t`.
     else if (isTable && (keyword === 'or' || words[i - 1]!.keyword === 'or')) isTableNext = true;
     else if (isTable) positions.push(i);
   }

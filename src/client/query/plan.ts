@@ -132,7 +132,7 @@ export interface Bound {
   readonly parameters: readonly Parameter[];
   /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
-  /** The server runs BEGIN IMMEDIATE first. */
+  /** Whether the server must run BEGIN IMMEDIATE before the statement. */
   readonly begins?: boolean;
 }
 
@@ -143,7 +143,7 @@ const MAX_CACHED_SQL_LENGTH = 10_000;
 
 export class Plans {
   readonly #bySql = new Map<string, Plan>();
-  /** A template without fragments always produces the same SQL. */
+  /** The plans of templates without fragments, which always produce the same SQL. */
   #byTemplate = new WeakMap<readonly string[], Plan>();
 
   of(sql: string): Plan {
@@ -159,7 +159,7 @@ export class Plans {
     return plan;
   }
 
-  /** Throws DqliteError USAGE. */
+  /** Returns the plan and the parameters of a tagged template. Throws DqliteError USAGE. */
   ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): Bound {
     const cached = this.#byTemplate.get(strings);
     if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
@@ -168,7 +168,7 @@ export class Plans {
     return bound;
   }
 
-  /** Throws DqliteError USAGE. */
+  /** Returns the plan of a fragment. Throws DqliteError USAGE if its placeholders do not match its values. */
   ofFragment({ sql, parameters }: Fragment): Bound {
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
@@ -190,7 +190,7 @@ function isParameter(value: TemplateValue): boolean {
   return !(value instanceof Fragment) && !Array.isArray(value);
 }
 
-/** RELEASE is absent, because it ends the transaction only if it names the savepoint that began it. */
+/** The transaction status after each control statement. RELEASE is missing, because its effect depends on the savepoint. */
 const STATUS_AFTER_SUCCESS: Readonly<Partial<Record<StatementKind, TransactionStatus>>> = {
   begin: 'open',
   savepoint: 'open',

@@ -43,7 +43,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
    * Resolves with all rows. The query is sent only once, even if it is awaited several times. Rejects with DqliteError,
    * or RangeError (see `Value`).
    */
-  // A thenable on purpose: `await` is how a query is sent.
+  // Query is deliberately a thenable, because `await` sends it.
   // oxlint-disable-next-line unicorn/no-thenable
   then<A = R[], B = never>(
     onRows?: ((rows: R[]) => A | PromiseLike<A>) | null,

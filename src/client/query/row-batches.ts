@@ -41,7 +41,7 @@ export async function openBatches(
     cancellation.end();
     const wasDropped = stream.isStopped && cancellation.error === undefined;
     if (end.kind !== 'done' && !wasDropped) throw session.errorOf(bound.plan, end, cancellation);
-    // All rows have arrived, but some are still unread.
+    // Report a cancellation even if all rows have arrived, because the unread rows are discarded.
     if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
   };
   await stream.begun();

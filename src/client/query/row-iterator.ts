@@ -23,7 +23,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     this.#open = open;
   }
 
-  /** Known once a row has been returned. */
+  /** The columns of the result. Empty until a row has been returned. */
   get columns(): readonly Column[] {
     return this.#opened?.stream.shape?.columns ?? [];
   }
@@ -49,7 +49,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
     return this.#nextInOrder();
   }
 
-  /** Only the caller awaits the returned promise, so that V8 includes the caller in async stack traces. */
+  /** Waits for earlier calls, then reads a row. Only the caller awaits this promise, so V8 includes it in async stack traces. */
   async #nextInOrder(): Promise<IteratorResult<unknown>> {
     const previous = this.#tail;
     let leave!: () => void;

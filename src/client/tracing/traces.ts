@@ -77,7 +77,7 @@ export class Traces {
   }
 }
 
-/** Hides the result from subscribers, because it can contain personal data. */
+/** Runs `work` inside a trace. Subscribers do not receive the result, because it can contain personal data. */
 async function traced<T>(
   channel: TracingChannel,
   trace: CallTrace,

@@ -23,7 +23,7 @@ export class LazyBegin {
     this.#budget = budget;
   }
 
-  /** `send` must begin the transaction on its argument. If it fails and no transaction is open, so has the transaction. */
+  /** Calls `send`, which must begin the transaction. If `send` fails and leaves no transaction open, `state` becomes `failed`. */
   async run<T>(send: (session: PooledSession) => Promise<T>, cancellation: Cancellation | undefined): Promise<T> {
     const attempt = async (session: PooledSession): Promise<{ result: T } | { error: unknown }> => {
       this.session = session;
@@ -50,7 +50,7 @@ export class LazyBegin {
   }
 }
 
-/** A statement in a transaction cannot have committed, so a lost leadership only means that the leader has changed. */
+/** Converts LEADERSHIP_LOST to NOT_LEADER, which is retryable, because a statement in a transaction cannot have committed. */
 function asUncommitted(error: unknown): unknown {
   if (!(error instanceof DqliteError) || error.code !== 'LEADERSHIP_LOST') return error;
   return new DqliteError('NOT_LEADER', error.message, { cause: error, committed: false });

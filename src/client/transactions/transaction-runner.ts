@@ -14,7 +14,7 @@ import { Transaction, type ClientContext } from './transaction.ts';
 
 const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'concurrent', 'deferred'];
 
-/** What a transaction needs from its client. */
+/** The parts of the client that the transaction runner needs. */
 export interface TransactionContext extends ClientContext {
   readonly retries: Retries;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
@@ -77,7 +77,7 @@ async function runAttempt<T>(
   const ids = transaction.session.provisionalIds;
   try {
     const result = await raceCancellation(work(transaction), cancellation, false);
-    // The callbacks of a statement that the function did not await may run after COMMIT is sent.
+    // Fix all rowids, because a statement that the function did not await may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
     await transaction.settled();
     transaction.close(undefined);
@@ -92,7 +92,7 @@ async function runAttempt<T>(
     const isOpen = lazy?.state !== 'failed' && session.inTransaction;
     if (isOpen) await session.rollback();
     // Any error is retryable if it may stem from a conflict that the callback caught, or from a deposed leader's stale
-    // data. The ROLLBACK of an optimistic transaction detects the latter, because only a leader responds to it.
+    // data. An optimistic transaction detects stale data by its ROLLBACK, to which only a leader responds.
     const mayBeStale = ids !== undefined && isOpen && (session.isBroken || hadNoEffect(transaction.abortCause));
     const needsLock = ids?.wasRead === true && (isConflict(failure) || isConflict(transaction.abortCause));
     return { isCommitted: false, failure, mayRetry: mayBeStale || hadNoEffect(failure), needsLock };
@@ -104,7 +104,7 @@ const isConflict = (error: unknown): boolean =>
 
 /** Returns whether a transaction that failed with this error had no effect, so that it can be run again. */
 function hadNoEffect(thrown: unknown): boolean {
-  // An ORM that runs inside the transaction wraps the client's error in its own.
+  // Unwrap the error, because an ORM that runs inside the transaction wraps the client's errors.
   const error = isError(thrown) && !(thrown instanceof DqliteError) ? thrown.cause : thrown;
   if (!(error instanceof DqliteError) || error.committed === 'unknown') return false;
   return isBusy(error) || canRetryOnAnotherServer(error) || isConflict(error) || error.code === 'NO_LEADER';

@@ -326,7 +326,7 @@ export class Transaction extends Executor {
     return combineResults(results, this.defaults.integers);
   }
 
-  /** Uses no savepoint, because an open one would reject the caller's concurrent statements. @internal */
+  /** Runs the statements without a savepoint, which would block the caller's concurrent statements. @internal */
   protected override execAtomically(statements: readonly string[], options: CallOptions): Promise<ExecResult> {
     return this.exec(statements.join(';\n'), [], options);
   }
@@ -434,7 +434,7 @@ export class Transaction extends Executor {
   }
 }
 
-/** The caller broke out of a loop. Nothing failed, but the INTERRUPT may have rolled back the transaction. */
+/** Stands in for an error when the caller broke out of a loop, because the INTERRUPT may have rolled back the transaction. */
 const ABANDONED = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {

@@ -144,7 +144,8 @@ export abstract class Call implements Receiver {
         const view = new DataView(body.buffer, body.byteOffset, body.length);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;
-        // For other statements, the count may be left over from another caller's statement.
+        // Ignore the count unless the statement changes rows, because it may be left over from another caller's
+        // statement.
         if (this.plan.changesRows) this.rowsAffected = counters.changes;
         this.#lastInsertId = counters.lastInsertId;
         if (body.length > 16) {

@@ -236,12 +236,12 @@ export class WireConnection implements ConnectionHandlers {
     if (this.#rawReceiver !== undefined) return this.#rawReceiver.received(bytes);
     this.#parser.push(bytes);
     this.#dispatchMessages(bytes);
-    // The response to MULTIPLEX may be followed by frames.
+    // Pass on the remaining bytes, because channel frames may directly follow the response to MULTIPLEX.
     if (this.#multiplexer !== undefined && this.#receivers.length === 0)
       this.#multiplexer.received(this.#parser.rest());
   }
 
-  /** `bytes` are the ones that have just arrived. */
+  /** Passes each complete message to its receiver. `bytes` is the data that has just arrived. */
   #dispatchMessages(bytes: Uint8Array): void {
     try {
       for (let frame = this.#parser.next(); frame !== undefined; frame = this.#parser.next()) {
@@ -258,7 +258,7 @@ export class WireConnection implements ConnectionHandlers {
     }
   }
 
-  /** A server that is shutting down sends an unsolicited FAILURE and closes the connection. */
+  /** Closes the connection after a message that has no request. A server that is shutting down sends such a FAILURE. */
   #handleUnsolicited({ type, schema, body }: Frame): void {
     const response = decodeResponse(type, schema, body);
     if (response.kind !== 'failure') throw new DecodeError('unsolicited message', 0);

@@ -30,11 +30,11 @@ import type { WireFailure } from '../../protocol/wire/index.ts';
 /** The statement that failed. */
 export interface SentStatement {
   readonly sql: string;
-  /** The statement changes nothing. */
+  /** Whether the statement is read-only. */
   readonly isRead: boolean;
   /** Whether the SQL is atomic. If not, part of the script may have taken effect before the error. */
   readonly isSingle: boolean;
-  /** A later COMMIT decides whether it takes effect. */
+  /** Whether the statement runs in a transaction, so that a later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
   readonly reportsKeptRows: boolean;
@@ -67,7 +67,7 @@ const KEPT_ROWS_HINT =
 const FROZEN_HINT =
   'if it has moved, connect to its new cluster. Otherwise an administrator can run: dqlite-node cluster unfreeze DATABASE';
 
-/** The `admin` permission is cluster-wide, so it is granted without a database name. */
+/** Returns the command that grants a missing permission. `admin` is cluster-wide, so it takes no database name. */
 function missingPermissionHint(message: string): string {
   const words = message.includes('administer the cluster') ? 'admin' : 'RIGHT DATABASE';
   return `an administrator can grant the permission: dqlite-node cluster grant CLIENT ${words}`;
@@ -86,7 +86,7 @@ const SQLITE_HINTS: Readonly<Record<number, string>> = {
   [SQLITE_ABORT_ROLLBACK]: 'run the transaction again',
 };
 
-/** Like C dqlite, the server reports only `not authorized` in these cases, so the hint explains the cause. */
+/** Explains SQLITE_AUTH for a statement, because the server, like C dqlite, reports only `not authorized`. */
 function notAuthorizedHint(sql: string): string {
   if (scanSql(sql).statements.some(({ verb }) => verb === 'ATTACH')) return 'ATTACH is not supported';
   return (
@@ -95,7 +95,7 @@ function notAuthorizedHint(sql: string): string {
   );
 }
 
-/** For requests without SQL. */
+/** Returns the hint for a failed request that has no SQL. */
 function requestHint({ code, message }: WireFailure): string | undefined {
   if (code === SQLITE_AUTH) {
     return message.includes('its certificate')

@@ -13,7 +13,7 @@ export type Fencing = Pick<ConnectOptions, 'epoch' | 'onFenced'>;
 /** Returns the client options for a driver in an application that `dqlite-node run` may have started. */
 export function fencingOptions(env: Environment): Fencing {
   const epoch = optional(env, 'DQLITE_EPOCH');
-  // Applications catch database errors and continue, so an error is not enough.
+  // Terminate the process when it is fenced, because applications often catch database errors and continue.
   return epoch === undefined ? {} : { epoch, onFenced: ({ message }) => terminate(`dqlite-node: ${message}`) };
 }
 
@@ -27,7 +27,7 @@ export async function requireFencing(connection: WireConnection): Promise<void> 
   );
 }
 
-/** Must be called before the connection negotiates its features and opens a database. */
+/** Ties the connection to an epoch. Must be called before the connection negotiates its features and opens a database. */
 export async function sendEpoch(connection: WireConnection, epoch: string): Promise<void> {
   await requireFencing(connection);
   await connection.call({ kind: 'epoch', epoch });

@@ -10,7 +10,7 @@ import { checkServers } from '../options.ts';
 import { LeaderSession } from './session.ts';
 
 const CONNECT_MS = 5000;
-/** A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
+/** How long to wait for a leader. A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
 const WAIT = { acquireTimeoutMs: 10_000, failsIfAllUnreachable: true };
 
 export class LeaderAccess {

@@ -48,7 +48,7 @@ export function searchLeader(
     let named = 0;
     let isDone = false;
 
-    /** `listedBy` is the cluster whose member list has the address. Another cluster may have taken it over. */
+    /** Polls one server. If the address came from a member list, `listedBy` is that cluster's id, which the server must match. */
     const poll = async (address: string, listedBy?: string): Promise<void> => {
       replies.set(address, undefined);
       pending.add(address);

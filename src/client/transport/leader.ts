@@ -37,7 +37,7 @@ export interface LeaderWait {
 export interface Finder {
   /** The server's address, if known. */
   readonly leader: string | undefined;
-  /** Rejects with DqliteError. */
+  /** Returns a connection to the server. Rejects with DqliteError. */
   connect(): Promise<WireConnection>;
   /** Like `connect`, but asks all servers for the leader even if it is already known. */
   search(): Promise<WireConnection>;
@@ -151,8 +151,8 @@ export class LeaderFinder implements Finder {
       this.forget(leader);
     }
     if (this.#search !== undefined) {
-      // All callers share one search. Its connection belongs to the caller that started it, so the others open their
-      // own. After an error, such as the server's connection limit, the search below reports it as NO_LEADER.
+      // Wait for the running search. Its connection belongs to the caller that started it, so open another one here. If
+      // that fails, for example at the server's connection limit, the search below reports the error as NO_LEADER.
       discardResponse(pending);
       pending = undefined;
       const found = await this.#search;
@@ -244,7 +244,7 @@ export class LeaderFinder implements Finder {
         connection.memberAddress = leader;
         return { leader, clusterId, connection };
       }
-      // Standbys and spares never name a leader, as in C dqlite.
+      // Without a leader's address, ask for the members: standbys and spares never name a leader, as in C dqlite.
       const members = leader === '' ? await listedMembers(connection) : undefined;
       connection.close();
       return { leader, clusterId, isNew: members?.length === 0, members: members && seedsOf(connection, members) };
@@ -317,8 +317,8 @@ export async function requestMembers(connection: WireConnection): Promise<Server
 }
 
 /**
- * Returns the addresses of a server's members, voters first. Without a cluster id, a member cannot be told from another
- * cluster's server at its address, so the client waits for a voter to name the leader itself.
+ * Returns the members to ask next, voters first. Returns none for a voter without a cluster id, which will name the leader
+ * itself: its members could not be distinguished from another cluster's servers at the same addresses.
  */
 function seedsOf({ address: own, clusterId }: WireConnection, members: readonly Server[]): string[] {
   const self = members.find(({ address }) => isSameAddress(address, own));
@@ -326,7 +326,7 @@ function seedsOf({ address: own, clusterId }: WireConnection, members: readonly 
   return members.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
 }
 
-/** The list is empty while it waits to join a cluster. */
+/** Returns a server's member list, which is empty while it waits to join a cluster. Undefined if it rejects the request. */
 async function listedMembers(connection: WireConnection): Promise<Server[] | undefined> {
   try {
     return await requestMembers(connection);

@@ -50,7 +50,7 @@ export class RowStream extends Call {
     this.#wake?.();
   }
 
-  /** No rows are read after a cancellation or a `break`. */
+  /** Always true, because the caller reads no rows after a cancellation or a `break`. */
   protected override get dropsWhenInterrupted(): boolean {
     return true;
   }

@@ -38,7 +38,7 @@ const MAX_PREPARED = 100;
 /** The format for values as they are stored, without any conversion. */
 export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
 
-/** Sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
+/** A script that is sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
 const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
 
 export interface SessionConfig extends Fencing {
@@ -46,13 +46,13 @@ export interface SessionConfig extends Fencing {
   readonly connectTimeoutMs: number;
   /** How long a canceled call waits for the server before the connection is closed. May be Infinity. */
   readonly cancelGraceMs: number;
-  /** See `ConnectOptions`. */
+  /** Whether an unknown double-quoted name is a string. See `ConnectOptions`. */
   readonly doubleQuotedStrings: boolean;
-  /** See `ConnectOptions`. */
+  /** The format of Date parameters. See `ConnectOptions`. */
   readonly dateParameters?: DateParameters;
-  /** See `ConnectOptions`. */
+  /** How long the server lets a write wait for the lock. See `ConnectOptions`. */
   readonly lockTimeoutMs?: number | undefined;
-  /** See `ConnectOptions`. */
+  /** Whether the first write may create the database. See `ConnectOptions`. */
   readonly create?: boolean | undefined;
   /** If true, the server serves reads from its replica, even as a follower, and rejects everything else. */
   readonly readsLocally?: boolean | undefined;
@@ -278,8 +278,8 @@ export class LeaderSession {
 
   /** Whether the server has the features of dqlite 1.18.2: script parameters, RETURNING, and over 255 parameters. */
   isModern(): Promise<boolean> {
-    // The embedded node is modern, and would reject the probe on a read-only session. In an optimistic transaction, the
-    // server would count the probe as a result.
+    // Skip the probe if the answer is known. A read-only session would reject the probe, and an optimistic transaction
+    // would count it as one of its results.
     const isKnown = this.#options.readsLocally === true || this.supports(feature.provisionalIds);
     this.#isModern ??= isKnown ? Promise.resolve(true) : this.#probeModern();
     return this.#isModern;
@@ -396,7 +396,8 @@ export class LeaderSession {
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
     try {
       if (plan.prepared && !this.#prepared.has(plan)) {
-        // Only the schema under the lock can reject a transaction's first statement, which is then sent as SQL.
+        // If the statement begins a transaction, ignore a failed PREPARE and send the SQL: the schema may change before
+        // the lock is taken.
         await (bound.begins === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
@@ -571,7 +572,7 @@ export class LeaderSession {
    * connection counts as `aborted`. Never rejects.
    */
   async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
-    // BEGIN CONCURRENT is the one statement that callers do not await.
+    // Wait for BEGIN CONCURRENT first, because callers do not await it.
     await this.#beginResponse.catch(() => {});
     if (this.isBroken && !this.isIdle) return 'aborted';
     return this.#status ?? (await this.#probeTransaction(cancellation));

@@ -19,7 +19,7 @@ export function sqliteText(date: Date): string {
     .replace(/(?:\.000)?Z$/, '');
 }
 
-/** Also accepts PostgreSQL's offsets: `+02`, `+0200`. */
+/** Matches SQLite's date formats, and PostgreSQL's time zone offsets such as `+02` and `+0200`. */
 const DATE =
   /^(\d{4})-(\d\d)-(\d\d)(?:[ T](\d\d):(\d\d)(?::(\d\d)(\.\d+)?)?)?\s*(?:Z|UTC|([+-])(\d\d)(?::?(\d\d))?)?$/i;
 
@@ -34,7 +34,7 @@ export function parseDate(text: string): number {
   const ms = fraction === undefined ? 0 : Number(fraction.slice(1, 4).padEnd(3, '0'));
   const date = new Date(0);
   date.setUTCFullYear(Number(year), Number(month) - 1, Number(day));
-  // `Date` would turn February 31 into a day in March.
+  // Reject invalid days, because `Date` would turn February 31 into a day in March.
   if (date.getUTCDate() !== Number(day) || date.getUTCMonth() !== Number(month) - 1) return NaN;
   if (Number(hour) > 23 || Number(minute) > 59 || Number(second) > 59) return NaN;
   date.setUTCHours(Number(hour), Number(minute), Number(second), ms);
@@ -88,7 +88,7 @@ function isFarFutureSentinel(value: number): boolean {
   return isDistant && value % HALF_HOUR_MS !== 0 && /-(?:12-31|01-01)T/.test(new Date(value * 1000).toISOString());
 }
 
-/** Unlike `instanceof`, this also recognizes the dates of another realm, and real dates while a test replaces the class. */
+/** Whether a value is a Date. Unlike `instanceof`, this works across realms, and while a test has replaced the `Date` class. */
 export function isDate(value: unknown): value is Date {
   return typeof value === 'object' && Object.prototype.toString.call(value) === '[object Date]';
 }

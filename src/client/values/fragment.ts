@@ -41,7 +41,7 @@ export interface SqlBuilder extends SqlHelpers {
   (strings: TemplateStringsArray, ...values: readonly TemplateValue[]): Fragment;
 }
 
-/** Throws DqliteError USAGE. */
+/** Builds a fragment from the parts of a tagged template. Throws DqliteError USAGE if a value is an array. */
 export function buildFragment(strings: readonly string[], values: readonly TemplateValue[]): Fragment {
   let sql = strings[0]!;
   const parameters: Parameter[] = [];

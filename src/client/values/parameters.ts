@@ -11,7 +11,7 @@ import { Real } from './real.ts';
 /** The parameter limit of schema 0, which encodes the count in one byte. */
 export const MAX_SCHEMA_0_PARAMETERS = 255;
 
-/** SQLite's own limit. */
+/** SQLite's limit on the number of parameters in a statement. */
 const MAX_PARAMETERS = 32_766;
 const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
@@ -91,7 +91,7 @@ function valueError(value: unknown): string | undefined {
   }
 }
 
-/** Years outside 0 to 9999 are formatted with a leading sign, so they would sort incorrectly. */
+/** Rejects years outside 0 to 9999, which are formatted with a leading sign and would sort incorrectly. */
 function dateError(date: Date): string | undefined {
   const year = date.getUTCFullYear();
   if (year >= 0 && year <= 9999) return undefined;
@@ -159,7 +159,7 @@ function isInteger(value: number): boolean {
 function writeValue(writer: Writer, value: Parameter, type: number, dates: DateParameters): void {
   switch (typeof value) {
     case 'number':
-      // Two's complement, without a bigint.
+      // Write the integer as two 32-bit words in two's complement, to avoid allocating a bigint.
       if (isInteger(value)) writer.words(value >>> 0, Math.floor(value / 2 ** 32));
       else writer.double(value);
       break;

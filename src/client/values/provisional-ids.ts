@@ -14,7 +14,7 @@ export class ProvisionalIds {
   /** The number of leading rowids that must not change. */
   #seen = 0;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
-  /** The application has seen a new rowid, so a retry without the lock would probably conflict again. */
+  /** Whether the application has read a new rowid, in which case a retry without the lock would probably conflict again. */
   wasRead = false;
 
   /** Adds the rowid of the next RESULT. Returns a getter for the application. */

@@ -16,7 +16,7 @@ interface Prepared {
   readonly mapper: ((rows: unknown[]) => unknown[]) | undefined;
 }
 
-/** What this file uses of Drizzle 1.0. */
+/** The exports of Drizzle 1.0 that this file uses. */
 interface Drizzle1 {
   readonly DefaultLogger: new () => Logger;
   readonly SQLiteDialect: Base;
@@ -41,7 +41,7 @@ interface Config {
   readonly codecs?: unknown;
 }
 
-/** What the sessions of a database share. */
+/** The settings that all sessions of a database share. */
 interface Shared {
   readonly dialect: object;
   readonly relations: object;
@@ -51,7 +51,7 @@ interface Shared {
 const utf8 = new TextDecoder();
 const textOf = (value: Uint8Array | string): string => (typeof value === 'string' ? value : utf8.decode(value));
 
-/** In Drizzle 1.0 the driver converts stored values to the types of columns. */
+/** Returns the conversions from stored values to column types, which Drizzle 1.0 expects from the driver. */
 function defaultCodecs(): unknown {
   const conversions: Record<string, Normalize> = {
     integer: Number,

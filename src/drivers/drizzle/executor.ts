@@ -22,7 +22,7 @@ export function queryOf(executor: DbClient, sql: string, parameters: unknown[], 
     : executor.query(sql, parameters as Parameter[], STORED);
 }
 
-/** On a transaction, runs `work` in a savepoint. */
+/** Runs `work` in a transaction, or in a savepoint if `executor` is already a transaction. */
 export async function transact<T>(
   executor: DbClient,
   work: (transaction: Transaction) => Promise<T>,
@@ -33,7 +33,7 @@ export async function transact<T>(
     try {
       return await work(transaction);
     } catch (error) {
-      // A DrizzleQueryError. Not every version exports that class.
+      // Recognize a DrizzleQueryError by its shape, because some versions of Drizzle do not export the class.
       if (!(isError(error) && 'query' in error && isError(error.cause))) throw error;
       failure = error;
       throw error.cause; // lets the client decide whether to retry

@@ -8,7 +8,7 @@ import * as core from 'drizzle-orm/sqlite-core';
 import * as proxy from 'drizzle-orm/sqlite-proxy';
 import { DqliteError } from '../../client/index.ts';
 
-/** What this project compiles against: Drizzle 0.45. */
+/** The exports of Drizzle 0.45, which this project compiles against. */
 export type Drizzle0 = typeof orm & typeof core & typeof proxy;
 
 const EXPORTS: Readonly<Record<string, unknown>> = { ...orm, ...core, ...proxy };
@@ -17,7 +17,7 @@ const EXPORTS: Readonly<Record<string, unknown>> = { ...orm, ...core, ...proxy }
 export const MAJOR: 0 | 1 | undefined = majorVersion();
 
 function majorVersion(): 0 | 1 | undefined {
-  // Codecs came with 1.0.0-rc.5, and the query cache with 0.44.
+  // Detect the version by its features: codecs exist since 1.0.0-rc.5, and the query cache since 0.44.
   if ('defineRelations' in EXPORTS) return 'refineSqliteCodecs' in EXPORTS ? 1 : undefined;
   return 'queryWithCache' in core.SQLitePreparedQuery.prototype ? 0 : undefined;
 }

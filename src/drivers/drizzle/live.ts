@@ -18,7 +18,7 @@ export interface LivePlan {
   readonly map: (rows: unknown[]) => unknown;
 }
 
-/** This driver's prepared queries have `livePlan`. In Drizzle 0.x, a `$count` has no prepared query. */
+/** The members that `live` looks for on a query. In Drizzle 0.x, a `$count` has no prepared query, so its session builds the plan. */
 interface Candidate {
   readonly livePlan?: () => LivePlan;
   readonly _prepare?: () => Candidate;

@@ -14,7 +14,7 @@ const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
 const SQLiteTransaction: Drizzle0['SQLiteTransaction'] = drizzle.SQLiteTransaction;
 const RemotePreparedQuery: Drizzle0['RemotePreparedQuery'] = drizzle.RemotePreparedQuery;
 
-/** What the sessions of a database share. */
+/** The settings that all sessions of a database share. */
 export interface Shared<S extends TablesRelationalConfig> {
   readonly dialect: core.SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<S> | undefined;
@@ -74,7 +74,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
       const results: unknown[] = [];
       for (const one of prepared) {
         const query = one.getQuery();
-        // Raw SQL (`db.all(sql...)`) is not a `Prepared`.
+        // Default to object rows, because raw SQL (`db.all(sql...)`) is not a `PreparedQuery` and has no row form.
         const result = await runQuery(transaction, one.rows ?? 'object', query, query.method);
         results.push(one.mapResult(result, true));
       }
@@ -139,7 +139,7 @@ class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async'
 }
 
 interface QueryRows {
-  /** For `get`, this is the first row instead. */
+  /** The rows of the result. For `get`, this is the first row instead. */
   readonly rows: unknown[];
 }
 

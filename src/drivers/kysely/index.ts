@@ -56,7 +56,7 @@ export class DqliteDialect implements Dialect {
     return new DqliteDriver(this.#client, this.#mode);
   }
 
-  // Kysely declares it like this.
+  // Kysely's interface declares this parameter with `any`.
   // oxlint-disable-next-line typescript/no-explicit-any
   createIntrospector(db: Kysely<any>): DatabaseIntrospector {
     return new SqliteIntrospector(db);
@@ -155,7 +155,7 @@ class KyselyConnection implements DatabaseConnection {
       const { rows } = result;
       const numAffectedRows = BigInt(result.rowsAffected);
       if (!this.#isOptimistic) return { rows, numAffectedRows, insertId: result.lastInsertId };
-      // Reading a rowid makes the transaction conflict with other inserts into that table, so leave it to Kysely.
+      // Use a getter, because reading the rowid makes the transaction conflict with other inserts into that table.
       return {
         rows,
         numAffectedRows,
@@ -186,7 +186,7 @@ class KyselyConnection implements DatabaseConnection {
     if (rows.length > 0) yield { rows };
   }
 
-  /** SQLite rolls back after some errors, and the transaction's later statements would then commit one by one. */
+  /** Records whether SQLite has rolled back after an error, because the transaction's later statements would then autocommit. */
   async #examine(cause: DqliteError): Promise<void> {
     if (this.#reserved === undefined || this.scopes.current === undefined) return;
     if ((await this.#reserved.transactionStatus()) !== 'idle') return;
@@ -219,10 +219,11 @@ class KyselyConnection implements DatabaseConnection {
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';
     if (own !== undefined) {
-      // Transactions need this connection's settings: migrations turn foreign keys off before BEGIN.
+      // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before
+      // BEGIN.
       await own.exec(`BEGIN ${mode}`);
       const end = async (verb: string): Promise<void> => void (await own.exec(verb));
-      // SQLite may have rolled back already.
+      // Ignore errors, because SQLite may have rolled back already.
       const rollBack = (): Promise<void> => end('ROLLBACK').catch(() => {});
       const commit = async (): Promise<void> => {
         try {
@@ -240,14 +241,14 @@ class KyselyConnection implements DatabaseConnection {
 
   async commit(): Promise<void> {
     this.lock?.signal.throwIfAborted();
-    // A savepoint may have begun another transaction, whose COMMIT would succeed.
+    // Fail if SQLite has rolled back. A later savepoint may have begun a new transaction, whose COMMIT would succeed.
     if (this.#rolledBack !== undefined) throw this.#rolledBack;
     await this.scopes.commit();
   }
 
   /**
-   * Only a leader responds to the ROLLBACK of an optimistic transaction. Without that response, the application's error
-   * may stem from a deposed leader's stale data, so a retryable error replaces it.
+   * Rolls back. If the leader does not confirm the ROLLBACK of an optimistic transaction, throws a retryable error, because the
+   * application's own error may stem from a deposed leader's stale data.
    */
   async rollBack(): Promise<void> {
     const session = this.#isOptimistic ? this.scopes.current?.session : undefined;
@@ -258,8 +259,8 @@ class KyselyConnection implements DatabaseConnection {
   }
 
   /**
-   * Outside `connection()`, Kysely takes a connection for each statement. A BEGIN there must fail, because the
-   * statements after it would commit one by one.
+   * Releases the connection. Throws if its only statement was a BEGIN: outside `connection()`, Kysely takes a new connection for
+   * each statement, so the statements after that BEGIN would autocommit.
    */
   async release(): Promise<void> {
     const plan = this.#onlyPlan;
@@ -303,7 +304,7 @@ class DqliteAdapter extends SqliteAdapter {
     return true;
   }
 
-  // Kysely declares the parameter like this.
+  // Kysely's interface declares this parameter with `any`.
   // oxlint-disable-next-line typescript/no-explicit-any
   override async acquireMigrationLock(db: Kysely<any>, { lockTable }: MigrationLockOptions): Promise<void> {
     const connection = await connectionOf(db);

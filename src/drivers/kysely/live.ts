@@ -13,7 +13,7 @@ type Interceptor = (query: Query<unknown>) => QueryResult<unknown>;
 
 export const interceptors: WeakMap<RootOperationNode, Interceptor> = new WeakMap();
 
-/** What `live` uses of Kysely's `SelectQueryBuilder`. */
+/** The members of Kysely's `SelectQueryBuilder` that `live` uses. */
 export interface LiveSelect<R> {
   readonly isSelectQueryBuilder: true;
   execute(): Promise<R[]>;
@@ -41,7 +41,7 @@ export function live<R>(query: LiveSelect<R>, { signal }: LiveOptions = {}): Asy
 function execute<R>(query: LiveSelect<R>, interceptor: Interceptor): Promise<R[]> {
   const tag: KyselyPlugin = {
     transformQuery({ node }) {
-      // Other executions of the builder share its node.
+      // Tag a copy of the node, because other executions of the builder share the original.
       const copy = Object.freeze({ ...node });
       interceptors.set(copy, interceptor);
       return copy;

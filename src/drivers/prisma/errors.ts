@@ -8,7 +8,7 @@ export function invalidIsolationLevel(level: string): Error {
   return new DriverAdapterError({ kind: 'InvalidIsolationLevel', level });
 }
 
-/** Errors without a Prisma code are returned unchanged, and Prisma passes them on to the application. */
+/** Converts a client error for Prisma. An error without a Prisma code is returned unchanged, and reaches the application as is. */
 export function prismaError(error: unknown, inTransaction: boolean): unknown {
   if (!(error instanceof DqliteError)) return error;
   const kind = kindOf(error, inTransaction);
@@ -29,7 +29,7 @@ const COMMIT_CODES: Partial<Record<MappedError['kind'], string>> = {
   TransactionWriteConflict: 'P2034',
 };
 
-/** Prisma passes the error of a COMMIT on without converting it, so the adapter sets the code itself. */
+/** Converts the error of a COMMIT, and sets its Prisma code, because Prisma does not convert commit errors itself. */
 export function commitError(error: unknown): unknown {
   const converted = prismaError(error, true);
   if (!(converted instanceof DriverAdapterError)) return converted;
@@ -82,7 +82,7 @@ function kindOfSqlite({ message, sqliteCode = 1, sqliteName }: DqliteError): Map
   return { kind: 'sqlite', extendedCode: sqliteCode, message };
 }
 
-/** `User.email, User.team`, or `index 'name'` for an index on expressions. */
+/** Parses the subject of a UNIQUE violation: `User.email, User.team`, or `index 'name'` for an index on expressions. */
 function uniqueKey(subject: string): Pick<MappedError & { kind: 'UniqueConstraintViolation' }, 'constraint' | 'table'> {
   const index = /^index '(.*)'$/.exec(subject)?.[1];
   if (index !== undefined) return { constraint: { index } };

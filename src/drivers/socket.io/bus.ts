@@ -1,7 +1,6 @@
 /**
- * Carries packets between the instances of an application, in order and exactly once. An instance has one numbered
- * batch in flight, and sends it again if a failover leaves its outcome unknown. Receivers drop numbers that they have
- * seen.
+ * Carries packets between the instances of an application, in order and exactly once. An instance has one numbered batch in
+ * flight, and sends it again if a failover leaves its outcome unknown. Receivers drop duplicate batches by their number.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -21,7 +20,7 @@ const CLOSE_MS = 5000;
 
 export interface Packet {
   readonly namespace: string;
-  /** The adapter that a response is for. */
+  /** The id of the adapter that receives this response. Undefined for a broadcast. */
   readonly to?: string;
   readonly body: unknown;
 }
@@ -48,9 +47,9 @@ export class Bus {
   readonly #channel: string;
   readonly #onError: (error: Error) => void;
   readonly #id = randomUUID();
-  /** By namespace. */
+  /** The receivers of each Socket.IO namespace. */
   readonly #receivers = new Map<string, Set<Receiver>>();
-  /** The last batch of each sender, least recent first. */
+  /** The last sequence number received from each sender, least recent first. */
   readonly #sequences = new Map<string, number>();
   #sequence = 0;
   #queue: Queued[] = [];
@@ -67,7 +66,7 @@ export class Bus {
     this.#onError = onError;
   }
 
-  /** Throws DqliteError USAGE if the channel is invalid, or CLOSED. */
+  /** Adds a receiver, and starts listening if it is the first. Throws DqliteError USAGE if the channel is invalid, or CLOSED. */
   attach(namespace: string, receiver: Receiver): void {
     if (this.#listening === undefined) {
       this.#open = new AbortController();
@@ -110,7 +109,7 @@ export class Bus {
         this.#sending ??= this.#sendAll();
       });
     } catch (error) {
-      // Socket.IO reports a failed packet only in its debug log.
+      // Report the error here, because Socket.IO reports a failed packet only in its debug log.
       if (!this.#open.signal.aborted) this.#onError(error as Error);
       throw error;
     }
@@ -120,7 +119,7 @@ export class Bus {
     await this.#listening;
     while (this.#queue.length > 0) {
       let length = 0;
-      // A large packet goes alone, so that no other fails with it.
+      // Send an oversized packet in a batch of its own, so that other packets do not fail with it.
       const end = this.#queue.findIndex(({ text }, i) => (length += text.length) > BATCH_LENGTH && i > 0);
       const batch = this.#queue.splice(0, end === -1 ? Infinity : end);
       try {
@@ -186,13 +185,13 @@ export class Bus {
   }
 }
 
-// JSON with binary values, which become `$b` and base64. A string that starts with `$` gets a second one.
+// Packets are JSON. A binary value becomes `$b` followed by base64, and a string's leading `$` is doubled.
 
 const encode = (value: unknown): string => JSON.stringify(value, replace);
 const decode = (text: string): unknown => JSON.parse(text, revive);
 
 function replace(this: Record<string, unknown>, key: string, value: unknown): unknown {
-  // `value` is the result of `toJSON`, which a Buffer has.
+  // Read the original value, because `value` has already passed through `Buffer.toJSON`.
   const raw = this[key];
   if (raw instanceof ArrayBuffer) return `$b${Buffer.from(raw).toString('base64')}`;
   if (ArrayBuffer.isView(raw)) return `$b${Buffer.from(raw.buffer, raw.byteOffset, raw.byteLength).toString('base64')}`;

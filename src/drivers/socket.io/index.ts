@@ -43,7 +43,7 @@ class DqliteAdapter extends ClusterAdapterWithHeartbeat {
     this.init();
   }
 
-  /** Only some versions of Socket.IO call this. */
+  /** Starts the adapter once. The constructor calls this, and some versions of Socket.IO call it again. */
   override init(): void {
     if (!this.#isStarted) super.init();
     this.#isStarted = true;
