@@ -6,7 +6,7 @@
 import { FileError, type File, type Files, type Random } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
-/** SQLite would apply such a journal to the new database and corrupt it. */
+/** Suffixes of leftover journal files, which SQLite would apply to a new database of the same name and corrupt it. */
 const JOURNAL_SUFFIXES = ['-wal', '-journal'];
 /** SQLite overwrites and deletes any file named after a database plus one of these suffixes. */
 export const SIDE_FILE: RegExp = /-(?:wal|journal|shm)$/i;
@@ -75,7 +75,7 @@ export async function createOutput(options: OutputOptions, write: (file: File) =
     await files.remove(temporary);
     throw error;
   }
-  // A directory that is writable but not readable cannot be synced.
+  // Ignore errors, because a directory that is writable but not readable cannot be synced.
   await files.syncDirectory(directoryOf(files, path)).catch(() => {});
 }
 

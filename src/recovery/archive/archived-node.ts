@@ -11,7 +11,7 @@ export interface PinnedDatabases {
   release(): void;
 }
 
-/** A member's report about itself. */
+/** The cluster and the log entry from which a member's data was restored. */
 export interface RestoredFrom {
   readonly cluster: string;
   readonly entry: Index;
@@ -38,7 +38,7 @@ export interface MemberResponse {
 export interface ArchivedNode {
   readonly id: ServerId;
   readonly clusterId: string | undefined;
-  /** See `MemberResponse`. It survives a restart once `keepProvisionalId` has resolved. */
+  /** See `MemberResponse.provisionalId`. The ID survives a restart once `keepProvisionalId` has resolved. */
   readonly provisionalId: string | undefined;
   keepProvisionalId(id: string): Promise<void>;
   readonly restoredFrom: RestoredFrom | undefined;

@@ -29,16 +29,16 @@ import { CommitTimestamps } from './write/timestamps.ts';
 
 /** A chunk is written at most this often, which limits the number of requests. */
 const INTERVAL_MS = 700;
-/** Any node may archive entries that are still missing after this long. */
+/** Any node may archive entries that are still missing from the archive after this long. */
 const OVERDUE_MS = MINUTE_MS;
 /** How often a follower checks the end of the archive: with unarchived entries (busy) and without (idle). */
 const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
-/** If the archive stays ahead of a writing node for this long, the node is not merely catching up. */
+/** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
 const AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
 const FOLLOWER_WRITER_MS = 15 * MINUTE_MS;
-/** Followers may take turns, so a follower assumes that the leader is archiving only after being idle this long. */
+/** Several followers may take turns archiving. A follower assumes that the leader has resumed only after this long without a write. */
 const TURN_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
@@ -46,7 +46,7 @@ const MAX_PAUSE_MS = MINUTE_MS;
 const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
 const HUNG_MS = 30_000;
-/** A repair is too quick for anyone to see the problem, so a warning remains for this long. */
+/** How long the warning about lost objects stays. Without it, the automatic repair would hide the loss from operators. */
 const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
@@ -55,7 +55,7 @@ const NOT_SHARED =
 
 export class Archiver {
   readonly #options: ArchiverOptions;
-  /** The writer's requests are small, so they are watched separately from those of maintenance. */
+  /** The chunk writer's requests are small, so they are checked for hangs separately from maintenance requests. */
   readonly #writerObjects: WatchedObjects;
   readonly #maintenanceObjects: WatchedObjects;
   readonly #lag: ArchiveLag;
@@ -126,7 +126,7 @@ export class Archiver {
     return this.#role.hasAsked;
   }
 
-  /** Compares the archive with the databases now. Rejects with DqliteError if it cannot be read. */
+  /** Compares the archive with the databases now. Rejects with DqliteError if the archive cannot be read. */
   async prove(): Promise<ArchiveVerification> {
     if (this.#problem !== undefined) {
       throw new DqliteError(
@@ -148,7 +148,7 @@ export class Archiver {
     this.#timestamps.note(index, clock.wallMs());
     this.#lag.applied(index);
     this.#queue.measure();
-    // A leader without an identity proposes one only after it has asked the members.
+    // A leader proposes a cluster identity only after `WriterRole` has queried the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
     if (this.#isNewLeader && this.#wakesOn !== 'nothing') this.#schedule(0, 'nothing');
     else this.#wake();
@@ -188,9 +188,9 @@ export class Archiver {
     }
     if (this.#followerWrites?.isLasting === true)
       findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED });
-    // A new leader is responsible before it has applied the earlier terms' entries, because no other node is.
+    // A new leader is responsible for archiving even before it has applied the entries of earlier terms.
     const isResponsible = this.#isWriter || node.leaderId === node.id;
-    // A write failure is the cause of whatever else the node would report here.
+    // A write failure causes every other risk, so report only the failure.
     const risk = isResponsible && this.#writeProblem === undefined ? this.#risk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
     if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
@@ -250,14 +250,14 @@ export class Archiver {
     await this.#options.objects.close?.();
   }
 
-  /** A follower does this too, because its log may drop entries at shutdown only if they are archived. */
+  /** Archives the remaining entries. Followers do this too, because a log may drop only archived entries at shutdown. */
   async #writeLast(): Promise<void> {
     const { node } = this.#options;
     const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
     const wasOnDuty = this.#writerTerm !== undefined;
     if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
-    // A follower would leave a gap that the leader may be about to fill.
+    // A follower's log no longer has the next entry. Writing would leave a gap that the leader may be about to fill.
     if (!wasOnDuty && !this.#isWriter && writer.end! < node.log.firstIndex - 1) return;
     this.#isDrained = (writer.isOnTimeline && writer.end! >= node.appliedIndex) || (await writer.write());
   }
@@ -336,7 +336,7 @@ export class Archiver {
     const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
     if (writer === undefined) return;
     const term = this.#isWriter ? node.term : undefined;
-    // Another node may have written in the meantime.
+    // Another node may have written to the archive since the last check, so its end must be looked up again.
     const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
     if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.distrust();
     if (term !== this.#writerTerm) {
@@ -365,7 +365,7 @@ export class Archiver {
     });
   }
 
-  /** If each node has a separate archive directory, followers fill theirs this way and must also maintain it. */
+  /** Archives overdue entries on a follower. If each node has a separate archive directory, this is how followers fill theirs. */
   async #writeOverdue(writer: ChunkWriter): Promise<void> {
     const { clock, logger, objects } = this.#options;
     if (this.#timestamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;

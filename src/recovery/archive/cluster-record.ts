@@ -18,7 +18,7 @@ export interface ClusterRecord {
   readonly origin?: Origin | undefined;
   /** The last entry in the origin's archive when this cluster began to archive. */
   readonly originEnd?: number | undefined;
-  /** The clusters that were restored from this one, and that it has seen while it was running. */
+  /** The IDs of the clusters that were restored from this cluster while it was still running. */
   readonly copies?: readonly string[] | undefined;
 }
 

@@ -57,7 +57,7 @@ export class Jobs {
     return decoding(packed.source, () => joined([...this.#blocks(packed, number)]));
   }
 
-  /** Returns whether an object is readable and has this content. `part`: its number, if it is a part with blocks. */
+  /** Returns whether an object is readable and equals `content`. Pass `part`, the part number, for a format 2 snapshot part. */
   hasContent(packed: PackedObject, content: Uint8Array, part: number | undefined): boolean {
     let offset = 0;
     try {
@@ -71,7 +71,7 @@ export class Jobs {
     return offset === content.length;
   }
 
-  /** Returns the checksums of a snapshot part, holding one block at a time. `pages`: the page number of each slot. */
+  /** Returns the page checksums of a snapshot part, unpacking one block at a time. `pages` has the page number of each slot. */
   sumPart(packed: PackedObject, number: number, pages: readonly number[]): number[] {
     return decoding(packed.source, () => {
       const sums: number[] = [];
@@ -174,7 +174,7 @@ export class Jobs {
       return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.moments), entries };
     }
     const content = this.#merged(packed, object, unpacked);
-    // Otherwise the new object's checksum could make incorrectly decoded entries look valid.
+    // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
     content.verify();
     const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.moments)];
     return { previousTerm, timeOf, entries: content.entries(first, last) };

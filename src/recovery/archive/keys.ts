@@ -37,7 +37,7 @@ interface StoredKeys {
 }
 
 /**
- * Returns the keys to decrypt with. `secrets`: see `archiveSecrets`. If they open no key, the result is a placeholder,
+ * Returns the keys to decrypt with (for `secrets`, see `archiveSecrets`). If the secrets decrypt no key, returns a dummy key,
  * because an empty list makes `unpack` report that no secret was given. Unencrypted objects stay readable either way.
  */
 export async function decryptionKeys(
@@ -107,8 +107,8 @@ export async function storeKeys(
 }
 
 /**
- * Returns the keys of a cluster that writes to its archive: see `storeKeys`. Without secrets, there are none. If the
- * stored keys are unreadable, a new one protects new commits, and `KeyCheck` reports the others.
+ * Returns the keys of a cluster that writes to its archive (see `storeKeys`), or no keys if there are no secrets. If the stored
+ * keys are unreadable, creates a key for new commits. `KeyCheck` reports the unreadable keys.
  */
 export async function ensureKeys(
   objects: Objects,

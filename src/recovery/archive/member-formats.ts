@@ -10,13 +10,13 @@ import { ARCHIVE_FORMAT } from './format/names.ts';
 
 export interface MemberSurvey {
   readonly members: readonly MemberResponse[];
-  /** A member that prevents format 2. For a member that does not respond, its previous answer counts. */
+  /** A member that prevents the upgrade to format 2. For a member that does not respond, its previous response counts. */
   readonly behind: MemberResponse | undefined;
 }
 
 export class MemberFormats {
   readonly #node: ArchivedNode;
-  /** The members whose latest answer allowed format 2. It is not stored, because it must not outlive a downgrade. */
+  /** The members whose latest response allowed format 2. The set is not persisted, because a member may be downgraded. */
   #upgraded = new Set<ServerId>();
   #members: readonly MemberResponse[] = [];
 
@@ -24,7 +24,7 @@ export class MemberFormats {
     this.#node = node;
   }
 
-  /** Followers report a disagreement, because their answers are at most five minutes old. */
+  /** Warns if the members' retention periods differ. Followers report this, because their responses are at most five minutes old. */
   get findings(): Finding[] {
     const { id: self, leaderId } = this.#node;
     const daysOf = (member: ServerId | undefined): number | undefined =>
@@ -42,7 +42,7 @@ export class MemberFormats {
     const upgraded = members.filter(({ id, format }) =>
       format === 'unknown' ? this.#upgraded.has(id) : format === 'other' || format >= ARCHIVE_FORMAT,
     );
-    // A C member may come back as any version of dqlite-node, including 0.3.0.
+    // Do not remember a C dqlite member as upgraded: it may restart as any version of dqlite-node, including 0.3.0.
     this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
     return { members, behind: members.find(member => !upgraded.includes(member)) };
   }

@@ -7,7 +7,7 @@ export const main: ThreadMain = port => {
   const receive = new Rpc(port, largeBuffers).serve(new Jobs());
   return message => {
     receive(message);
-    // The caller has transferred these, and no job keeps its arguments.
+    // Free the argument buffers: the caller has transferred them, and no job keeps its arguments.
     freeBuffers(largeBuffers(message));
   };
 };

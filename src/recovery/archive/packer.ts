@@ -26,7 +26,7 @@ export class Packer {
 
   readonly run: RunJob = (name, ...parameters) =>
     this.#rpc.call(name, ...(parameters as never)).catch((error: unknown) => {
-      // Other errors, such as a failed allocation, do not mean that the object is damaged.
+      // Report other errors, such as a failed allocation, as IO, because they do not mean that the object is damaged.
       throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
     }) as never;
 

@@ -1,6 +1,6 @@
 /**
- * A checksum for each page of all databases at one entry. Two nodes, or a node and an archive, can compare these instead of
- * the pages. The databases come from a snapshot, and change by the commands in the log.
+ * A checksum for each page of all databases at one log entry. Comparing checksums avoids transferring the pages between two
+ * nodes, or between a node and an archive. The checksums are loaded from a snapshot and then updated by log commands.
  */
 
 import { DecodeError } from '../../base/lib/bytes.ts';
@@ -20,7 +20,7 @@ const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
 ];
 
 const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
-/** Stands for a page that a sample has left out. One page in 2^32 has this checksum, and is not compared either. */
+/** The placeholder checksum of a page that a sample skipped. The one page in 2^32 that really has this checksum is not compared. */
 export const UNREAD = 0;
 
 /** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
@@ -42,7 +42,7 @@ export function sumOf(page: number, bytes: Uint8Array): number {
   return crc32(first);
 }
 
-/** The pages of a transaction whose last part has not arrived. They take 8 bytes each, because it can be of any size. */
+/** The pages of a transaction whose last part has not arrived. Each page takes only 8 bytes, because a transaction can be huge. */
 interface UnfinishedTransaction {
   readonly numbers: IntTable;
   readonly sums: IntTable;
@@ -65,7 +65,7 @@ class DatabaseSums {
     this.sums[page - 1] = sum;
   }
 
-  /** Pages that SQLite never wrote are zeros. */
+  /** Sets the page count. Added pages count as zeros, because SQLite has not written them. */
   resize(pageCount: number): void {
     for (let page = this.pageCount + 1; page <= pageCount; page++) this.set(page, ZERO_SUM);
     this.pageCount = pageCount;
@@ -195,7 +195,7 @@ function gather(pages: UnfinishedTransaction, { numbers, sums, header }: Command
   Object.assign(pages, header);
 }
 
-/** Names are byte strings, although usually valid text. */
+/** Returns a database name as a byte string, because a name need not be valid UTF-8. */
 function keyOf(name: Uint8Array): string {
   return String.fromCharCode(...name);
 }

@@ -35,7 +35,8 @@ export class Records<Content> {
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
     const names: StoredVersion[] = [...(await this.#directory.around(() => true))];
     let added = this.#versionAfter(names);
-    // The listing may not show the newest versions yet, and one of them would outrank an update that is skipped.
+    // Probe for newer versions by name, because the listing may lag. Comparing with a stale version could skip a needed
+    // update.
     while ((await this.#objects.read(added.path)) !== undefined) {
       names.push(added);
       added = this.#versionAfter(names);
@@ -61,7 +62,7 @@ export class Records<Content> {
         const content = bytes && this.#validate(JSON.parse(decodeUtf8(bytes)) as Content);
         if (content !== undefined) return content;
       } catch {
-        // The previous version may be intact.
+        // Fall back to the previous version, which may be intact.
       }
     }
     return undefined;

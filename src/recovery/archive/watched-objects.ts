@@ -1,4 +1,4 @@
-/** Limits how long a node waits for its archive. A hard NFS mount without its server never responds and never fails. */
+/** Limits how long a node waits for its archive. Requests to a hard NFS mount hang forever while its server is down. */
 
 import type { ByteRange, Clock, ListedObject, ListOptions, Objects, WriteOptions } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -16,7 +16,7 @@ export class WatchedObjects implements Objects {
   readonly name: string;
   readonly #objects: Objects;
   readonly #clock: Clock;
-  /** Oldest first. */
+  /** The requests in flight, oldest first. */
   readonly #pending = new Set<Request>();
   #isAbandoned = false;
 

@@ -43,7 +43,8 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
   const options = { ...host, directory: report.directory, logger: silentLogger };
   if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
   try {
-    // The survey has read the snapshots. They are read again only to find out what can replace a damaged one.
+    // The survey has already read the snapshots. Read them again only if one is damaged, to find out what can replace
+    // it.
     const isIntact = report.snapshots.every(({ damage }) => damage === undefined);
     const log = await ReadOnlyLog.open(isIntact ? { ...options, restore: undefined } : options);
     try {

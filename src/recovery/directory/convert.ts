@@ -5,7 +5,7 @@ import { bytesText } from '../../base/lib/bytes-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { checkOnly, isDirectoryFile, Log, UNFINISHED, type Restore } from '../../core/log/index.ts';
 
-/** The free space that the snapshot's framing and the next log segment need. */
+/** The free space needed beyond the pages: a factor for the snapshot's framing, and a fixed amount for the next log segment. */
 const SPARE_RATIO = 1.001;
 const SPARE_BYTES = 16 * 2 ** 20;
 

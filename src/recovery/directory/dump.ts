@@ -37,7 +37,7 @@ export interface DumpedDatabase {
   readonly zeroed: readonly DamagedPages[];
 }
 
-/** A running node may replace its snapshot during an attempt. */
+/** The dump is attempted this many times, because a running node may replace its snapshot during an attempt. */
 const ATTEMPTS = 3;
 
 /** Rejects with DqliteError DAMAGED, LOCKED or CONFIGURATION, or with `FileError`, and creates no file in that case. */
@@ -80,7 +80,7 @@ async function dumpLog(
     for (const range of log instanceof SalvagedLog ? log.damagedPages : []) {
       const last = range.database === database ? Math.min(range.last, image.pageCount) : 0;
       for (let page = range.first; page <= last; page++) {
-        // The log may have a newer version of the page.
+        // Report the page only if it is still all zeros, because the log may have supplied a newer version.
         if (image.page(page).every(byte => byte === 0)) addDamagedPage(zeroed, database, page);
       }
     }

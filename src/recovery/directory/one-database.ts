@@ -16,7 +16,7 @@ export class OneDatabase implements LogContent {
   readonly others: Set<string> = new Set();
   readonly #log: LogContent;
   readonly #key: string;
-  /** The database, and those that it was forked from. */
+  /** The requested database, and the databases that it was forked from. */
   readonly #needed: ReadonlySet<string>;
 
   static async of(log: LogContent, database: string): Promise<OneDatabase> {
@@ -30,7 +30,7 @@ export class OneDatabase implements LogContent {
     }
     const key = bytesKey(encodeUtf8(database));
     const needed = new Set([key]);
-    // The iteration includes the sources that it adds.
+    // Iterating a Set also visits added elements, so this finds the sources of sources too.
     for (const known of needed) for (const [target, source] of forks) if (target === known) needed.add(source);
     return new OneDatabase(log, key, needed);
   }
@@ -80,7 +80,7 @@ function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
     const command = type === 'command' ? decodeCommand(data) : undefined;
     return command?.kind === 'frames' ? command : undefined;
   } catch (error) {
-    // The replay reports this entry.
+    // Keep an undecodable entry, so that the replay reports it.
     if (error instanceof DecodeError) return undefined;
     throw error;
   }

@@ -8,7 +8,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { Log, ReadOnlyLog } from '../../core/log/index.ts';
 import { encodeConfiguration, type Configuration } from '../../core/raft/index.ts';
 
-/** C dqlite always writes this term. All nodes must write the same one. */
+/** The term of the appended entry. C dqlite always writes term 1, and all nodes must write the same term. */
 const RECOVERY_TERM = 1;
 
 export interface Recoverable {
@@ -48,7 +48,7 @@ export async function recover(host: Host, directory: string, configuration: Conf
     await log.append([{ term: RECOVERY_TERM, type: 'change', data: encodeConfiguration(configuration) }]);
     return log.lastIndex;
   } finally {
-    // This also closes the segment and renames it.
+    // Closing the log also finalizes the open segment and renames it.
     await log.close();
   }
 }

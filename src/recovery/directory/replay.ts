@@ -74,7 +74,7 @@ function apply(engine: Engine, index: number, { term, type, data }: RaftEntry, n
   }
 }
 
-/** Only this thread can use the result. */
+/** Returns a page file backed by `scratch`. It has no real file descriptor, so only this thread can use it. */
 function pageFileOn(scratch: TemporaryFile): PageFile {
   const file = {
     handle: { descriptor: -1, path: '' },

@@ -17,7 +17,7 @@ export function restoredFrom(idFile: IdFile): RestoredFrom | undefined {
   return { cluster, entry: Number(entry), timeline: timeline === undefined ? undefined : Number(timeline) };
 }
 
-/** Rejects with FileError. */
+/** Writes the directory's `dqlite-node-id` file with a new cluster ID. Rejects with `FileError`. */
 export async function writeIdentity(
   { files, random }: Host,
   directory: string,

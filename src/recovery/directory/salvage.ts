@@ -67,7 +67,7 @@ export class SalvagedLog implements LogContent {
     };
     const intact = startingAt(survey.snapshots.findLast(({ damage }) => damage === undefined));
     const partial = startingAt(survey.snapshots.findLast(({ damagedPages }) => damagedPages !== undefined));
-    // Missing pages are accepted only in exchange for newer data.
+    // Use a snapshot with damaged pages only if it reaches a later entry than the intact snapshot.
     return partial.lastIndex > intact.lastIndex ? partial : intact;
   }
 

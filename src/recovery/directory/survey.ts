@@ -88,7 +88,7 @@ export interface EntryReport {
   readonly source?: string;
   /** Set if a FRAMES command is part of a large transaction. */
   readonly part?: { readonly pagesBefore: number; readonly isLast: boolean };
-  /** Only for a configuration. */
+  /** Set only for a configuration entry. */
   readonly configuration?: Configuration;
   /** Why the data cannot be decoded. */
   readonly damage?: string;
@@ -122,7 +122,7 @@ export interface Survey {
    * The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory.
    */
   readonly part?: ObstacleReport;
-  /** The last fork in the log. C dqlite and versions before 0.5.0 cannot use the directory then. */
+  /** The last fork in the log. While it is in the log, C dqlite and versions before 0.5.0 cannot use the directory. */
   readonly fork?: ObstacleReport;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
 }

@@ -41,13 +41,14 @@ export interface HistoryWindow {
 }
 
 /**
- * Versions can only be computed forward, so the history is read in windows. Each opens a separate restore point. The
- * first is small to fill a screen quickly, and later ones grow to make up for that cost.
+ * The history is listed newest first, but versions can only be computed oldest first, so it is read in windows of commits. Each
+ * window opens a separate restore point. The first window is small to fill a screen quickly, and later windows grow to amortize
+ * that cost.
  */
 const FIRST_COMMITS = 256;
 const MAX_COMMITS = 32_768;
 const GROWTH = 8;
-/** A window ends before a commit that would take it above this average, because that commit may never be requested. */
+/** The average pages per commit that a window may hold. A commit that exceeds the budget starts a new window, which may never be read. */
 const PAGES_PER_COMMIT = 16;
 /** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
 const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
@@ -83,7 +84,7 @@ export async function* historyOf(
     if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
       const window = await windowOf(source, current, changes, filter);
       yield isLarge && window.examined === changes.length ? { ...window, nextLarge: change } : window;
-      // Retention has removed the state before these commits.
+      // Stop if retention has removed the state before some of these commits.
       if (window.examined < changes.length) return;
       [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * GROWTH)];
     }

@@ -27,7 +27,7 @@ export interface VersionDiff {
 interface KnownSchema {
   readonly schema: Version['schema'];
   readonly firstPage: Uint8Array;
-  /** The other pages that hold it. */
+  /** The pages other than page 1 that hold the schema table. */
   readonly pages: readonly number[];
 }
 
@@ -64,7 +64,7 @@ async function firstPageOf(view: ArchivedVersionPages): Promise<Uint8Array> {
   return view.page(1)!;
 }
 
-/** The schema cookie is not enough, because a database that replaces another can have the same one. */
+/** Whether the schema is unchanged. Comparing schema cookies is not enough, because a replacement database can have the same cookie. */
 async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }: KnownSchema): Promise<boolean> {
   if (after.size === 0 || pages.some(page => changed.has(page))) return false;
   if (!changed.has(1)) return true;

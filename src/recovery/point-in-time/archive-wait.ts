@@ -6,7 +6,7 @@ import { sleep, type Clock } from '../../base/host/index.ts';
 
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
 export const ARCHIVED_MS = 5000;
-/** The limit for a lagging archive that makes progress, as it does after a VACUUM or an import. */
+/** The longer timeout for a lagging archive that is making progress, as it does after a VACUUM or an import. */
 const CATCH_UP_MS = 30_000;
 const POLL_MS = 200;
 
@@ -34,7 +34,8 @@ export async function whenArchived<S extends Status>(
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
-    // An up-to-date archive advances too, but may never reach an entry that does not exist.
+    // Progress alone is not enough to keep waiting: an up-to-date archive advances too, and the requested entry may not
+    // exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVED_MS;
     if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) {
       onTimeout?.(entry);

@@ -23,7 +23,7 @@ const BATCH_PARTS = 200;
 const BATCH_MS = 1000;
 
 export class FeedReplays {
-  /** By task id, least recently used first. An evicted replay restarts at its position. */
+  /** The open replays by task ID, least recently used first. An evicted replay is reopened at the position in its next task. */
   readonly #open = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */
@@ -50,7 +50,7 @@ export class FeedReplays {
 
 const unusable = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
 
-/** Returns the entry up to which the replay is complete. */
+/** Yields the feed events of a task. Returns the entry up to which the replay is complete. */
 async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
   const { database, after, term } = task;
   let { inside } = task;

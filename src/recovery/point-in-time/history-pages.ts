@@ -29,7 +29,8 @@ export async function historyPage(options: PastOptions, task: HistoryTask): Prom
   let examined = 0;
   for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
     for (const entry of window.entries) {
-      // The entry numbers of an earlier timeline cannot address the next page.
+      // An abandoned entry ends the pagination, because entry numbers of an earlier timeline cannot be used as a
+      // cursor.
       if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
       found.push(entry);
     }

@@ -46,7 +46,7 @@ export interface PastOptions extends Protection {
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
   /** Called with the last archived entry if the archive has not reached the restore point in time. @internal */
   readonly onLag?: ((entry: number | undefined) => void) | undefined;
-  /** Where a node keeps temporary files, and how much memory may replace them. @internal */
+  /** The directory for a node's temporary files, and the memory limit if those files cannot be written. @internal */
   readonly scratch?: { readonly directory: string; readonly maxSpoolBytes: number } | undefined;
 }
 
@@ -89,7 +89,7 @@ export function momentOf({ at }: PastOptions, name = 'at'): Moment {
 }
 
 /**
- * Rejects a time that a lagging archive has not reached. It would resolve to the last archived entry, and an undo would
+ * Rejects a time that a lagging archive has not reached. Such a time would resolve to the last archived entry, and an undo would
  * then discard all later writes.
  */
 export async function checkArchived(options: PastOptions): Promise<void> {

@@ -16,7 +16,7 @@ export interface PageRequest {
   /** The 1-based position of the database among those of the restore point. */
   readonly database: number;
   readonly page: number;
-  /** The reply also has the following pages up to this total, as far as they have been fetched. */
+  /** The maximum number of pages in the reply. Pages after `page` are included only if they have already been fetched. */
   readonly maxPages: number;
   readonly memory: SharedArrayBuffer;
 }
@@ -26,7 +26,7 @@ const STATUS_BYTES = 8;
 const MAX_REPLY_PAGES = 64;
 /** Each query thread caches this many pages (16 MiB). */
 const CACHE_LINES = 4096;
-/** The shared cache starts over at this size, so that a long scan does not fill the disk. */
+/** The shared page cache is cleared at this size, so that a long scan does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
 /** Answers a request for pages of the database `key`. Never rejects. */
@@ -35,7 +35,7 @@ export async function servePages(cache: ArchivePageCache, key: string, request: 
   const [status, reply] = [new Int32Array(memory, 0, 1), new Uint8Array(memory, STATUS_BYTES)];
   try {
     await cache.open([key]);
-    // Another request may trim the cache before this one continues.
+    // Loop, because another request may trim the cache between the fetch and the read.
     while (!cache.has(key, page)) {
       cache.trim(MAX_CACHE_BYTES);
       await cache.fetchAround(key, page);
@@ -52,7 +52,7 @@ export async function servePages(cache: ArchivePageCache, key: string, request: 
   Atomics.notify(status, 0);
 }
 
-/** The query thread's side. */
+/** The query thread's end of the channel: requests pages, blocks until they arrive, and caches them. */
 export class PageChannel {
   readonly #send: (request: PageRequest) => void;
   readonly #aroundWait: (wait: () => void) => void;
@@ -61,7 +61,7 @@ export class PageChannel {
   readonly #lines = new Uint8Array(CACHE_LINES * PAGE_SIZE);
   readonly #tags = new Float64Array(CACHE_LINES);
 
-  /** `aroundWait` can measure the time for which the thread is blocked. */
+  /** `aroundWait` wraps each blocking wait, so that the caller can measure it. */
   constructor(send: (request: PageRequest) => void, aroundWait: (wait: () => void) => void = wait => wait()) {
     this.#send = send;
     this.#aroundWait = aroundWait;
@@ -94,7 +94,7 @@ export class PageChannel {
     Atomics.store(status, 0, 0);
     this.#aroundWait(() => {
       this.#send({ kind: 'pages', database, page, maxPages, memory });
-      // The notification of the previous reply may arrive only now.
+      // Wait in a loop, because a late notification for the previous reply can wake this thread early.
       while (Atomics.load(status, 0) === 0) Atomics.wait(status, 0, 0);
     });
     const count = Atomics.load(status, 0);

@@ -18,7 +18,7 @@ import { listChanges, openPast, type Past } from './past.ts';
 
 /** The minimum interval between progress messages. */
 const PROGRESS_MS = 300;
-/** Enough to fill one page. */
+/** The number of recent changes to return, which is enough to fill one page of the console. */
 const MAX_CHANGES = 30;
 
 type Source = Omit<PastOptions, 'archive'> & { readonly archive: PastPlace };
@@ -34,7 +34,7 @@ export const main: ThreadMain = (port, { clock }) => {
   };
   let opened: Promise<Past> | undefined;
   let restored: RestorePointText | undefined;
-  // Each of these tasks opens separate restore points. Running one at a time bounds their memory.
+  // History, rows and revert tasks each open their own restore points. Running one task at a time bounds their memory.
   let queue: Promise<unknown> = Promise.resolve();
   const inTurn = (work: () => Promise<string>): Promise<string> => {
     const result = queue.then(work);

@@ -13,7 +13,7 @@ export interface HistoryTask {
   readonly database: string;
   readonly kind: 'history';
   readonly tables: readonly string[] | undefined;
-  /** Only older entries are listed. */
+  /** If set, only entries below this log index are listed. */
   readonly before: number | undefined;
   readonly since: RestorePointText | undefined;
   readonly minRows: number | undefined;
@@ -62,9 +62,9 @@ export interface PastProgress {
   readonly last: number;
 }
 
-/** The methods of the thread. `hasKeyCallback`: it must request the archive's credentials from the node. */
+/** The methods that the node calls on the thread. With `hasKeyCallback`, the thread requests archive credentials from the node. */
 export interface PastMethods<Options> {
-  /** The result's `at` identifies the restore point (`Past.at`), once there is one. */
+  /** Runs a task. `at` in the result identifies the restore point (`Past.at`), if one has been opened. */
   ask(
     task: PastTask,
     at: RestorePointText | undefined,

@@ -23,7 +23,7 @@ import { ADDRESS, QueryEngine, type QuerySetup } from './query-engine.ts';
 import type { FromQueryThread, ToQueryThread } from './query-program.ts';
 
 const PROGRAM = { module: new URL('./query-program.js', import.meta.url).href };
-/** The longest delay of a timer. */
+/** The longest delay that a timer supports. */
 const FOREVER_MS = 2 ** 31 - 1;
 
 interface Backend {
@@ -31,7 +31,7 @@ interface Backend {
   close(): Promise<void>;
 }
 
-/** The first connection waits for the thread to start, which is slow on a busy machine. A failed start rejects it. */
+/** Connects without a timeout. The first connection waits for the thread to start, which is slow on a busy machine. */
 class UntimedNet extends ChannelNet {
   override connect(address: string): ReturnType<ChannelNet['connect']> {
     return super.connect(address, FOREVER_MS);
@@ -75,7 +75,7 @@ export class PastServer {
     try {
       return new QueryThread(this.host, this.#cache, this.#setup, this.#directory, forget).ready;
     } catch (error) {
-      // The process may not start threads, or its bundle has no file for them.
+      // Fall back to this thread if the process is not allowed to start threads, or its bundle lacks the thread's file.
       if (!(error instanceof DqliteError)) throw error;
       const started = this.#startInThisThread();
       started.catch(forget);
@@ -83,7 +83,7 @@ export class PastServer {
     }
   }
 
-  /** This thread cannot block while it fetches, so it needs all pages before the first query. */
+  /** Runs the queries on the calling thread. It cannot block while pages are fetched, so all pages are fetched up front. */
   async #startInThisThread(): Promise<Backend> {
     const [cache, { keys }] = [this.#cache, this.#setup];
     const sizes = await cache.open(keys);
@@ -107,10 +107,10 @@ class QueryThread implements Backend {
   readonly #ended: Promise<void>;
   readonly #streams = new Map<number, LentStream>();
   #lastStream = 0;
-  /** The number of stream messages sent to the thread, and whether it has finished processing them. */
+  /** The number of stream messages sent to the thread. `#isIdle` is true once the thread has processed all of them. */
   #messages = 0;
   #isIdle = true;
-  /** A running request keeps the process alive, and so does a thread that is starting or stopping. An idle client does not. */
+  /** A timer that keeps the process alive while a request runs or the thread starts or stops, but not while clients are idle. */
   #keepAlive: Timer | undefined = undefined;
   #state: 'starting' | 'running' | 'stopping' | 'ended' = 'starting';
 

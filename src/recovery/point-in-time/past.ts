@@ -118,7 +118,7 @@ export class Past implements AsyncDisposable {
   readonly #server: PastServer;
   readonly #access: ArchiveAccess | undefined;
   readonly #archive: Archive;
-  /** The database of the last undo, preview or fork. */
+  /** The database of the last undo, preview or fork, with its fetched pages and the number of operations that use it. */
   #last: { readonly source: RestoredSource; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
@@ -151,7 +151,7 @@ export class Past implements AsyncDisposable {
 
   /** Returns the host and addresses for connecting to a restored database. @internal */
   access(database: string): ArchiveAccess {
-    // Connecting would create a database that does not exist.
+    // Throws if the database did not exist at the restore point. Otherwise connecting would create it.
     keyOf(this.#restored.pages, database);
     const { host, servers } = this.#server;
     return { host, servers };
@@ -186,7 +186,7 @@ export class Past implements AsyncDisposable {
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
     const target = this.#target(database);
     return this.#withSource(database, async restored => {
-      // A whole database is uploaded.
+      // Undoing a whole database uploads it, so fetch all its pages first.
       if (options.tables === undefined) await restored.fill(this.onProgress);
       return withOpened(restored, source => undo(source, target, options));
     });

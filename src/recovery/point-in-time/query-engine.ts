@@ -38,7 +38,7 @@ export interface QuerySetup {
   readonly keys: readonly string[];
 }
 
-/** Returns undefined for the number 0. */
+/** Returns the pages of a database, given its 1-based number. Returns undefined for 0. */
 type SourceOf = (database: number) => PageSource | undefined;
 
 /** A placeholder address that only the clients' host can resolve. */
@@ -49,7 +49,7 @@ const CONFIGURATION: Configuration = { servers: [{ id: ID, address: ADDRESS, rol
 const MAX_CONNECTIONS = 1000;
 const MAX_REQUEST_BYTES = 256 * 1024 * 1024;
 const WRITER_BYTES = 64 * 1024;
-/** For statements that cannot move to a runner. Pages are slower than on a node, and no heartbeats are waiting. */
+/** The time limit for a statement that cannot move to a runner thread. It is long because pages are slow and there are no heartbeats. */
 const MAX_STEP_MS = 30_000;
 
 /** Acts as a single-node leader that never proposes anything. */
@@ -101,7 +101,7 @@ export class QueryEngine {
     });
   }
 
-  /** Enables runners, whose VFS must know the same sources. Their large temporary files spill to `directory`. */
+  /** Enables runner threads, whose VFS must have the same page sources. Their large temporary files spill to `directory`. */
   useThreads(threads: Threads, directory: string): void {
     this.#engine.useThreads(threads, directory);
   }
@@ -131,7 +131,7 @@ function archivedDatabases(
     prepare(key) {
       const number = numbers.get(key);
       if (number === undefined || prepared.has(key)) return;
-      // The rest of the header stays, because the engine checks the text encoding.
+      // Start from the real page 1, because the engine checks the text encoding in its header.
       const placeholder = sourceOf(number)!.page(1).slice();
       setValidSize(placeholder, 1);
       setSchemaCookie(placeholder, number);

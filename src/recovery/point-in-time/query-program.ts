@@ -29,8 +29,8 @@ export type FromQueryThread =
 const RUNNER = { module: new URL('./query-runner-program.js', import.meta.url).href, isBackground: true };
 
 /**
- * Time limits count at most this much of each wait for pages. A slow archive thus fails no statement, but a read that
- * waits often moves to a runner, where it can be interrupted and delays no other client.
+ * Statement time limits count at most this much of each wait for pages, so a slow archive does not make statements fail. A read
+ * that waits many times still moves to a runner thread, where it can be interrupted and delays no other client.
  */
 const COUNTED_WAIT_MS = 0.5;
 

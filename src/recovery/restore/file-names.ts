@@ -36,7 +36,7 @@ export async function fileNamesFor(
   const isUsable = (name: string): boolean =>
     !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(folded(name.replace(SIDE_FILE, ''))));
   const isUnchanged = (i: number): boolean => Buffer.compare(encodeUtf8(plain[i]!), databases[i]!) === 0;
-  // If names collide, the first database keeps its name, so the order must not depend on the snapshot.
+  // Sort the databases, so that the winner of a name collision does not depend on their order in the snapshot.
   const order = [...databases.keys()].toSorted(
     (a, b) => Number(isUnchanged(b)) - Number(isUnchanged(a)) || Buffer.compare(databases[a]!, databases[b]!),
   );

@@ -48,7 +48,7 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
 
 export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
   await checkForkTarget(target);
-  // `importDatabase` would also count the rows, and reject modules that it does not know.
+  // Prefer a plain upload, because `importDatabase` would also count the rows and reject unknown virtual table modules.
   if (isSendable(source) && (await upload(target, { source, replaces: false }))) return;
   await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
 }

@@ -68,13 +68,13 @@ export interface RestoredState {
 export interface RestoreOptions {
   /** Where temporary files are created. */
   readonly directory: string;
-  /** How much memory may replace a temporary file if the disk has no room. Default: no limit. */
+  /** The memory limit for pages if the disk has no room for a temporary file. Default: no limit. */
   readonly maxSpoolBytes?: number | undefined;
   /** Reports progress while reading the archive's indexes, and the objects that have no index. */
   readonly onProgress?: ((entry: number, last: number, share: number) => void) | undefined;
 }
 
-/** Enough for two windows of a stream, so that a restore needs a temporary file only for scattered changes. */
+/** Holds two windows of `ArchivePageCache.stream`, so a restore needs a temporary file only for scattered changes. */
 const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
 export function spoolOf(

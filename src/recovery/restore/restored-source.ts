@@ -5,8 +5,8 @@ import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import { SourceDatabase } from '../transfer/source-database.ts';
 
 /**
- * A statement that misses a page starts again. Read-ahead is at least this share of the pages that it had read, so all
- * attempts together cost only a few times as much as the last one.
+ * A statement that needs an unfetched page is restarted after the fetch. The read-ahead is at least this fraction of the pages
+ * that the statement had read, so all attempts together cost only a few times as much as the last attempt.
  */
 const READ_AHEAD_SHARE = 0.25;
 
@@ -20,7 +20,7 @@ export class RestoredSource {
     this.#cache = new ArchivePageCache(pages);
   }
 
-  /** Fetches all pages. Without this, a `SourceDatabase` can be read only within its method `fetching`. */
+  /** Fetches all pages. Until then, queries on the `SourceDatabase` must run inside `SourceDatabase.withFetchRetry`. */
   async fill(onProgress?: (share: number) => void): Promise<void> {
     await this.#cache.open([this.key]);
     await this.#cache.fill(this.key, onProgress);
@@ -36,7 +36,7 @@ export class RestoredSource {
   }
 }
 
-/** Opens a version for queries, which must run within its method `fetching`. The caller must close the result. */
+/** Opens a version for queries, which must run inside `SourceDatabase.withFetchRetry`. The caller must close the result. */
 export async function openVersion(pages: ArchivedVersionPages): Promise<SourceDatabase> {
   if (pages.page(1) === undefined) await pages.fetch(1);
   let [missed, readCount] = [0, 0];

@@ -6,7 +6,7 @@ import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { WRITE_BYTES } from '../output-file.ts';
 import { inMemory, readWal } from './wal-overlay.ts';
 
-/** Takes consecutive pages. `mainSize` is the size of the main file, and undefined for a newer image from the log. */
+/** Receives consecutive pages. `mainSize` is the size of the main file, or undefined if the page comes from the WAL. */
 type PageConsumer = (first: number, bytes: Uint8Array, mainSize: number | undefined) => Promise<void>;
 
 /** Returns the page count, or 0 if the database does not exist (C dqlite 1.11). Rejects with DqliteError. */

@@ -20,7 +20,7 @@ import { fileNamesFor, folded } from '../restore/file-names.ts';
 import { dumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server-connection.ts';
 
-/** One frozen server must not hold up the export of all other databases. */
+/** The stall timeout for each database, so that one hung server cannot hold up the export of all other databases. */
 const STALL_MS = 60_000;
 
 export interface ExportOptions extends DatabaseAddress {
@@ -28,7 +28,7 @@ export interface ExportOptions extends DatabaseAddress {
   /** Whether to replace an existing file. */
   readonly force: boolean;
   readonly onProgress: (written: number, total: number) => void;
-  /** Fails the export if it makes no progress for this long. By default, it waits for a frozen server forever. */
+  /** Fails the export if it makes no progress for this long. By default, the export waits forever for a hung server. */
   readonly stallMs?: number;
 }
 
@@ -54,7 +54,7 @@ export interface ExportedDatabase {
 export interface ExportManyOptions extends EachOptions<ExportedDatabase> {
   /** The servers to ask for the leader. */
   readonly servers: readonly string[];
-  /** It is created if necessary. Each file is named after its database, as far as the file system allows. */
+  /** The output directory, created if necessary. Each file is named after its database, as far as the file system allows. */
   readonly directory: string;
   /** Whether to replace existing files. */
   readonly force?: boolean | undefined;
@@ -99,7 +99,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
   });
 }
 
-/** Closes the connection. Returns the number of pages. */
+/** Dumps a database to a file and closes the connection. Returns the number of pages. */
 async function save(
   connection: WireConnection,
   { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,

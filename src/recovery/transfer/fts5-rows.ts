@@ -1,7 +1,7 @@
 /**
- * Decides whether inserting rows can reproduce an FTS5 table, for `.dump` and for imports through SQL. An index with
- * external content holds whatever the application has put into it, which can be some of the rows, other text, or stale
- * entries. So the rows are indexed again in a temporary table, and the two indexes are compared.
+ * Decides whether inserting rows can reproduce an FTS5 table, for `.dump` and for imports through SQL. An external-content index
+ * holds whatever the application has put into it: possibly only some rows, different text, or stale entries. The check therefore
+ * indexes the rows again in a temporary table and compares the two indexes.
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -19,7 +19,7 @@ export interface TextQueries {
 const VERIFICATION = 'dqlite-node index';
 const VERIFICATION_TERMS = 'temp."dqlite-node index terms"';
 const STORED_TERMS = 'temp."dqlite-node stored terms"';
-/** These keep each statement below the time limit for one step, and the temporary index small. */
+/** Batch sizes that keep each statement below the time limit for one step, and keep the temporary index small. */
 const BATCH_ROWS = 250;
 const PAGE_OCCURRENCES = 50_000;
 const PRIME = 2_147_483_647;
@@ -41,7 +41,8 @@ export async function fts5Obstacle(db: TextQueries, name: string, sql: string): 
   try {
     return (await matchesContent(db, name, sql)) ? undefined : `${table} indexes other text than its content table has`;
   } catch (error) {
-    // For example, the content table is missing, or is a view that calls a function of the application.
+    // These errors occur if, for example, the content table is missing or is a view that calls an application-defined
+    // function.
     const code = error instanceof DqliteError ? (error.sqliteCode ?? 0) & 0xff : 0;
     if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
     return `${table} cannot be compared with its content table`;
@@ -86,7 +87,7 @@ async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly
   let sum = 0n;
   for (let after = ''; ;) {
     const terms = await termsOf(`${after} ORDER BY term LIMIT ${PAGE_OCCURRENCES}`);
-    // The page can end within its last term, so read that term separately.
+    // The LIMIT can cut off occurrences of the last term, so read that term separately.
     const last = terms.pop();
     if (last === undefined) return sum;
     const text = `CAST(x'${last[0]}' AS TEXT)`;

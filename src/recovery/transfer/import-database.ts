@@ -151,7 +151,7 @@ class ImportRun {
     }
   }
 
-  /** `auto_vacuum` shrinks the database, which fails while a member runs an old version. So an import never turns it on. */
+  /** Whether the file's `auto_vacuum` setting may be uploaded. An import does not enable it, because shrinking fails on old members. */
   async #mayKeepLayout(): Promise<boolean> {
     const { source, replace, keepsAutoVacuum } = this.#options;
     if (keepsAutoVacuum === true || !hasAutoVacuum(source)) return true;
@@ -179,7 +179,7 @@ class ImportRun {
     return hasReadOnlyTable || rejectedDefinition([...tables, ...indexes]) !== undefined;
   }
 
-  /** Returns undefined if SQL is needed instead. */
+  /** Uploads the file as is. Returns undefined if the import must use SQL instead. */
   async #sendUnchanged(): Promise<Imported | undefined> {
     const { source, replace } = this.#options;
     if (!replace) await this.#checkTarget();
@@ -192,7 +192,7 @@ class ImportRun {
     }
   }
 
-  /** Returns undefined if the file cannot be converted or uploaded. */
+  /** Uploads a converted copy of the file. Returns undefined if the file cannot be converted or uploaded. */
   async #sendConverted(): Promise<Imported | undefined> {
     const { source, target, replace, temporaryDirectory } = this.#options;
     if (temporaryDirectory === undefined) return undefined;
@@ -233,7 +233,7 @@ class ImportRun {
       try {
         rows += Number(this.#options.source.texts(count)[0]![0]);
       } catch (error) {
-        // The content table of an FTS5 index can be missing, or need a function of the application.
+        // Skip an FTS5 table whose content table is missing or needs an application-defined function.
         if (!(error instanceof DqliteError) || error.code !== 'UNSUPPORTED') throw error;
       }
     }
@@ -317,7 +317,7 @@ class ImportRun {
     this.#made.push(object);
   }
 
-  /** Runs a statement, and prefixes its error with `about`. */
+  /** Runs a statement, and prefixes its error message with the object name `about`. */
   async #run(sql: string, about: string, parameters?: Parameters<TransferConnection['exec']>[1]): Promise<void> {
     try {
       await this.server.exec(sql, parameters);
@@ -341,7 +341,7 @@ class ImportRun {
     this.#pendingRows = 0;
   }
 
-  /** C dqlite returns SQLITE_BUSY immediately while another client is writing. */
+  /** Begins a write transaction, with retries because C dqlite returns SQLITE_BUSY immediately while another client is writing. */
   #begin(): Promise<void> {
     return this.#retry(BUSY_MS, BUSY_RETRY_MS, () => this.server.exec('BEGIN IMMEDIATE'), SQLITE_BUSY);
   }
@@ -391,7 +391,7 @@ class ImportRun {
     try {
       await this.server.exec('ROLLBACK');
     } catch {
-      // The transaction or the connection no longer exists.
+      // Nothing to roll back: the transaction has already ended or the connection is closed.
     }
     if (isOver) {
       const state = this.#committing ? OUTCOME_UNKNOWN : NOTHING_CHANGED;

@@ -42,7 +42,7 @@ export interface ImportPlan {
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
-  /** Whether an application's table has the name of a shadow table, so that SQL may not write to it. */
+  /** Whether an application table is named like a shadow table, which makes it read-only for SQL statements. */
   readonly hasReadOnlyTable: boolean;
 }
 
@@ -101,7 +101,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
 
 export const hasAutoVacuum = (source: SourceDatabase): boolean => source.texts('PRAGMA auto_vacuum')[0]![0] !== '0';
 
-/** Returns what changes unless the file is uploaded as is. */
+/** Returns notes on the settings (page size, `auto_vacuum`) that change unless the file is uploaded as is. */
 export function layoutNotes(source: SourceDatabase): string[] {
   const pageSize = source.texts('PRAGMA page_size')[0]![0];
   return [

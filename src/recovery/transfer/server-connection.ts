@@ -33,7 +33,7 @@ export interface DatabaseAddress {
 
 /** Connects to the leader and opens a database, which is created if it does not exist. */
 export async function connectServer({ host, servers, database, epoch }: DatabaseAddress): Promise<TransferConnection> {
-  // Old schemas can contain double-quoted strings.
+  // Allow double-quoted string literals, because old schemas can contain them.
   return new TransferConnection(await new LeaderAccess(host, servers, true).openSession(database, undefined, epoch));
 }
 

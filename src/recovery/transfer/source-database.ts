@@ -53,8 +53,8 @@ export interface SourceOptions {
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
   /**
-   * For a file whose `read` throws until a page has been fetched. Fetches what the reads since its last call have
-   * missed, or returns undefined if they missed nothing.
+   * Set if the file's `read` throws for pages that have not been fetched. Fetches the pages that reads have missed since the
+   * previous call, or returns undefined if they missed none.
    */
   readonly fetchMissed?: () => Promise<void> | undefined;
   readonly onClose?: () => void;
@@ -148,7 +148,7 @@ export class SourceDatabase {
     const output: Output = { file, size: 0 };
     const copier = new SourceDatabase(this.#file, { output });
     const instance = copier.#instance;
-    // The copy must not depend on the result of a stub function.
+    // Stubs for application-defined functions fail when called, so that the copy never depends on a made-up result.
     const fail = (context: Pointer): void => instance.exports.sqlite3_result_error_code(context, SQLITE_ERROR);
     try {
       withStubFunctions(instance, copier.#pointer, instance.install(fail, 'v(pip)'), () => {
@@ -166,13 +166,13 @@ export class SourceDatabase {
     return output.size;
   }
 
-  /** Runs `work`, and runs it again whenever it has needed pages that had not been fetched. */
+  /** Runs `work`. If it needed pages that had not been fetched, fetches them and runs it again. */
   async fetching<Result>(work: () => Result): Promise<Result> {
     for (;;) {
       let fetched: Promise<void> | undefined;
       try {
         const result = work();
-        // SQLite ignores some read errors.
+        // Check for missed pages even on success, because SQLite ignores some read errors.
         fetched = this.#fetchMissed?.();
         if (fetched === undefined) return result;
       } catch (error) {
@@ -246,7 +246,7 @@ export class SourceDatabase {
   #error(what: string): DqliteError {
     const message = this.#heap.string(this.#exports.sqlite3_errmsg(this.#pointer)) ?? 'unknown error';
     const sqliteCode = this.#exports.sqlite3_extended_errcode(this.#pointer);
-    // A healthy file can need a function, collation or tokenizer that only its application has.
+    // SQLITE_ERROR does not mean damage: a valid file can need an application-defined function, collation or tokenizer.
     if ((sqliteCode & 0xff) === SQLITE_ERROR) {
       const cause = new SqlError(sqliteCode, message);
       return new DqliteError('UNSUPPORTED', `the file cannot be read: ${message} (${what})`, { sqliteCode, cause });
@@ -313,7 +313,7 @@ class VirtualFile {
     this.size = overlay === undefined ? main.size : overlay.pageCount * this.pageSize;
   }
 
-  /** This build of SQLite does not support UTF-16. It would report a malformed schema. */
+  /** Rejects a UTF-16 database, which this build of SQLite would misreport as having a malformed schema. */
   #checkEncoding(mainHeader: Uint8Array | undefined): void {
     const place = this.#overlay?.pages.get(1);
     const header = new Uint8Array(HEADER_SIZE);
@@ -361,7 +361,7 @@ interface FileAccess {
   size(): number;
 }
 
-/** The journal of `vacuumInto`. A copy that fails is discarded, so it is never rolled back. */
+/** A no-op file for the journal of `vacuumInto`. A failed copy is discarded, so the journal is never needed for a rollback. */
 const DISCARDED: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
 
 const outputAccess = (output: Output): FileAccess => ({
@@ -420,7 +420,7 @@ function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: 
 function installVfs(instance: WasmInstance, file: VirtualFile, output: Output | undefined): void {
   const { heap } = instance;
   const access = { read: file.read.bind(file), write: () => false, size: () => file.size };
-  // VACUUM keeps the page size of an immutable file.
+  // Do not mark the file immutable for `vacuumInto`, because VACUUM would then keep its page size.
   const methods = fileMethods(instance, access, output === undefined ? IMMUTABLE : 0);
   instance.registerVfs('dqlite-source', {
     iVersion: 1,

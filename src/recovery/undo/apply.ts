@@ -48,7 +48,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
   await writeStatistics(server, plan);
 
   const triggers = result.triggers.filter(({ owner }) => touched.has(owner));
-  // A replayed statement may write to an index through a view.
+  // Recreate the triggers on views first, because a replayed statement may write to an index through a view.
   for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
   for (const [replay, source] of replays) {
     const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
@@ -68,7 +68,7 @@ async function tablesWithWrites({ copied, completed, reverted, comparison, missi
   return [...names, ...reverted.map(({ table }) => table.owner)];
 }
 
-/** Runs before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
+/** Creates indexes before the rows are written, to keep each statement short and let unique indexes reject conflicting rows. */
 async function createIndexes(
   server: TransferConnection,
   { scope, notes }: UndoPlan,
@@ -98,7 +98,7 @@ async function writeCounters(server: TransferConnection, { sequences, pragmas }:
   for (const [name, value] of pragmas) await server.exec(`PRAGMA ${name} = ${value}`);
 }
 
-/** DROP also removes the ANALYZE statistics of a table or index. */
+/** Restores the ANALYZE statistics of recreated tables and indexes, which DROP has removed. */
 async function writeStatistics(
   server: TransferConnection,
   { comparison: { past, present }, scope }: UndoPlan,
@@ -120,7 +120,7 @@ function replaysOf(
   index: UndoTable,
 ): [TriggerReplay, string][] {
   const feeders = result.feeders(index);
-  // Without a foreign key, the parent is the table whose trigger creates index entries from its own rows.
+  // If no foreign key orders the tables, replay first the table whose trigger creates index entries from its own rows.
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
     tablesRead(result, index, trigger).every(name => name === trigger.owner) &&
@@ -133,7 +133,7 @@ function replaysOf(
   return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
 }
 
-/** The triggers of a child table may extend the index entry of its parent row, which must exist by then. */
+/** Orders parent tables first, because a child table's triggers may extend the index entry of the parent row. */
 function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
   const seen = new Set<string>();
   const withAncestors = (name: string): string[] => {

@@ -42,7 +42,7 @@ export function* affectedIds({ before, after }: RowDelta, table: UndoTable): Gen
   }
 }
 
-/** The cells of an interior node have node numbers instead, which only add false positives. */
+/** Yields the row IDs in an R-Tree node. An interior node yields node numbers instead, which are harmless false positives. */
 function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): Generator<RowId> {
   const view = new DataView(node.buffer, node.byteOffset, node.length);
   const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);

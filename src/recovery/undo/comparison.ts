@@ -69,8 +69,8 @@ export class Comparison {
   }
 
   /**
-   * Takes in the commits since the last call. Returns whether they changed `rows` of the given tables, or made the whole
-   * comparison `obsolete`. `tables` must include all that were passed to `changes`. Undefined stands for all tables.
+   * Updates the comparison with the commits since the last call. Returns `rows` if they changed rows of `tables`, and `obsolete`
+   * if they invalidated the whole comparison. `tables` must include every table passed to `changes`; undefined means all tables.
    */
   async catchUp(tables: ReadonlySet<string> | undefined): Promise<'nothing' | 'rows' | 'obsolete'> {
     this.#evidence = undefined;
@@ -104,7 +104,7 @@ export class Comparison {
     const names = new Set<string>();
     for await (const batch of diff.rows(table => table.name === 'sqlite_sequence' || isWatched(this.#ownerOf(table)))) {
       const stored = tableOf(batch[0]!);
-      // The settings of an FTS5 table are part of its definition.
+      // A change to FTS5 settings counts as a schema change, because the settings are part of the table's definition.
       if (stored.kind === 'shadow' && /_config$/i.test(stored.name)) return undefined;
       const owner = this.#ownerOf(stored);
       const table = this.#changes.has(owner) ? keyedTable(this.present.schema, owner) : undefined;
@@ -153,7 +153,7 @@ export class Comparison {
     return isDirect ? changes : this.#classify(past!, present!, unclear, changes);
   }
 
-  /** For tables whose rows cannot be paired. */
+  /** Reports every old row as deleted and every live row as inserted. Used for tables whose rows cannot be paired by key. */
   async #replaced(past: UndoTable | undefined, present: UndoTable | undefined): Promise<RowChanges> {
     return {
       inserted: present === undefined ? new RowIds() : await allIds(this.present.reader, present),
@@ -162,7 +162,7 @@ export class Comparison {
     };
   }
 
-  /** Reads some rows on both sides, and records in `changes` how they differ in the columns that both sides have. */
+  /** Reads the given rows in both states, and records in `changes` how they differ in the columns that both states have. */
   async #classify(past: UndoTable, present: UndoTable, ids: Iterable<RowId>, changes: RowChanges): Promise<RowChanges> {
     const columns = past.columns.filter(name => hasColumn(present, name));
     for (const batch of batches(ids)) {

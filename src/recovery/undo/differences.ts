@@ -27,7 +27,7 @@ export interface TableDifference {
   readonly added: number;
   readonly removed: number;
   readonly changed: number;
-  /** Only when one entry is reverted: the number of its rows that stay as they are. The other numbers exclude them. */
+  /** Set only when one entry is reverted: the number of its rows that are not reverted. The other counts exclude these rows. */
   readonly conflicts?: number;
 }
 

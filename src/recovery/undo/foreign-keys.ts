@@ -19,7 +19,7 @@ interface Warning {
   readonly side: Side;
   readonly child: UndoTable;
   readonly broken: readonly BrokenReference[];
-  /** Describes their parents. */
+  /** A description of the parent rows, for the message. */
   readonly what: string;
 }
 
@@ -77,11 +77,11 @@ export async function checkReferences(
       }
     }
   }
-  // One UPDATE of a parent table must not cause a note for each table that refers to it.
+  // Emit one note per parent table, so that one UPDATE does not cause a note for each child table.
   for (const group of warnings.values()) notes.push(await describe(group));
 }
 
-/** Only rows that differ can break, unless the foreign key itself exists in only one of the two states. */
+/** Returns the references that the undo would break. Checks only changed rows, unless the foreign key exists in only one state. */
 async function brokenReferences(
   comparison: Comparison,
   references: References,
@@ -100,7 +100,7 @@ async function brokenReferences(
 const declares = (table: UndoTable | undefined, foreignKey: ForeignKey): table is UndoTable =>
   table?.foreignKeys.some(other => JSON.stringify(other) === JSON.stringify(foreignKey)) === true;
 
-/** The warnings must be about the same parent table. */
+/** Formats warnings as one message. They must all be about the same parent table. */
 async function describe(warnings: readonly Warning[]): Promise<string> {
   const counts = warnings.map(({ child, broken }) => `${counted(broken.length, 'row')} of ${child.name}`);
   const lists: string[] = [];
@@ -116,7 +116,7 @@ async function describe(warnings: readonly Warning[]): Promise<string> {
   return `${counts.join(' and ')} would refer to ${what}: ${lists.join(', ')}`;
 }
 
-/** An edited parent row usually keeps some of its child rows, whereas a deleted one loses all of them. */
+/** Whether a changed parent row has lost all its child rows. That suggests a deletion, because an edited parent usually keeps some. */
 async function hasLostAllChildren(
   comparison: Comparison,
   { child, foreignKey }: References,

@@ -54,7 +54,7 @@ export function isEmptyIndex(reader: RowReader, table: UndoTable): Promise<boole
 
 const rowCount = (table: string): string => `SELECT count(*) FROM ${quoteName(table)}`;
 
-/** Runs scalar queries as one statement. A preview holds no lock, so separate ones could see different versions. */
+/** Runs scalar queries as one statement. A preview holds no lock, so separate statements could see different database versions. */
 async function selectTogether(reader: RowReader, queries: readonly string[]): Promise<UndoRow> {
   const names = queries.map((_query, i) => `v${i}`);
   const columns = queries.map((query, i) => `(${query}) AS ${names[i]}`);

@@ -15,20 +15,20 @@ import { idOf, isSameRow, rowsById } from './rows.ts';
 import type { KeyColumn, UndoTable, Side } from './schema.ts';
 
 export interface TableHistory {
-  /** The rowids that may have been free while a commit reused a lower one. */
+  /** The rowids that may have been unused at some point, so that a commit could have reused a lower rowid. */
   readonly vacated: RowIds;
-  /** The rowids that were deleted, and then given to a row with other values than at the restore point. */
+  /** The rowids that were deleted and then assigned to a row whose values differ from those at the restore point. */
   readonly reused: RowIds;
 }
 
 export interface KeyEvidence {
   /** The parent tables that have rowids, by case-folded name. */
   readonly tables: ReadonlyMap<string, TableHistory>;
-  /** The tables whose AUTOINCREMENT counter has been lower than at the restore point. */
+  /** The tables whose AUTOINCREMENT counter has at some point dropped below its value at the restore point. */
   readonly lowered: ReadonlySet<string>;
 }
 
-/** Compares every commit, so it reads nothing until a plan needs it. The caller must call `close`. */
+/** Diffing every commit is expensive, so this class reads nothing until a plan needs it. The caller must call `close`. */
 export class KeyHistory {
   readonly #pages: LivePages;
   readonly #entry: VersionPair | undefined;
@@ -43,7 +43,7 @@ export class KeyHistory {
     this.#entry = entry;
   }
 
-  /** Covers all commits so far. Resolves with undefined if one of them is unavailable. Rejects with DqliteError. */
+  /** Examines all commits so far. Resolves with undefined if a commit is unavailable. Rejects with DqliteError. */
   async read(past: Side, present: Side): Promise<KeyEvidence | undefined> {
     if (this.#counters === undefined) {
       this.#counters = (await readCounters(past.reader)).sequences;
@@ -62,7 +62,7 @@ export class KeyHistory {
     this.#pages.close();
   }
 
-  /** The revert itself changes these rows back, so a second run must not treat them as evidence. */
+  /** Marks the reverted entry's rows as vacated. The revert changes them back, so a second run must not take them for untouched rows. */
   async #addEntry(entry: VersionPair): Promise<void> {
     const diff = await new StepDiffer().of(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
@@ -93,7 +93,8 @@ export class KeyHistory {
       }
       if (returned.length > 0) await findReused(past, original, returned, history.reused);
     }
-    // Within one commit, a delete and an insert look like an update. A single such row has freed no lower rowid.
+    // Within one commit, a delete plus an insert looks like an update. Only two or more such rows can have freed a
+    // lower rowid.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
     if (suspects.length === 0 || !(await removesReference(diff, past, present))) return;
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
@@ -103,7 +104,7 @@ export class KeyHistory {
     const table = String(valuesOf((before ?? after)!)[0]);
     const original = this.#counters!.get(fold(table));
     const value = after && valuesOf(after)[1];
-    // DROP TABLE removes the counter too. A new table with that name then starts with a low one.
+    // Ignore a counter that DROP TABLE removed. A new table with that name is detected by its low counter.
     const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
     if (isLowered && original !== undefined) this.#lowered.add(fold(table));
   }
@@ -116,7 +117,7 @@ const keyColumnsOf = ({ columns }: UndoTable): KeyColumn[] => columns.map(name =
 const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[] =>
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
 
-/** A commit that deletes a parent row must also delete its children, or change their foreign keys. */
+/** Whether a commit deleted a child row or changed its foreign key, as it must when it deletes a referenced parent row. */
 async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<boolean> {
   const referencesOf = ({ name: table }: { readonly name: string }): KeyColumn[] =>
     sides
@@ -134,13 +135,13 @@ async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<bo
   return false;
 }
 
-/** A migration can rewrite rows without changing them, or fill a column that `original` does not have. */
+/** Whether an update left the original columns unchanged, as a migration does when it rewrites rows or fills a new column. */
 function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): boolean {
   let columns: KeyColumn[];
   if (before.table.sql === after.table.sql) {
     if (after.table.columns.length <= original.columns.length) return false;
     columns = storedColumns(after, keyColumnsOf(original));
-    // A renamed column may be the only one that distinguishes two rows.
+    // Assume a change if an original column was renamed, because that column may be the only one that differs.
     if (columns.length < original.columns.length) return false;
   } else {
     columns = storedColumns(after, before.table.columns);
@@ -148,7 +149,7 @@ function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): b
   return isSameRow(keyValues(before, columns), keyValues(after, columns));
 }
 
-/** An undo inserts the row of the restore point again. Any other row has taken over its key. */
+/** Adds to `reused` the reinserted rowids whose values differ from the restore point. Identical rows come from an earlier undo. */
 async function findReused({ reader }: Side, table: UndoTable, rows: readonly DiffRow[], reused: RowIds): Promise<void> {
   const columns = storedColumns(rows[0]!, keyColumnsOf(table));
   const names = columns.map(({ name }) => name);

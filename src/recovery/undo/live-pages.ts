@@ -18,7 +18,7 @@ import type { DatabaseAddress, LogPosition, TransferConnection } from '../transf
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { sleep } from '../../base/host/index.ts';
 
-/** The log from a restore point up to `end`, which the leader's log continues. */
+/** The archived log from a restore point up to `end`. The leader's log supplies the entries after `end`. */
 interface LaterLog {
   /** The newest commit that rewrote the database. The consumer must close it. */
   readonly rewrite?: Rewrite | undefined;
@@ -44,16 +44,16 @@ const [STORE_PAUSE_MS, MAX_STORE_PAUSES] = [2, 1000];
 /** Methods reject with DqliteError. */
 export class LivePages {
   readonly #source: ArchivedVersionPages;
-  /** If set, the overlay is based on it instead of the restore point. */
+  /** The newest commit that rewrote the whole database, if any. The overlay is then based on that commit, not the restore point. */
   #rewrite: Rewrite | undefined = undefined;
   #overlay: PageOverlay;
   readonly #server: TransferConnection;
   readonly #target: UndoTarget;
-  /** Undefined if the log is unavailable, so that only a dump shows the live pages. */
+  /** The last log entry applied to the overlay. Undefined if the log is unavailable, in which case the pages come from a dump. */
   #position: LogPosition | undefined = undefined;
   #hasWalked = false;
 
-  /** The caller must call `start` or only `walk`, and finally `close`. */
+  /** The caller must either call `start` or use only `walk`, and must finally call `close`. */
   constructor(source: SourceDatabase, server: TransferConnection, target: UndoTarget) {
     this.#source = pagesOf(source);
     this.#overlay = new PageOverlay(this.#source, target.spool ?? IN_MEMORY);
@@ -81,7 +81,7 @@ export class LivePages {
     await this.update(async () => {});
   }
 
-  /** Catches up with all earlier commits, and passes each to `onCommit`. Returns false if it had to skip that. */
+  /** Applies all commits made so far, and passes each to `onCommit`. Returns false if it had to read a dump instead. */
   async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
     try {
       if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
@@ -110,8 +110,8 @@ export class LivePages {
   }
 
   /**
-   * The pages of a rewrite are read on demand, so damage to them appears late. Returns true if `error` may be such
-   * damage. The next `update` then uses a dump.
+   * Returns whether `error` may be caused by damaged pages of `#rewrite`, which show up late because they are read on demand. If
+   * so, the next `update` uses a dump.
    */
   recoversFrom(error: unknown): boolean {
     if (this.#rewrite === undefined || !isDamage(error)) return false;
@@ -203,7 +203,7 @@ function pagesOf(source: SourceDatabase): ArchivedVersionPages {
       try {
         return read(page);
       } catch {
-        // `fetch` reports any error other than a page that has not been fetched.
+        // Treat any error as an unfetched page. If it was a different error, `fetch` throws it again.
         return undefined;
       }
     },

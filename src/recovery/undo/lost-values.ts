@@ -1,4 +1,4 @@
-/** Finds the rows of other tables that an entry filled with the values of rows which are not restored. */
+/** Finds rows in other tables into which an entry copied the values of rows that are not being restored. */
 
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
@@ -13,10 +13,10 @@ export interface Versions {
 }
 
 export class LostValues {
-  /** The name of the table that lost them. */
+  /** The name of the table from which the values were deleted or overwritten. */
   readonly source: string;
   readonly #versions: Versions;
-  /** The number of rows that lost each string or BLOB. A single number is too likely to be a coincidence. */
+  /** For each lost string or BLOB, the number of rows that lost it. Numbers are not counted, because they often match by chance. */
   readonly #counts = new Map<string, number>();
   /** For each value, the next value that the same row lost. */
   readonly #pairs = new Map<string, Set<string>>();
@@ -35,7 +35,7 @@ export class LostValues {
     return lost;
   }
 
-  /** Returns the rows that the entry filled with two values of one lost row, or with a rarely copied lost string. */
+  /** Returns the rows into which the entry wrote two values of one lost row, or a lost string that has no more copies than were lost. */
   async holdersIn(reversal: Reversal): Promise<RowIds> {
     const holders = new RowIds();
     if (this.#counts.size + this.#pairs.size === 0) return holders;
@@ -76,11 +76,11 @@ async function read(
 const differing = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
   row.filter((value, i) => value !== null && (other === undefined || !isSameValue(value, other[i]!)));
 
-/** Ignores the type, because a column of another table can have another affinity. */
+/** Converts a value to a string that ignores its type, because a column in another table can have a different affinity. */
 const comparable = (value: SourceValue): string =>
   value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? idOf([value]) : String(value);
 
-/** An archive table often stores a whole row as one JSON array or object. */
+/** Returns the scalar values in a JSON array or object, because an archive table often stores a whole row as JSON. */
 function jsonValues(value: SourceValue): string[] {
   const text = value instanceof SourceText ? textOf(value) : '';
   if (!/^[[{]/.test(text)) return [];

@@ -39,7 +39,7 @@ export class MissingRows {
     return missing;
   }
 
-  /** Does not check foreign keys. */
+  /** Adds the missing rows of these tables, without checking foreign keys. */
   async addTables(tables: readonly UndoTable[]): Promise<void> {
     for (const table of tables) await this.#add(table);
   }
@@ -106,7 +106,8 @@ export class MissingRows {
     const { past, present } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
-    // VACUUM, REPLACE or an earlier undo may have changed a row's rowid, also in an index that triggers fill.
+    // Match rows by content, because VACUUM, REPLACE or an earlier undo may have changed their rowids, even in a
+    // trigger-filled index.
     const isIndex = table.kind !== 'ordinary' && past.schema.sources(table).length > 0;
     if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();

@@ -1,7 +1,7 @@
 /**
- * An entry that changes a primary key moves a row: it leaves a deleted or updated row under the old key, and an inserted
- * or updated one under the new key. Reverting only the new key would lose the row. Two versions do not show which rows
- * moved, so the rows that may hold an unrestored row are kept (design rules, "Moved rows").
+ * An entry that changes a primary key moves a row: the old key appears as deleted or updated, and the new key as inserted or
+ * updated. Reverting only the new key would lose the row. Comparing two versions does not show which rows moved, so any row that
+ * may be the moved copy of an unrestored row is kept (design rules, "Moved rows").
  */
 
 import { fold } from '../../base/sql/quote.ts';
@@ -12,7 +12,7 @@ import type { Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameValue, readRows, rowsById } from './rows.ts';
 
-/** Each search reads all changed rows, and follows a chain of moves by one step. A longer chain keeps all of them. */
+/** Each search reads all changed rows and follows a chain of moves by one step. After this many searches, all candidates are kept. */
 const MAX_SEARCHES = 8;
 
 const isString = (value: SourceValue): boolean => typeof value === 'object';
@@ -22,7 +22,7 @@ const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) 
   row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${idOf([value])}`] : []));
 
 export class MovedRows {
-  /** Whether a deleted row is neither restored nor found under another key, so that it may be in another table. */
+  /** Whether a deleted row is neither restored nor found under another key, which means that it may have moved to another table. */
   hasMissingRow = false;
   readonly #reversal: Reversal;
   readonly #comparison: Comparison;
@@ -30,7 +30,7 @@ export class MovedRows {
   readonly #trustKeys: boolean;
   /** The columns outside the primary key. */
   readonly #columns: readonly string[];
-  /** The number of unrestored rows with each content. */
+  /** The number of unrestored rows, keyed by their non-key values. */
   readonly #claims = new Map<string, number>();
   /** The rows that were not found under another key, and that `takeMissing` has not returned yet. */
   #missing: RowId[] = [];
@@ -45,7 +45,7 @@ export class MovedRows {
     this.#columns = columns.filter(column => !primaryKey.some(({ name }) => name === column));
   }
 
-  /** Returns the rows to keep because they may hold a row that became unrestorable since the last call. */
+  /** Returns the rows to keep, because each may be the moved copy of a row that became unrestorable since the last call. */
   async takeHolders(): Promise<RowIds> {
     const { inserted, updated, original } = this.#reversal;
     const unrestored = [...this.#reversal.takeUnrestored()].filter(id => !this.#trustKeys || original.deleted.has(id));
@@ -59,11 +59,11 @@ export class MovedRows {
     const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeCopies(rows);
     this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
-    // The entry may have moved the row, changed the value that looks unchanged, and reused the key.
+    // A row that seems unmoved may still have moved, if the entry also changed its unique value and reused its key.
     const holders = RowIds.of(copies, await this.#findSimilar(stayed, inserted), await this.#takeEdited(rows));
     if (rows.size === 0) return holders;
     this.hasMissingRow ||= [...rows.keys()].some(id => original.deleted.has(id));
-    // After a shift of keys, any row can be anywhere, with any values.
+    // With both inserts and deletes, the entry may have shifted all keys, so any candidate may hold any row.
     if (original.inserted.length > 0 && original.deleted.length > 0) return candidates;
     return RowIds.of(holders, await this.#findSimilar(rows, candidates));
   }
@@ -78,8 +78,8 @@ export class MovedRows {
   }
 
   /**
-   * Removes and returns the updated rows that have a unique string in a column which the entry did not update. A row that
-   * moved would have taken that string along.
+   * Removes from `rows` and returns the updated rows that did not move. Such a row has a unique string in a column that the entry
+   * never updated; a move would have changed that column.
    */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.original;
@@ -96,7 +96,7 @@ export class MovedRows {
     return stayed;
   }
 
-  /** Returns the live rows that differ from one of `rows` only in their keys, and removes the latter from `rows`. */
+  /** Returns the live rows that equal one of `rows` except for the key, and removes the matched rows from `rows`. */
   async #takeCopies(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { table, original } = this.#reversal;
     if (rows.size === 0) return new RowIds();
@@ -120,7 +120,7 @@ export class MovedRows {
     return copies;
   }
 
-  /** Removes the deleted rows that a unique string identifies in both versions. Returns the rows that have their unique values. */
+  /** Removes from `rows` the deleted rows that a unique string identifies in both versions. Returns the rows that now have their values. */
   async #takeEdited(rows: Map<RowId, UndoRow>): Promise<RowIds> {
     const { inserted, deleted, updated } = this.#reversal.original;
     const holders = new RowIds();
@@ -137,7 +137,7 @@ export class MovedRows {
     return holders;
   }
 
-  /** Maps each of `cells` that exactly one of the rows has to that row. */
+  /** For each of `cells` that occurs in exactly one of the rows `ids`, returns that row. */
   async #onlyHolders(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
     const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
     for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
@@ -151,13 +151,14 @@ export class MovedRows {
     return holders;
   }
 
-  /** Returns the candidates that got a value which one of `rows` lost, or that nothing distinguishes from a deleted one. */
+  /** Returns the candidates that gained a value which one of `rows` lost, or that are indistinguishable from a deleted row. */
   async #findSimilar(rows: ReadonlyMap<RowId, UndoRow>, candidates: RowIds): Promise<RowIds> {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
     const { inserted, deleted, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
     const unwritten = (row: UndoRow): string => idOf(row.filter((_value, i) => isUnwritten[i]));
-    // Numbers coincide after `SET n = n + 1`. Rows that only swapped keys would have taken the other columns along.
+    // Numbers often match by chance, as after `SET n = n + 1`. If the entry only updated rows, the other columns must
+    // match too.
     const groupOf = (row: UndoRow, i: number): string =>
       inserted.length + deleted.length === 0 && typeof row[i] !== 'object' ? unwritten(row) : '';
     const differing = (row: UndoRow, other: UndoRow | undefined): string[] =>

@@ -36,16 +36,16 @@ interface Parent {
   readonly key: readonly KeyColumn[];
 }
 
-/** `suspect`: the table's AUTOINCREMENT counter looks intact, but that of another table was lowered. */
+/** The state of a table's AUTOINCREMENT counter. `suspect`: it looks intact, but another table's counter was lowered. */
 type Counter = 'none' | 'intact' | 'suspect';
 
-/** How many rows to search for one that was never deleted. Finding none errs on the safe side. */
+/** How many of the newest rows to search for a row that was never deleted. If none is found, keys are assumed to be reusable. */
 const NEWEST_ROWS = 1000;
 
 export class ParentKey {
   /** The case-folded name of the parent table. */
   readonly #table: string;
-  /** Valid after `readHistory`. */
+  /** The state of the parent table's AUTOINCREMENT counter. Valid after `readHistory`. */
   counter: Counter = 'none';
   readonly #comparison: Comparison;
   readonly #own: Parent | undefined;
@@ -94,7 +94,7 @@ export class ParentKey {
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
   }
 
-  /** Takes one batch of keys. */
+  /** Compares the rows that have each key in the two states. `tuples` must be at most one batch. */
   async compare(tuples: readonly UndoRow[]): Promise<RowComparison[]> {
     const columns = this.#columns.map(([name]) => name);
     const otherColumns = this.#columns.map(([, name]) => name);
@@ -166,13 +166,14 @@ export class ParentKey {
     const history = await this.readHistory();
     if (history?.reused.has(id) === true) return 'replaced';
     if (history === undefined || this.counter === 'none') return 'changed';
-    // One commit can empty a table, reset its counter and raise it again.
+    // Without a surviving row, do not trust the counter: one commit can empty a table, reset its counter and raise it
+    // again.
     if ((await this.newestKept()).length === 0) return 'changed';
     return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }
 }
 
-/** A column whose position is taken by a new one counts as renamed. It may be the only one that tells two rows apart. */
+/** Pairs the columns of two versions of a table. A new name at the same position counts as a rename, so its values are compared too. */
 function commonColumns(own: UndoTable, other: UndoTable): [string, string][] {
   return own.columns.flatMap((name, position): [string, string][] => {
     if (hasColumn(other, name)) return [[name, name]];

@@ -25,7 +25,7 @@ interface ParentRow {
   likeness: RowSimilarity;
   /** Whether the row that has the key in the other state has another rowid. */
   isMoved: boolean;
-  /** The rows that it refers to in both states. */
+  /** The parent rows that this row refers to in both states. */
   parents: [ForeignKey, ParentRow][];
 }
 
@@ -50,7 +50,7 @@ export class ParentRows {
     this.#state = state;
   }
 
-  /** Returns a verdict for each value of the foreign key, or undefined if it refers to the same row in both states. */
+  /** Returns a verdict for each value of the foreign key. A verdict is undefined if the value refers to the same row in both states. */
   async judge(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentVerdict | undefined)[]> {
     const rows = await this.#load(this.#keyOf(foreignKey), tuples);
     const replaced = await this.#replaced(false);
@@ -73,7 +73,10 @@ export class ParentRows {
     return this.#keys.get(name)!;
   }
 
-  /** Finds all ancestors first, which takes no request to the cluster, so that even a long chain is compared in batches. */
+  /**
+   * Loads the rows and their ancestors. Ancestors are collected first, without cluster requests, so long chains are compared in
+   * batches.
+   */
   async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();
@@ -111,8 +114,8 @@ export class ParentRows {
   }
 
   /**
-   * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher ones are free,
-   * so a row that was never deleted rules out the rows below it. That in turn can rule out their descendants.
+   * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher rowids are free, so a row
+   * that was never deleted proves that the rows below it were not replaced. That can in turn clear their descendants.
    */
   async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
     if (!this.#hasChangedRow) return new Set();
@@ -168,7 +171,7 @@ export class ParentRows {
   }
 }
 
-/** The literal of the lowest integer is an expression in parentheses. */
+/** Parses a rowid literal. Only the minimum 64-bit integer is written as an expression in parentheses. */
 const rowidOf = (id: RowId): bigint => (id.startsWith('(') ? -(2n ** 63n) : BigInt(id));
 
 const tuplesOf = (rows: readonly ParentRow[]): UndoRow[] => rows.map(({ tuple }) => tuple);

@@ -22,7 +22,7 @@ export interface UndoPlan extends UndoFindings {
   readonly reverted: readonly Reversal[];
   /** Like `reverted`, plus the tables that have only conflicts. */
   readonly reversals: readonly Reversal[];
-  /** The tables that the plan began with, by case-folded name. Undefined stands for the whole database. */
+  /** The case-folded names of the tables that the undo was asked to restore. Undefined means the whole database. */
   readonly subjects: readonly string[] | undefined;
   readonly indexes: readonly IndexStep[];
   /** The AUTOINCREMENT counters to set. An undefined value removes the counter. */
@@ -74,7 +74,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
   };
 }
 
-/** Triggers do not fire, so data that they maintain in other tables, such as totals or audit logs, is not updated. */
+/** Returns notes on data that triggers maintain in other tables, such as totals or audit logs. Triggers do not fire during an undo. */
 export function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
   const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
   return [...changed].flatMap(owner => {
@@ -97,7 +97,7 @@ export function triggerNotes({ past }: Comparison, { result, named }: Scope, cha
   });
 }
 
-/** Without the view, the undo cannot follow the triggers to an index. */
+/** Returns notes on triggers that write to a missing view. Without the view, the undo cannot tell which index they update. */
 function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: ReadonlySet<string>): string[] {
   return [...changed].flatMap(owner =>
     result

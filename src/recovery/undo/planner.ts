@@ -1,4 +1,4 @@
-/** Keeps a plan up to date while others write, so that little is left to do under the write lock. */
+/** Keeps a plan up to date while other clients write, so that little is left to do under the write lock. */
 
 import type { VersionPair } from '../archive/index.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
@@ -41,7 +41,7 @@ export class UndoPlanner {
     this.#make = make;
   }
 
-  /** Plans, and incorporates the commits that arrive meanwhile. */
+  /** Creates a plan, and then incorporates the commits that arrived while planning. */
   async prepare(): Promise<void> {
     const plan = await this.plan();
     for (let round = 0; round < CATCH_UP_ROUNDS && this.#live.followsLog; round++) {
@@ -69,8 +69,8 @@ export class UndoPlanner {
   }
 
   /**
-   * Runs `work`, and runs it again with a dump if it failed on damage that a dump avoids. A plan also reads pages while
-   * it is previewed or applied. `work` must change nothing if it fails.
+   * Runs `work`. If it fails on archive damage, runs it again with the live pages from a dump. This covers all of `work`, because
+   * a plan also reads pages while it is previewed or applied. `work` must change nothing if it fails.
    */
   async recovering<Result>(work: () => Promise<Result>): Promise<Result> {
     try {
@@ -82,7 +82,7 @@ export class UndoPlanner {
     }
   }
 
-  /** Call it after a plan was applied, which changes it. */
+  /** Discards the cached plan. Call this after applying a plan, because applying modifies it. */
   forget(): void {
     this.#plan = undefined;
   }
@@ -93,7 +93,7 @@ export class UndoPlanner {
   }
 }
 
-/** Returns the tables that a plan may have read: all that foreign keys and search indexes connect with its subjects. */
+/** Returns the tables that a plan may have read: those connected to its `subjects` by foreign keys or search indexes. */
 function relatedTables({ subjects, comparison: { past, present } }: UndoPlan): Set<string> | undefined {
   if (subjects === undefined) return undefined;
   const groups = [past.schema, present.schema].flatMap(schema =>

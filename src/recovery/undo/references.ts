@@ -15,7 +15,7 @@ export interface BrokenReference extends ParentVerdict {
   readonly isNew: boolean;
 }
 
-/** The ancestors of this many rows are in memory at a time. */
+/** The number of child rows checked per group, which limits how many ancestor rows are in memory at a time. */
 const GROUP_ROWS = 25_000;
 
 /** One foreign key of a child table, as one of the two states defines it. */

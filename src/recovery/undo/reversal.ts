@@ -7,7 +7,7 @@ import { addTo, RowIds, type RowId } from './row-ids.ts';
 import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
-/** A reverted row whose values change in some columns. Undefined stands for no row, or for a NULL among the values. */
+/** How reverting a row changes some of its columns. `from` or `to` is undefined if the row does not exist or a value is NULL. */
 export interface ValueChange {
   readonly id: RowId;
   readonly from: UndoRow | undefined;
@@ -41,9 +41,9 @@ export interface ReversalOptions {
 }
 
 export class Reversal {
-  /** Its `key` is the declared primary key if there is one, because REPLACE and VACUUM change hidden rowids. */
+  /** The table, keyed by its declared primary key if it has one, because REPLACE and VACUUM change hidden rowids. */
   readonly table: UndoTable;
-  /** The columns of `rows`. */
+  /** The columns of the rows that `rows()` yields. */
   readonly columns: readonly string[];
   /** The rows that the entry inserted, deleted and updated, without the conflicts. */
   readonly inserted: RowIds = new RowIds();
@@ -51,7 +51,7 @@ export class Reversal {
   readonly updated: RowIds = new RowIds();
   /** The updated rows that differ so much that the entry may have deleted them and reused their keys. */
   readonly rewritten: RowIds = new RowIds();
-  /** Grouped by reason. */
+  /** The rows that cannot be reverted, grouped by reason. */
   readonly conflicts: Map<string, RowIds> = new Map();
   readonly original: OriginalChanges = {
     inserted: new RowIds(),
@@ -60,10 +60,10 @@ export class Reversal {
     columns: new Set(),
   };
   readonly #stored: UndoTable;
-  /** Its `past` is the state before the entry. */
+  /** `comparison.historical` is the state before the entry. */
   readonly #comparison: Comparison;
   readonly #after: RowReader;
-  /** The rows that differ from their state before the entry: they keep later values, or need another hidden rowid. */
+  /** Rows to write with other values than they had before the entry, because they keep later changes or need a new hidden rowid. */
   readonly #overrides = new Map<RowId, UndoRow>();
   readonly #updatedColumns = new Set<string>();
   /** The deleted and updated rows that are conflicts, and that `takeUnrestored` has not returned yet. */
@@ -100,7 +100,7 @@ export class Reversal {
     return RowIds.of(this.inserted, this.updated);
   }
 
-  /** The keys of `rows` once they are inserted. */
+  /** The keys that the rows from `rows()` have once they are inserted. */
   get written(): RowIds {
     const ids = RowIds.of(this.updated);
     const isMovable = this.table === this.#stored && this.table.hasHiddenKey;
@@ -122,7 +122,7 @@ export class Reversal {
     return this.deleted.has(id) || this.updated.has(id);
   }
 
-  /** Returns the values that a row gets, given those that it had in these columns before the entry. */
+  /** Returns a row's values in `columns` after the revert. `before` has its values in these columns before the entry. */
   revertedValues(id: RowId, columns: readonly string[], before: UndoRow): UndoRow {
     const override = this.#overrides.get(id);
     if (override === undefined) return before;
@@ -149,14 +149,14 @@ export class Reversal {
     }
   }
 
-  /** Leaves a row as it is. Returns false if it was not going to be reverted. */
+  /** Marks a row as a conflict, so that it is not reverted. Returns false if it was not going to be reverted anyway. */
   skip(id: RowId, reason: string): boolean {
     const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
     if (isReverted) this.#conflict(id, reason);
     return isReverted;
   }
 
-  /** Returns the rows that became conflicts since the last call, so that their earlier values are not restored. */
+  /** Returns the deleted and updated rows that became conflicts since the last call. Their earlier values will not be restored. */
   takeUnrestored(): RowIds {
     const ids = this.#unrestored;
     this.#unrestored = new RowIds();
@@ -171,7 +171,7 @@ export class Reversal {
   async notes(): Promise<string[]> {
     const notes: string[] = [];
     for (const [reason, ids] of this.conflicts) {
-      // A row that the entry inserted exists only after it.
+      // Fall back to the state after the entry, because a row that the entry inserted exists only there.
       const names = await nameRows(this.#comparison.past.reader, this.table, ids, this.#after);
       notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
     }
@@ -179,7 +179,7 @@ export class Reversal {
   }
 
   #classify(id: RowId, { merge, mayBeVacuumed }: ReversalOptions, ...rows: (UndoRow | undefined)[]): void {
-    // A hidden rowid is not a value of the row.
+    // Exclude a hidden rowid from the comparison, because it is not a value of the row.
     const hidden = Number(this.table.hasHiddenKey);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
     const isKeyless = hidden === 1 && this.table === this.#stored;
@@ -225,7 +225,7 @@ export class Reversal {
     }
   }
 
-  /** Without a key, only the values show that a deleted row is back already, possibly with another rowid. */
+  /** In a table without a key, skips deleted rows that have been reinserted, which only their values can show. */
   async #skipDuplicates(): Promise<void> {
     if (this.deleted.length === 0) return;
     const { past, present } = this.#comparison;

@@ -26,7 +26,7 @@ const rekeyed = (trustKeys: boolean): string =>
 const movedFrom = (table: string): string =>
   `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
 
-/** What is not restored in the tables that are not reverted. */
+/** Data that the entry removed from tables that are not being reverted. */
 export interface Unrestored {
   /** A table that is missing rows which the entry deleted. */
   readonly missing?: string | undefined;
@@ -46,7 +46,7 @@ export class RevertConstraints {
   readonly #comparison: Comparison;
   readonly #reversals: ReadonlyMap<string, Reversal>;
   readonly #skips: Skip[] = [];
-  /** For each row, what must be skipped along with it. */
+  /** For each row, the other rows that must be skipped if this row is skipped. */
   readonly #dependents = new Map<Reversal, Map<RowId, Skip[]>>();
 
   private constructor(comparison: Comparison, reversals: readonly Reversal[]) {
@@ -110,7 +110,7 @@ export class RevertConstraints {
         for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
       }
       if (trustKeys || this.#skips.length > 0 || updates === this.#parentUpdates()) continue;
-      // An ancestor that counted as reverted stays as it is.
+      // Some parent updates were skipped after they had been counted as reverted, so check the child rows again.
       updates = this.#parentUpdates();
       for (const child of this.#comparison.present.schema.tables) {
         for (const foreignKey of child.foreignKeys) await this.#checkParents(child, foreignKey, trustKeys);
@@ -132,7 +132,8 @@ export class RevertConstraints {
 
   async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.present;
-    // A merged row can keep a value that it got after the entry.
+    // Track the rows that really release their unique value, because a merged row can keep a value from after the
+    // entry.
     const moving = new RowIds();
     const claims: [Skip, RowId][] = [];
     for await (const batch of reversal.moves(namesOf(key))) {
@@ -149,7 +150,7 @@ export class RevertConstraints {
     }
   }
 
-  /** A row that gets another value of a foreign key needs the parent that it had before the entry. */
+  /** Skips a child row whose foreign key would be reverted, unless the parent that it had before the entry exists or is restored. */
   async #checkParents(child: UndoTable, foreignKey: ForeignKey, trustKeys: boolean): Promise<void> {
     const reversal = this.#reversals.get(child.owner);
     if (reversal === undefined) return;
@@ -180,7 +181,7 @@ export class RevertConstraints {
     );
   }
 
-  /** A referenced key can be removed only if its children's references are too, or if its earlier row is restored. */
+  /** Skips a parent row whose key would be removed, unless the references to it are removed too or the key's earlier row is restored. */
   async #checkChildren(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
@@ -211,7 +212,7 @@ export class RevertConstraints {
     }
   }
 
-  /** A deleted row and a new one with its key look like an update. The new row's children must not get the old one. */
+  /** Skips an apparent update that may be a delete plus an insert with the same key. The new row's children would get the old parent. */
   async #checkRewritten(child: UndoTable, foreignKey: ForeignKey): Promise<void> {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
@@ -226,7 +227,7 @@ export class RevertConstraints {
       const suspects = rows.filter((_row, i) => verdicts[i]?.parentIs === 'different').map(({ id }) => id);
       const pairs =
         suspects.length === 0 ? [] : await this.#referrers(reversal.table, key, suspects, table, foreignKey);
-      // A child that has not changed shows that its parent was never deleted.
+      // An unchanged child row proves that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
       const isComparable = past.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
       const read = ({ reader }: Side): Promise<Map<RowId, UndoRow>> =>

@@ -36,9 +36,9 @@ export interface RevertOptions {
 /** The keys of the rows that an entry may have changed in one table. */
 interface EntryKeys {
   readonly rowids: RowIds;
-  /** Set if the table has a primary key next to a hidden rowid, and none of these keys has a NULL. */
+  /** The primary keys of the rows. Set only if the table has both a primary key and a hidden rowid, and no key contains NULL. */
   primary: RowIds | undefined;
-  /** The checksums of the new records minus those of the old ones. */
+  /** The sum of the new records' checksums minus that of the old records. It is 0 if only rowids changed. */
   balance: number;
 }
 
@@ -49,7 +49,7 @@ export interface RevertedEntry {
   readonly tables: ReadonlyMap<string, EntryKeys>;
 }
 
-/** A delivered message cannot be recalled, and the holder of a lock would not know that it has lost it. */
+/** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
 const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
 export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<RevertedEntry> {
@@ -81,7 +81,7 @@ export async function readEntry(index: number, versions: VersionPair, after: Sid
       }
     }
   }
-  // VACUUM gives the same records other hidden rowids.
+  // Ignore the tables in which a VACUUM only gave the same records new hidden rowids.
   for (const [name, { balance, primary }] of tables) {
     if (mayBeVacuum && balance === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
       tables.delete(name);
@@ -99,7 +99,7 @@ export async function planRevert(
   const findings: UndoFindings = { notes: [], objections: [] };
   const subjects = selectTables(comparison, entry, options, findings);
   const all: Reversal[] = [];
-  // VACUUM changes the schema version.
+  // VACUUM changes the schema version, so an unchanged version rules it out.
   const mayBeVacuumed =
     options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(present));
   const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
@@ -123,7 +123,7 @@ export async function planRevert(
     ...{ dropped: new Set(), created: new Set(), result: present.schema, notes: [] },
   });
   const scope = scopeOf(changed);
-  // What triggers wrote to ordinary tables is part of the entry.
+  // Ordinary tables need no trigger notes, because what triggers wrote to them is part of the entry.
   const ordinary = past.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
   findings.notes.push(...triggerNotes(comparison, scopeOf([...subjects, ...ordinary]), changed));
   const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
@@ -205,7 +205,7 @@ function selectTables(
   const subjects: string[] = [];
   for (const name of entry.tables.keys()) {
     const [table, now] = [after.table(name)!, present.schema.table(name)];
-    // An index follows the tables that it indexes.
+    // Skip a search index whose source tables changed too, because it is updated along with them.
     const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
     if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
     if (!isWanted(name)) {

@@ -1,16 +1,16 @@
-/** Sets of row keys. An accident tends to hit consecutive rowids, so those are stored as ranges. */
+/** Sets of row keys. A mistaken statement tends to affect consecutive rowids, so these are stored as ranges. */
 
 /** The values of a row's `Table.key`, as SQL literals. */
 export type RowId = string;
 
-/** Limits the cost of inserting a range. */
+/** Rowids are grouped into blocks of this size, which limits the cost of inserting a range. */
 const BLOCK_ROWS = 4096;
 const SMALL_INTEGER = /^-?\d{1,15}$/;
 
 /** Yields small integers in ascending order, and then the other keys in the order in which they were added. */
 export class RowIds implements Iterable<RowId> {
   length = 0;
-  /** Each block has ascending bounds: the first integer of a range, the one after its last, and so on. */
+  /** For each block, its ranges as a flat sorted list: start (inclusive), end (exclusive), start, end, and so on. */
   readonly #blocks = new Map<number, number[]>();
   readonly #others = new Set<RowId>();
 

@@ -13,7 +13,7 @@ export interface StoredRow {
   readonly values: UndoRow;
 }
 
-/** Never occurs inside a literal. */
+/** Separates the values in a `RowId`. It never occurs inside an SQL literal, because text is hex-encoded. */
 const SEPARATOR = ', ';
 export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
 

@@ -60,7 +60,7 @@ export interface Trigger extends Definition {
 
 export type UndoSchemaObject = UndoTable | Trigger | (Definition & { readonly type: 'index' | 'view' });
 
-/** Triggers have their own namespace. */
+/** Returns an object's lookup key. Triggers have a separate namespace from tables, views and indexes. */
 const keyOf = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
   `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
 
@@ -131,7 +131,7 @@ export class UndoSchema {
     return body.statements.filter(({ target }) => this.#leadsTo(index, target, []));
   }
 
-  /** A view qualifies if writing to it reads and writes only the index, so that the write can be repeated at any time. */
+  /** Whether a write to `name` reaches only the index. A view must read and write nothing else, so that the write can be replayed. */
   #leadsTo(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
     if (name === index.owner) return true;
     if (name === undefined || views.includes(name) || this.named(name)?.type !== 'view') return false;
@@ -236,7 +236,7 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
     return { ...table, key, hasHiddenKey: !isAlias && !isWithoutRowid, primaryKey, uniqueKeys, foreignKeys };
   }
   if (moduleOf(sql) !== 'fts5') {
-    // The `_rowid` table has the id, the node and the auxiliary columns.
+    // The `_rowid` shadow table of an R-Tree has two fixed columns (id and node), followed by the auxiliary columns.
     const stored = kind === 'opaque' ? 2 : await countOf(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
     const primaryKey = columns.slice(0, 1).map(column => ({ name: column }));
     return { ...table, hasHiddenKey: false, primaryKey, auxiliaryColumns: stored - 2 };

@@ -1,6 +1,6 @@
 /**
- * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table. The
- * triggers are the only description of what such an index contains, and their other statements must not run twice.
+ * Replays a table's triggers for a set of row changes, but only the statements that write to one virtual table. Only the triggers
+ * define what such an index contains, and their other statements must not run twice.
  */
 
 import { fold, quoteName } from '../../base/sql/quote.ts';
@@ -121,8 +121,8 @@ export class TriggerReplay {
   }
 
   /**
-   * Like `run`, for an index that may have missed changes because its table or a trigger was dropped. The index must
-   * store its rows: deleting a nonexistent row corrupts the other kinds.
+   * Like `run`, for an index that may have missed changes because its table or a trigger was dropped. The index must have the
+   * kind `stored`, because deleting a nonexistent row corrupts an external-content or contentless index.
    */
   async resync(written: RowIds): Promise<void> {
     const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);

@@ -40,7 +40,8 @@ export async function previewUndo(
 ): Promise<UndoPreview> {
   checkUndoOptions(options);
   const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
-  // A whole database is replaced page by page, which restores even the indexes that SQL cannot.
+  // A whole database needs no notes or rejection: it is replaced page by page, which restores even indexes that SQL
+  // cannot.
   return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
 }
 
@@ -128,7 +129,7 @@ async function preview(_server: TransferConnection, planner: UndoPlanner, option
 }
 
 async function commit(server: TransferConnection, planner: UndoPlanner, options: UndoOptions): Promise<string[]> {
-  // Otherwise deleting a row would cascade to other tables.
+  // Disable foreign keys, or deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
   for (; ; planner.forget()) {
@@ -137,7 +138,7 @@ async function commit(server: TransferConnection, planner: UndoPlanner, options:
       const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
       return [...notes, ...(await createDeferred(server, deferred))];
     } catch (error) {
-      // The time limit is higher outside a transaction.
+      // If creating an index timed out, retry and create it after the commit, where the time limit is higher.
       if (building === undefined || !messageOf(error).includes(TOO_SLOW)) throw error;
       deferred.set(building.name, building.sql);
     }
@@ -174,7 +175,8 @@ async function transaction(
   try {
     await planner.prepare();
     await server.exec('BEGIN IMMEDIATE');
-    // The leader responds to a read only once everything that the transaction sees is committed, and so in its log.
+    // This read returns only once everything that the transaction sees is committed, so the planner will find it in the
+    // leader's log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();
@@ -191,7 +193,7 @@ async function transaction(
   return notes;
 }
 
-/** The restored rows satisfied the unique indexes at the restore point, so a newer index is the likely cause. */
+/** Returns a hint for a UNIQUE violation. The rows were valid at the restore point, so a newer index is the likely cause. */
 function constraintHint(error: unknown, { scope, comparison, reverted }: UndoPlan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
   if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';

@@ -56,7 +56,7 @@ export async function planIndexes(
     const index = new Index(comparison, scope, effects, table);
     if (!index.isAffected) continue;
     const planned = await index.method();
-    // A whole database is restored as it was, with any faults that it had.
+    // A whole database is restored exactly as it was, so existing index faults are not repaired.
     const method = effects.isWhole ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
     if (method instanceof DqliteError) findings.objections.push(method);
@@ -66,7 +66,7 @@ export async function planIndexes(
   return steps;
 }
 
-/** An error blocks the undo. Undefined means that the index needs no change. */
+/** How to restore an index. A DqliteError blocks the undo, and undefined means that the index needs no change. */
 type Method = IndexStep['method'] | DqliteError | undefined;
 
 class Index {
@@ -156,7 +156,7 @@ class Index {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the "missing" option`;
-    // Its triggers cannot remove rows whose old values are no longer known.
+    // Triggers cannot remove index rows whose old values are unknown.
     if (!this.#hasTriggersIntact)
       this.notes.push(`${name} may still contain rows that were deleted while its triggers were missing: ${advice}`);
     const { result } = this.#scope;
@@ -173,7 +173,7 @@ class Index {
     if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
     if (!this.#matchesRestorePoint) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
-    // The missing entries may belong to rows that were deleted or edited on purpose.
+    // Do not restore missing index rows, because their source rows may have been deleted or edited on purpose.
     if (this.#isNamed) this.notes.push(`${name} indexes tables that have changed: ${advice}`);
     return undefined;
   }
@@ -183,7 +183,7 @@ class Index {
     return true;
   }
 
-  /** Deleting a nonexistent row or adding a row twice corrupts an index that does not store its text. */
+  /** Whether replaying the triggers is safe. Deleting a nonexistent row or adding a row twice corrupts an index without stored text. */
   async #isReplayable(): Promise<boolean> {
     const { result } = this.#scope;
     const table = this.#table;
@@ -220,7 +220,8 @@ class Index {
         : 'rebuild';
     }
     if (!isFilledByTriggers(result, table)) return this.#rejection('it is contentless, and no trigger can rebuild it');
-    // Rows that the application has added directly would be lost. An exact rebuild is verified afterwards.
+    // A rebuild would lose rows that the application added directly, so allow it only for an empty, new or verifiable
+    // (exact) index.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
       return 'rebuild';
     return this.#rejection('it is contentless, and may be out of sync with the tables that it indexes');

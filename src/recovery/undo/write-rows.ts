@@ -54,7 +54,7 @@ export async function writeRows(server: TransferConnection, plan: UndoPlan): Pro
       for (const id of batch) if (!stored.has(target(id))) missingRows.reject(table, id);
     }
   }
-  // The children of a rejected row may have been written before it.
+  // Delete the rows that were written before their parent row was rejected.
   for (const [table, ids] of tried) {
     const target = targets.get(table)!;
     const [kept, rejected] = [new RowIds(), new RowIds()];

@@ -1,4 +1,4 @@
-/** Finds the boundaries among consecutive commands of one database. Follows the size rules of `Database.apply`. */
+/** Finds the commands of one database that are a `Boundary`. Tracks the database size in the same way as `Database.apply`. */
 
 import { sizeField, statedSize } from '../../../core/pages/index.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';

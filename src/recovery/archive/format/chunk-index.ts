@@ -22,7 +22,7 @@ import {
 } from './merged-index.ts';
 import type { LogRange } from './names.ts';
 
-/** No smaller chunk has an index, so readers need not look for one. This is the stored size. */
+/** A chunk with a smaller stored size never has an index, so readers need not look for one. */
 export const MIN_INDEXED_BYTES: number = 4096;
 /** An index is worth its extra request only if it saves a reader this many distinct pages (1 MiB). */
 const MIN_PAGES = 256;
@@ -45,10 +45,10 @@ export function databasesIn({ first, entries }: Chunk): ChunkDatabase[] {
   return [...databases.values()];
 }
 
-/** Returns undefined if the chunk is better read whole. `size` is its stored size. */
+/** Returns undefined if the chunk needs no index because reading all of it is cheaper. `size` is the chunk's stored size. */
 export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undefined {
   const { first, previousTerm, entries } = chunk;
-  // Readers must see other commands, in case they cannot apply them.
+  // An index would hide commands other than FRAMES, and a reader must fail on a command that it cannot apply.
   const isPlain = entries.every(entry => entry.type !== 'command' || framesOf(entry) !== undefined);
   if (size < MIN_INDEXED_BYTES || !isPlain) return undefined;
   const contents = databasesIn(chunk);

@@ -5,13 +5,13 @@ import { isFork } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, RaftEntryType, Index, Term } from '../../../core/raft/index.ts';
 
 const FORMAT = 1;
-/** The same layout. Version 0.4.0 would merge a fork as an entry without effect, so it must not read such a chunk. */
+/** Has the same layout as `FORMAT`. The number keeps version 0.4.0 from reading the chunk, because it would drop forks when merging. */
 const FORMAT_WITH_FORKS = 3;
 /** Readers rely on this limit to find the chunk that contains an entry. */
 export const MAX_CHUNK_ENTRIES = 2048;
 export const ENTRY_TYPES: readonly RaftEntryType[] = ['command', 'barrier', 'change'];
 
-/** The commit time of the entries from this one up to the next record. */
+/** The commit time of all entries from `index` up to the index of the next `CommitTime`. */
 export interface CommitTime {
   readonly index: Index;
   readonly ms: number;
@@ -20,7 +20,7 @@ export interface CommitTime {
 export interface Chunk {
   readonly first: Index;
   readonly previousTerm: Term;
-  /** In ascending order of time, starting at the first entry. */
+  /** The commit times in ascending order, starting at the first entry. */
   readonly moments: readonly CommitTime[];
   readonly entries: readonly RaftEntry[];
 }

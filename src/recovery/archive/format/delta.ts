@@ -9,8 +9,8 @@ import { readVarint, writeVarint } from './varint.ts';
 /** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
 const MIN_GAP = 4;
 /**
- * A run of this length continues across longer gaps. Where SQLite has rearranged cells, some bytes stay equal by chance,
- * and runs that cut the cells apart would keep Brotli from finding their earlier copies.
+ * A run of at least this length may include unchanged gaps of up to `LONG_RUN_GAP`. Where SQLite has rearranged cells, some bytes
+ * stay equal by chance. Ending runs there would split the cells, and Brotli would not find their earlier copies.
  */
 const LONG_RUN = 16;
 const LONG_RUN_GAP = 32;

@@ -26,7 +26,7 @@ const MAX_PAGES = 8192;
 const MAX_VERSIONS = 500_000;
 /** The target uncompressed size of a block. All versions of a page are always in the same block. */
 const BLOCK_BYTES = 256 * 1024;
-/** A block with few pages may be larger: often-written pages exchange cells, which compress only within a block. */
+/** A block with fewer pages than this may be larger. Hot pages exchange cells, and these duplicates compress only within a block. */
 const FEW_PAGES = 48;
 const FEW_PAGES_BLOCK_BYTES = 1024 * 1024;
 /** The Brotli quality level. Higher levels save a few percent but take several times as long. */
@@ -92,7 +92,7 @@ export class MergedBuilder {
     return this.#load >= 1;
   }
 
-  /** Whether the object is too large to be merged again. Ending it here halves the memory that a bulk load needs. */
+  /** Whether the object is too large to be merged again. Finishing it at this size halves the memory needed to merge a bulk load. */
   get isHalfFull(): boolean {
     return 2 * (this.#deltaBytes + this.#rest.offset) > MAX_DELTA_BYTES;
   }
@@ -183,7 +183,7 @@ export class MergedBuilder {
     let pageCount = 0;
     const copied: ArrayBuffer[] = [];
     const endBlock = (): void => {
-      // The packed blocks then reuse this memory.
+      // Free the copied buffers first, so that the packed block can reuse their memory.
       freeBuffers(copied.splice(0));
       if (block.offset > 0) blocks.push(pack(block.written(), QUALITY, key));
       block.clear();

@@ -20,7 +20,7 @@ import type { LogRange, MergedName } from './names.ts';
 import { decodeBlock, PageCursor, type PageVersions } from './page-block.ts';
 import { readBytes, readVarint } from './varint.ts';
 
-/** Limits how long it takes to apply one combined command. */
+/** The maximum number of pages in one combined command, which limits how long the command takes to apply. */
 const COMBINED_PAGES = 256;
 const PAGE_NUMBER_SIZE = 8;
 
@@ -46,8 +46,8 @@ export class MergedContent {
   readonly #only: number | undefined;
 
   /**
-   * With `only`, the position of a database in the index, the commands of other databases are decoded as barriers.
-   * `blocks` then needs only the blocks of the pages that the requested entries write.
+   * `only` is the position of one database in the index. If it is set, the commands of other databases are decoded as barriers,
+   * and `blocks` needs only the blocks of the pages that the requested entries write.
    */
   constructor(
     index: MergedIndex,

@@ -34,7 +34,7 @@ export interface Boundary {
   readonly isLast: boolean;
   /** The size in pages to which the transaction truncates the database, or 0 if this command does not set it. */
   readonly size: number;
-  /** Set for a fork: the name of the database that has all its pages except page 1. */
+  /** Set for a fork: the name of the source database, which supplies every page except page 1. */
   readonly source?: Uint8Array;
 }
 
@@ -79,7 +79,7 @@ export interface CommitTable {
 
 export const FIRST_DATABASE: number = ENTRY_TYPES.length;
 
-/** Yields the entry, the page numbers and the database of each command of some databases, given by their positions in the index. */
+/** Yields the entry index, page numbers and database of each command in `range`. `databases` holds positions in the index. */
 export function* commandsOf(
   { first }: MergedIndex,
   { kinds, counts, pages }: CommitTable,

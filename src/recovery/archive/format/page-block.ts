@@ -59,7 +59,7 @@ export class PageCursor {
     return this.#apply(entry, this.image);
   }
 
-  /** Like `advance`, into a page of zeros. A page with only one version then needs no image, so `image` is invalid. */
+  /** Like `advance`, but writes into the zero-filled `target`. If the page has only one version, `image` is not updated. */
   advanceInto(entry: Index, target: Uint8Array): void {
     if (this.#entries.length === 1) this.#apply(entry, target);
     else target.set(this.advance(entry));

@@ -1,7 +1,7 @@
 /**
- * Notices clusters that were restored from this one and archive to the same location. In the archive, a test copy of an
- * idle cluster looks exactly like the replacement of a lost one. Only the origin can tell them apart, by still running,
- * so it lists them in its cluster record. Automatic restore then refuses to choose (design rules, "Bootstrap").
+ * Detects clusters that were restored from this cluster and archive to the same location. In the archive, a test copy of an idle
+ * cluster looks exactly like the replacement of a lost cluster. The original cluster knows that it is still running, so it lists
+ * its copies in its cluster record. Automatic restore then refuses to choose (design rules, "Bootstrap").
  */
 
 import { messageOf } from '../../../base/lib/errors.ts';
@@ -47,7 +47,7 @@ export class CloneDetector {
     return this.#nextMs;
   }
 
-  /** Never rejects. The other users of the archive report an outage. */
+  /** Looks for copies now. Never rejects, because the writer and maintenance already report archive outages. */
   check(): Promise<void> {
     return (this.#running ??= this.#check()
       .catch((error: unknown) => this.#options.logger.debug({ error: messageOf(error) }, 'could not look for copies'))

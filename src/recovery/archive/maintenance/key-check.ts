@@ -1,8 +1,8 @@
 /**
- * Keeps every key readable with each of the node's secrets, and reports when that fails. This includes the keys of the
- * clusters that this one was restored from, because their archives hold its earlier restore points.
+ * Keeps every archive key readable with each of the node's secrets, and reports failures. This includes the keys of the clusters
+ * that this cluster was restored from, because their archives hold its earlier restore points.
  *
- * Every node does this, at startup and whenever its secrets change: during a rotation, the nodes have different ones.
+ * Every node runs the check at startup and whenever its secrets change, because nodes have different secrets during a rotation.
  */
 
 import { secretName } from '../../../base/host/index.ts';
@@ -14,7 +14,7 @@ import { storeKeys, type Keyring } from '../keys.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
 
 const INTERVAL_MS = HOUR_MS;
-/** The interval while a key is unreadable: another node or the operator may fix that. */
+/** The check interval while a key is unreadable. It is short because another node or the operator may fix the key. */
 const UNREADABLE_MS = MINUTE_MS;
 /** After a failure, the pause doubles from this time up to a minute. */
 const MIN_PAUSE_MS = 1000;
@@ -49,7 +49,7 @@ export class KeyCheck {
   get findings(): Finding[] {
     let names: string[];
     try {
-      // The file may have changed since the node last reloaded it.
+      // The secret file may have become invalid since the node last reloaded it.
       names = this.#options.secrets().map(secretName);
     } catch (error) {
       const message = `the archive cannot be encrypted, because the secret is unusable: ${messageOf(error)}`;

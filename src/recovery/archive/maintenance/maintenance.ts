@@ -31,7 +31,7 @@ import { SnapshotWriter } from './snapshot-writer.ts';
 
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
-/** A gap must persist this long before it counts, because the listing may just be lagging. */
+/** A gap in the log triggers a base snapshot only after this long, because the listing may just be lagging. */
 const GAP_MS = 10_000;
 /** The bounds of the exponential backoff after a failure. */
 const MIN_PAUSE_MS = 2000;
@@ -71,7 +71,7 @@ export class ArchiveMaintenance {
   /** The end of the log at the previous cycle, which listings must show by now. */
   #previous: { readonly end: Index; readonly ms: number } | undefined = undefined;
   #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
-  /** Monotonic times. */
+  /** Deadlines on the monotonic clock. */
   #nextMs = 0;
   #hourlyMs = 0;
   #forgetMs = 0;
@@ -148,7 +148,7 @@ export class ArchiveMaintenance {
 
   /** Never rejects. */
   async stop(): Promise<void> {
-    // A cluster is often stopped soon after a test restore.
+    // Look for clones one last time, because a cluster is often stopped soon after a test restore.
     const checked = this.#detectsClones ? this.#copies.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();
@@ -203,7 +203,7 @@ export class ArchiveMaintenance {
       throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
     }
     if (clock.monotonicMs() >= this.#forgetMs) {
-      // The read failures may have been transient.
+      // Retry unreadable objects daily, because the failures may have been transient.
       this.#unreadable.clear();
       this.#forgetMs = clock.monotonicMs() + DAY_MS;
     }
@@ -228,7 +228,7 @@ export class ArchiveMaintenance {
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#snapshot(cycle));
     await step(isOnDuty() && isRecordDue, async () => {
-      // The answers also count if a member is down when the first merge or base snapshot is due.
+      // The responses are remembered, in case a member is down when the first merge or base snapshot is due.
       const { members } = await this.#links.formats.ask();
       await this.#retention.run(reader, this.#writer.timelines, members);
       this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
@@ -248,7 +248,8 @@ export class ArchiveMaintenance {
     const addresses = this.#addresses;
     await updateRecord(objects, cluster, async record => {
       if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
-        // Versions up to 0.6.0 did not record it, and only the times show whether the origin has written since.
+        // Versions up to 0.6.0 did not record `originEnd`. Fill it in if the timestamps show that the origin has not
+        // written since.
         const end = await newestExtent(objects, record.origin.cluster);
         if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
       }

@@ -10,7 +10,7 @@ export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
 const PERIODS_MS = [DAY_MS, HOUR_MS, SHORTEST_PERIOD_MS];
 /** A period is merged this long after it ends, so that its chunks have time to appear in listings. */
 export const SETTLE_MS: number = MINUTE_MS;
-/** Objects above this load are never merged again. Any two objects at or below it fit into one. */
+/** Objects that are fuller than this percentage are never merged again. Any two objects at or below it fit into one. */
 const MAX_MERGED_LOAD = 50;
 
 export interface Replacement {

@@ -1,8 +1,8 @@
 import type { Objects } from '../../../base/host/types.ts';
 
 /**
- * Removes objects, and remembers a removal that failed. A removal follows the download of whatever replaces the objects,
- * so callers `retry` first. Otherwise a store that denies deletes would cost that download in every cycle.
+ * Removes objects and remembers a failed removal. Before a removal, callers download and verify the replacement objects. They
+ * call `retry` first, so that a store that denies deletes does not cost them that download in every cycle.
  */
 export class Remover {
   readonly #objects: Objects;

@@ -1,7 +1,7 @@
 /**
- * The evidence that retention acts on (docs/internals/archive-format.md, "Retention records"). A wall clock that is a
- * year ahead looks exactly like a year of downtime, so the age of a snapshot is counted in running time instead. Each
- * version of the record is valid by itself: a stale or lost one only postpones deletion.
+ * The stored state from which retention decides what has expired (docs/internals/archive-format.md, "Retention records"). A wall
+ * clock that is a year ahead looks exactly like a year of downtime, so a snapshot's age is counted in cluster running time
+ * instead. Each version of the record is valid by itself: a stale or lost version only postpones deletion.
  */
 
 import type { Objects } from '../../../base/host/types.ts';
@@ -29,7 +29,7 @@ export interface RetentionRecord extends ClockReading {
 
 /** A restore from the oldest point in the retention period has at least this long to finish. */
 const GRACE_MS = HOUR_MS;
-/** The record is written hourly, so this covers a restart or a change of leader. */
+/** The longest gap between processes that counts as running time. Writes are hourly, so it covers a restart or leader change. */
 const HANDOVER_MS = 90 * MINUTE_MS;
 /** Bounds the size of the record, however long the retention period is. */
 const SIGHTINGS_PER_PERIOD = 1000;
@@ -66,15 +66,15 @@ function elapsedMs(from: ClockReading, to: ClockReading): number {
   return Math.abs(ms) <= HANDOVER_MS ? ms : 0;
 }
 
-/** Returns the known wall-clock jump between two readings, or 0 if it is small. */
+/** Returns the size of the wall-clock jump between two readings, or 0 if the jump is small or cannot be detected. */
 export function clockStepMs(from: ClockReading, to: ClockReading): number {
   const ms = to.wallMs - from.wallMs;
-  // Between processes, a step forward may be downtime.
+  // Between two processes, a jump forward may just be downtime, so only a jump back counts.
   const stepMs = from.process === to.process ? ms - elapsedMs(from, to) : Math.min(0, ms);
   return Math.abs(stepMs) > HANDOVER_MS ? stepMs : 0;
 }
 
-/** A member that reports no period keeps its recorded one. One that has never responded is left out. */
+/** Returns each member's retention period, or its recorded period if it reports none. Omits members that have never responded. */
 export function daysOf(members: readonly MemberResponse[], recorded: RetentionRecord['days']): RetentionRecord['days'] {
   return Object.fromEntries(
     members.flatMap(({ id, days, format }) => {
@@ -84,7 +84,7 @@ export function daysOf(members: readonly MemberResponse[], recorded: RetentionRe
   );
 }
 
-/** The age at which a snapshot expires: the longest of the members' periods, and the grace period. */
+/** The age at which a snapshot expires: the longest retention period among the members, plus the grace period. */
 export function periodMs({ days }: RetentionRecord): number {
   return Math.max(...Object.values(days)) * DAY_MS + GRACE_MS;
 }

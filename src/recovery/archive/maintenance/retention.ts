@@ -27,7 +27,7 @@ import {
   type RetentionRecord,
 } from './retention-record.ts';
 
-/** Retries after a failure do not write a new record each time. */
+/** The minimum interval between new records, so that retries after a failure do not each write one. */
 const RECORD_MS = HOUR_MS / 2;
 
 export class ArchiveRetention {
@@ -36,7 +36,7 @@ export class ArchiveRetention {
   #process: string | undefined = undefined;
   /** Timelines below this number are known to be empty. */
   #oldest = 0;
-  /** The members that reported no period in the last run, with their recorded one. */
+  /** The members that reported no retention period in the last run. `days` is the period recorded for them earlier. */
   #silent: readonly { readonly address: string; readonly days: number | undefined }[] = [];
   #clockStep: { readonly ms: number; readonly seenMs: number } | undefined = undefined;
 
@@ -116,7 +116,8 @@ export class ArchiveRetention {
   ): Promise<BaseSnapshot | undefined> {
     const { clock, logger } = this.#options;
     const { items: names } = await timeline.snapshots.page();
-    // A restore by time needs a snapshot that is dated before that time. A date in the future proves nothing.
+    // A restore by time needs a snapshot that is dated before that time, so recent dates are kept. A date far in the
+    // future is ignored.
     const isRecent = (ageMs: number): boolean => ageMs > -DAY_MS && ageMs < keepMs;
     const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
     if (old.length === 0) return undefined;
@@ -160,8 +161,8 @@ export class ArchiveRetention {
 }
 
 /**
- * First come the snapshots within a day of the oldest, newest first, so that a run advances by a day. Later snapshots
- * follow, and the oldest comes last.
+ * Orders the candidates for the new oldest snapshot. Snapshots within a day of the current oldest come first, newest first, so
+ * that a run removes about a day. Later snapshots follow, and the current oldest comes last.
  */
 function byPreference(expired: readonly StoredObject<BaseSnapshotName>[]): StoredObject<BaseSnapshotName>[] {
   const [oldest, later] = [expired[0]!, expired.slice(1)];

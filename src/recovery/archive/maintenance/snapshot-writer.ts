@@ -44,7 +44,7 @@ interface Progress {
   readonly parts: AsyncIterator<Part, void>;
   /** The parts that the archive had when the snapshot was opened. */
   readonly present: ReadonlySet<string>;
-  /** The part whose request has not succeeded yet. It is packed unless it is `present`. */
+  /** The part whose request has not succeeded yet. Its content is already packed, unless the part is listed in `present`. */
   unsent: Part | undefined;
   /** The monotonic time of the last successful write. */
   writtenMs: number | undefined;
@@ -54,7 +54,7 @@ export class SnapshotWriter {
   readonly #options: ArchiverOptions;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
   #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
-  /** The directory of an unfinished upload whose parts turned out to have other content. */
+  /** The directory of an unfinished upload that cannot be resumed, because its parts differ from the local snapshot. */
   #unusable: string | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
@@ -125,7 +125,7 @@ export class SnapshotWriter {
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
       const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
-      // The node may not have permission to delete.
+      // Only warn on failure, because the node may not have permission to delete.
       await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
         logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
       );
@@ -181,8 +181,8 @@ export class SnapshotWriter {
   }
 
   /**
-   * Removes this node's unfinished snapshots. Another node may still be uploading, so its snapshot must also be a day
-   * old, and precede a complete one.
+   * Removes this node's unfinished snapshots. Another node may still be uploading, so its unfinished snapshot is removed only if
+   * it is a day old and precedes a complete snapshot.
    */
   async #removeAbandoned(timeline: Timeline, names: readonly StoredObject<BaseSnapshotName>[]): Promise<void> {
     const { objects, node, clock } = this.#options;
@@ -198,7 +198,7 @@ export class SnapshotWriter {
   }
 }
 
-/** Returns whether nothing follows a part. A listing can lag, so this reads the possible successors by name. */
+/** Returns whether part `number` is the last stored part. A listing can lag, so this reads the possible successors by name. */
 async function endsAt({ objects }: Timeline, directory: string, number: number): Promise<boolean> {
   const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
   for (const name of [formatPart(number, 'index'), ...next]) {

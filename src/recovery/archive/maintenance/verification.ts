@@ -75,7 +75,7 @@ export async function tryRestore(options: VerificationOptions, pinned: PinnedDat
   return { index, pages: own.pageCount, difference: own.difference(archived) };
 }
 
-/** The worker thread computes the checksums of one object at a time, so a starved thread accumulates no pages. */
+/** Computes the archive's page checksums. The worker gets one object at a time, so pages do not pile up if it is short of CPU. */
 async function sumArchive(options: VerificationOptions, index: Index): Promise<PageSums> {
   const { reader, sample } = options;
   const sums = new PageSums();
@@ -116,14 +116,15 @@ async function timelineWith(options: VerificationOptions, index: Index): Promise
   }
 }
 
-/** A restored cluster archives its first entries while its first base snapshot is still being uploaded. */
+/** Whether the first base snapshot is still being uploaded. A restored cluster already archives entries during that upload. */
 async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
   if (await hasSnapshot(timeline)) return false;
   const [[oldest], record] = await Promise.all([
     oldestObjects(timeline),
     readRecord(timeline.objects, timeline.cluster),
   ]);
-  // The leader writes the record just before that upload.
+  // The leader writes the cluster record just before the upload, so a missing record also means that the upload is
+  // pending.
   return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
 }
 

@@ -19,7 +19,7 @@ import { tryRestore, type Verification } from './verification.ts';
 const INTERVAL_MS = DAY_MS;
 /** The first verification comes soon after startup, because the node does not remember earlier ones. */
 const FIRST_MS = 10 * MINUTE_MS;
-/** After a verification failed or could not run, and while this node leads. */
+/** The delay before the next attempt if a verification failed, could not run, or was skipped because this node is the leader. */
 const RETRY_MS = HOUR_MS;
 /** After a failed verification, how often to look for the base snapshot that repairs the archive. */
 const REPAIR_MS = MINUTE_MS;
@@ -41,11 +41,11 @@ export class Verifier {
   #running: Promise<ArchiveVerification> | undefined = undefined;
   #isSampling = false;
   #isStopped = false;
-  /** The number of the next sample. It begins with the date, so that it also advances on a node that restarts daily. */
+  /** The number of the next sample. It starts from the current date, so it also advances on a node that restarts daily. */
   #sample: number;
   /** The monotonic time of the next scheduled verification. */
   #dueMs = 0;
-  /** Doubles the pauses after each failed verification, because a repeated one downloads everything. */
+  /** A multiplier for the retry delays. It doubles after each failed verification, because a retry downloads everything. */
   #backoff = 1;
   /** The path of the newest base snapshot when the last verification began. */
   #base: string | undefined = undefined;
@@ -56,11 +56,11 @@ export class Verifier {
   constructor(options: ArchiverOptions, links: VerifierDependencies) {
     this.#options = options;
     this.#links = links;
-    // The ID staggers the followers' samples.
+    // Adding the node ID makes the followers verify different samples.
     this.#sample = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
   }
 
-  /** A failure is reported by its node, because another node's later sample may miss the damage. */
+  /** Each node reports its own failed verification, because another node's later sample may miss the damage. */
   get findings(): Finding[] {
     const { entry, defect } = this.last ?? {};
     if (defect !== undefined) {
@@ -130,7 +130,7 @@ export class Verifier {
     }
     try {
       if (!isDue && (await this.#newestBase()) === this.#base) return;
-      // Only a complete verification can show that a failure is over.
+      // After a failure, verify every page, because a sample cannot show that the damage is repaired.
       await this.#begin(this.#hasFailed ? undefined : this.#sample);
       this.#sample++;
       if (!this.#hasFailed) this.#dueMs = Math.max(startMs + INTERVAL_MS, clock.monotonicMs() + RETRY_MS);

@@ -21,7 +21,7 @@ import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 import { stepsOf, type DatabaseLog, type VersionStep } from './versions.ts';
 
-/** A log index or a time. Undefined means the newest entry. */
+/** A restore point as the user specifies it: a log index or a time. Undefined means the newest entry. */
 export type Moment = number | Date | undefined;
 
 /** History that was abandoned when the cluster reverted to an older copy of its data. Restore from it by time. */
@@ -49,7 +49,7 @@ interface Opening {
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
   readonly restoredFrom: RestoredFrom | undefined;
-  /** The clusters that were restored from this one and led to it. Used to detect cycles. */
+  /** The restored clusters whose origins were followed to reach this cluster. Used to detect cycles. */
   readonly successors: readonly string[];
 }
 
@@ -146,7 +146,7 @@ export class Archive {
     yield* stepsOf(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
   }
 
-  /** Like `stepsAfter`, within any timeline. It leaves out the commits whose earlier state retention has removed. */
+  /** Like `stepsAfter`, but for any timeline. Skips a commit if retention has removed the state before it. */
   async *stepsIn(
     { timeline, lastIndex }: RestorePoint,
     last: Index,
@@ -181,7 +181,7 @@ export class Archive {
     if (timeline !== this.#timelines.at(-1)) return undefined;
     const head = await timeline.head(after);
     const end = head !== undefined && head.last >= after ? head : undefined;
-    // Only a base snapshot can be ahead of the log.
+    // If the log ends before the restore point, the restore point is a base snapshot, which supplies the term.
     const term = end?.term ?? (await timeline.snapshotsUpTo(after).next()).value?.term ?? 0;
     return { reader: this.reader, timeline, database, after, last: end?.last ?? after, term };
   }
@@ -194,7 +194,7 @@ export class Archive {
       const isLater = timeline !== start.timeline;
       const last = (await timeline.head())?.last ?? 0;
       for await (const change of changesBetween(this.reader, timeline, isLater ? 0 : start.lastIndex, last, database)) {
-        // A timeline begins with a copy of older entries.
+        // A later timeline begins with a copy of older entries. Stop there, so that they are not reported twice.
         if (isLater && change.timeMs <= timeline.start.beganMs) break;
         yield change;
       }
@@ -250,7 +250,7 @@ export class Archive {
       const point = { timeline: earlier.#timelineOf(from.entry, from.timeline), lastIndex: from.entry };
       yield* earlier.#changesUpTo(point, database);
     } catch (error) {
-      // The earlier archive was deleted, or needs another secret.
+      // End the list here if the earlier archive was deleted or needs another secret.
       if (!isConfiguration(error)) throw error;
     }
   }
@@ -267,7 +267,7 @@ export class Archive {
     return [this, await this.#timelineAt(moment, lastTimeline)];
   }
 
-  /** Rejects a time before the restored entry was committed. This cluster covers it only if a clock was wrong. */
+  /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
   async #checkAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
     const end = await newestExtent(this.reader.objects, from.cluster);
     const isFuture = (ms: number): boolean => ms > this.#opening.clock.wallMs() + SKEW_MS;

@@ -57,7 +57,7 @@ export async function logAfter(
   try {
     if (near !== undefined && (await reader.termAt(near.object, index)) !== term) return undefined;
   } catch (error) {
-    // An unreadable log does not mean that the snapshot is invalid.
+    // Keep the snapshot if the log object is damaged, because that does not make the snapshot invalid.
     if (!isDamage(error)) throw error;
   }
   return clipped(chain, index + 1, last);

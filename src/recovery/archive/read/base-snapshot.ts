@@ -53,8 +53,8 @@ export function readSnapshot(
 }
 
 /**
- * Fills `sums` from the parts that `isWanted` accepts, and marks the pages of the others as unread. Only checksums reach
- * this thread. Format 1 is a single stream, so it is always read whole. `pause` is called between steps of about a
+ * Fills `sums` from the parts that `isWanted` accepts, and marks the pages of all other parts as unread. Only checksums reach
+ * this thread. A format 1 snapshot is a single stream, so it is always read in full. `pause` is called between steps of about a
  * millisecond. Rejects with DqliteError.
  */
 export function sumSnapshot(
@@ -69,7 +69,7 @@ export function sumSnapshot(
   return reader.using(path, async () => {
     const source = `${reader.objects.name}/${path}`;
     const slots = new Slots(await reader.decoded(indexPath, undefined, decodeSnapshotIndex));
-    // An empty object is damaged, and costs nothing to read.
+    // Always read an empty part: it costs nothing, and the read reports the part as damaged.
     const isRead = (part: SnapshotPart): boolean => part.size === 0 || isWanted(part);
     for (const [part, fetched] of prefetched(
       parts,

@@ -56,7 +56,7 @@ function outranks(a: readonly number[], b: readonly number[]): boolean {
  */
 function survivors(objects: readonly LogObject[]): Slice[] {
   const sorted = objects.toSorted((a, b) => a.first - b.first || b.toMs - a.toMs);
-  // Copies of one range are compared only once.
+  // Several objects can hold the same range. Compare each distinct range only once.
   const ranges = new Map<string, LogRange>();
   for (const object of sorted) if (!ranges.has(keyOf(object))) ranges.set(keyOf(object), object);
   const winners = new Map<LogRange, LogRange>();

@@ -15,7 +15,7 @@ import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
-/** The name of one database, or a test for names. */
+/** Selects databases: either one database name, or a predicate on names. */
 export type Selection = string | ((name: string) => boolean);
 
 export type NameTest = (name: Uint8Array) => boolean;
@@ -54,7 +54,7 @@ interface Command extends Commit {
   readonly isLast: boolean;
 }
 
-/** Each listing reaches further back than the one before, up to about this many objects. */
+/** Each listing reaches further back in the log than the previous listing, until it covers about this many objects. */
 const MAX_LISTED = 4000;
 const GROWTH = 8;
 
@@ -70,7 +70,7 @@ export async function* commitsBetween(
     const { name, entry, timeMs } = parts[0]!;
     return { name, entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
   };
-  // The commits of other databases between the parts of a transaction wait for it, so that the order is kept.
+  // To keep the order, commits of other databases are held back until all parts of a large transaction have been read.
   const waiting = new Queue<Command[]>();
   const incomplete = new Map<string, Command[]>();
   for await (const command of commandsBetween(reader, timeline, after, last, nameTest(selection))) {
@@ -175,7 +175,7 @@ function commandsInChunk(chunk: Chunk, isWanted: NameTest, { first, last }: Slic
         ? Array.from({ length: command.count }, (_, i) => command.pageNumber(i))
         : allPages(statedSize(command.pageData(0)));
     const { pagesBefore = 0, isLast = true } = command.part ?? {};
-    // A view of the name would keep the whole chunk in memory.
+    // Copy the name, because a view would keep the whole chunk in memory.
     commands.push({
       name: Uint8Array.from(command.name),
       entry,

@@ -17,7 +17,7 @@ export interface ArchivedCluster {
   readonly extent: Extent | undefined;
   /** Exact for up to 1,000 log objects, then extrapolated. All snapshots are assumed to be as large as the newest. */
   readonly approximateBytes: number;
-  /** This and the next two fields are undefined if only version 0.3.0 has written to the archive. */
+  /** The member addresses. `addresses`, `beganMs` and `origin` are undefined if only version 0.3.0 has written to the archive. */
   readonly addresses: readonly string[] | undefined;
   readonly beganMs: number | undefined;
   readonly origin: Origin | undefined;

@@ -18,22 +18,22 @@ export class IndexedDatabase {
   readonly newest: IntTable;
   /** The live database: this object or, if this is the copy taken for a fork, the database that it was copied from. */
   readonly live: IndexedDatabase;
-  /** Later entries are ignored. */
+  /** The last entry that applies to this state of the database. Later entries are ignored. */
   readonly until: Index;
-  /** The last fork that has copied this database, or 0. */
+  /** The entry of the last fork that copied this database, or 0. */
   copiedAt: Index = 0;
-  /** If this database is a fork, the state of its source at that entry. */
+  /** If this database is a fork, the state of its source when it was forked. */
   #origin: IndexedDatabase | undefined = undefined;
   /** The size in the base snapshot, if the database is in it. */
   baseSize: number | undefined = undefined;
-  /** Set if that snapshot has format 2. */
+  /** The location of the pages in the base snapshot. Set only if the snapshot has format 2. */
   slots: DatabaseSlots | undefined = undefined;
   /** The entry that created the database, or 0 if it is from the snapshot. */
   createdAt: Index = 0;
-  /** Ascending in entry and size. A cut replaces earlier ones of the same or a larger size. */
+  /** Ascending in entry and size. A new truncation replaces earlier truncations to the same or a larger size. */
   #truncations: Truncation[] = [];
   #parts: Boundary[] = [];
-  /** The parts of transactions that have not taken effect. */
+  /** The entries that hold parts of uncommitted transactions. */
   #unfinished: Set<Index> | undefined = undefined;
 
   constructor(key: string, live?: IndexedDatabase, until: Index = Infinity) {
@@ -43,7 +43,7 @@ export class IndexedDatabase {
     this.until = until;
   }
 
-  /** Returns the state for a fork at this entry, which must follow all boundaries so far. */
+  /** Returns a copy of this state for a fork at `entry`, which must come after all boundaries added so far. */
   copyAt(entry: Index): IndexedDatabase {
     const copy = new IndexedDatabase(this.key, this, entry);
     [copy.slots, copy.#origin, copy.#truncations] = [this.slots, this.#origin, [...this.#truncations]];
@@ -52,18 +52,18 @@ export class IndexedDatabase {
     return copy;
   }
 
-  /** Returns the database to search for a page that this one has not written, if the page comes from a fork. */
+  /** If a page is inherited from the source of a fork, returns that source. Call it for pages that this database has not written. */
   originOf(page: number): IndexedDatabase | undefined {
     const origin = this.#origin;
     return origin !== undefined && this.droppedAt(page) < origin.until ? origin : undefined;
   }
 
-  /** The size that the last boundary or else the snapshot has set. Undefined if the database never existed. */
+  /** The size in pages set by the last boundary, or by the snapshot if there is none. Undefined if the database never existed. */
   get lastSize(): number | undefined {
     return this.#truncations.at(-1)?.size ?? this.baseSize;
   }
 
-  /** A deletion looks like a cut to one page. Only page 1 distinguishes them. */
+  /** In the index, a deletion looks like a truncation to one page. Only the content of page 1 distinguishes the two. */
   get mayBeDeleted(): boolean {
     return this.#truncations.at(-1)?.size === 1;
   }
@@ -83,7 +83,7 @@ export class IndexedDatabase {
     if (this.lastSize === undefined || this.mayBeDeleted) this.createdAt = boundary.entry;
     if (origin !== undefined) {
       this.#origin = origin;
-      // All earlier pages are gone, but not the page 1 that the fork writes.
+      // A fork drops all earlier pages. Date that one entry earlier, so that the page 1 written by the fork survives.
       this.#truncations = [{ entry: boundary.entry - 1, size: 0 }];
     }
     while ((this.#truncations.at(-1)?.size ?? 0) >= size) this.#truncations.pop();
@@ -101,7 +101,7 @@ export class IndexedDatabase {
     return low === 0 ? 0 : this.#truncations[low - 1]!.entry;
   }
 
-  /** Returns false for a part of a transaction that had not committed at the restore point, and after `until`. */
+  /** Whether an entry's pages count: false after `until`, and for part of a transaction that was uncommitted at the restore point. */
   hasTakenEffect(entry: Index): boolean {
     return entry <= this.until && this.#unfinished?.has(entry) !== true;
   }

@@ -5,7 +5,7 @@ import type { Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
-/** Merging is slower than fetching, so more would only take memory. */
+/** Merging is slower than fetching, so prefetching more than this would only use memory. */
 const PREFETCH_BYTES = 8 * 1024 * 1024;
 
 const sizeOf = ({ object }: Slice): number => object.size;

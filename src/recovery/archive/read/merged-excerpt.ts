@@ -14,7 +14,8 @@ import type { StoredObject } from './sorted-listing.ts';
 const MIN_BLOCKS = 4;
 
 /**
- * `database` is a position in the index. Returns undefined if the object is better read whole. Rejects with DqliteError.
+ * Reads only the blocks that `slice` needs for one database, given by its position in the index. Returns undefined if reading the
+ * whole object is cheaper. Rejects with DqliteError.
  */
 export async function excerptOf(
   reader: ArchiveReader,

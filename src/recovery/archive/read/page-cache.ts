@@ -1,4 +1,4 @@
-/** Keeps pages of a restore point in a spool, where they can be read synchronously. */
+/** Caches pages of a restore point in a `PageSpool` (memory, then a temporary file), from which they can be read synchronously. */
 
 import { assert } from '../../../base/lib/assert.ts';
 import { IntTable } from '../../../base/lib/int-table.ts';
@@ -24,7 +24,7 @@ export interface PageRange {
 }
 
 interface CachedDatabase {
-  /** In pages. */
+  /** The database size in pages. */
   readonly size: number;
   readonly states: IntTable;
 }
@@ -112,8 +112,8 @@ export class ArchivePageCache {
   }
 
   /**
-   * Fetches a page, and as many neighbors as are already cached on its other side. Read-ahead therefore doubles during
-   * a scan in either direction, and does not slow down scattered reads. It is at least `minPages`.
+   * Fetches a page with read-ahead. The read-ahead is as long as the run of cached pages next to the page, and at least
+   * `minPages`. It therefore doubles during a scan in either direction, and does not slow down scattered reads.
    */
   fetchAround(key: string, page: number, minPages = 1): Promise<void> {
     const cachedRun = (step: number): number => {
@@ -179,7 +179,7 @@ export class ArchivePageCache {
   }
 }
 
-/** A window may span many small databases, which share their blocks. */
+/** Splits the pages into windows of `WINDOW_PAGES`. One window may span many small databases, because they share blocks. */
 function windowsOf(keys: readonly string[], sizes: readonly number[]): PageRun[][] {
   const windows: PageRun[][] = [];
   let room = 0;

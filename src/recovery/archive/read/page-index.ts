@@ -37,7 +37,7 @@ interface MergedSlice {
   readonly object: LogObject;
   readonly first: Index;
   readonly last: Index;
-  /** By their position in the object's index. */
+  /** The object's databases, in the order of the object's index. */
   readonly databases: readonly IndexedDatabase[];
 }
 
@@ -58,7 +58,7 @@ export class PageIndex {
   readonly #older = new IntTable();
   /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
   readonly #locations = new IntTable();
-  /** For the current run of chunks. */
+  /** The boundary finder of each database, for the current run of unindexed chunks. */
   readonly #finders = new Map<IndexedDatabase, BoundaryFinder>();
 
   private constructor(spool: SpoolOptions) {
@@ -92,8 +92,9 @@ export class PageIndex {
   }
 
   /**
-   * Returns the newest record that may hold a page at the restore point, or 0 if there is none. With `after`, only older
-   * records count. A spooled record does hold the page, but a block may have only versions that do not count.
+   * Returns the newest record that may hold a page at the restore point, or 0 if there is none. With `after`, considers only
+   * records older than that record. A spooled record always holds the page, but a block may hold only versions that were not in
+   * effect at the restore point.
    */
   find(database: IndexedDatabase, page: number, after = 0): number {
     let record = after === 0 ? database.newest.get(page) : this.#older.get(after);
@@ -195,7 +196,8 @@ export class PageIndex {
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitsSize;
     for (const size of index.blockSizes) {
-      // A chunk that was written again may have been compressed differently.
+      // Use the chunk's listed size, because a chunk that was written twice may differ in size from what its index
+      // says.
       const stored = object.kind === 'chunk' ? object.size : size;
       this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size: stored });
       offset += size;
@@ -237,7 +239,7 @@ export class PageIndex {
     database.addBoundary(boundary, source?.copyAt(boundary.entry));
   }
 
-  /** With `isFinal`, the version has taken effect, so it can overwrite the previous one unless a fork needs that. */
+  /** Spools a page version. If `isFinal` (committed), it overwrites the previous spooled version, unless a fork needs that version. */
   #addSpooled(database: IndexedDatabase, page: number, bytes: Uint8Array, entry: Index, isFinal: boolean): void {
     let slot = ~this.#locations.get(database.newest.get(page));
     if (isFinal && slot >= 0 && this.#spooledEntries[slot]! > database.copiedAt) this.#spool.write(slot, bytes);
@@ -262,10 +264,10 @@ export class PageIndex {
   }
 }
 
-/** By the path of the chunk. */
+/** The index object of each chunk, keyed by the chunk's path. */
 type ChunkIndexes = ReadonlyMap<string, StoredObject<ChunkName>>;
 
-/** A chunk whose index is missing or damaged is read whole. */
+/** Finds the indexes of the chunks in `logs`. A chunk whose index is missing or damaged is left out, and is later read in full. */
 async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexes> {
   const found = new Map<string, StoredObject<ChunkName>>();
   for (const { reader, timeline, chain } of logs) {

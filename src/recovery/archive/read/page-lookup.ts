@@ -33,7 +33,7 @@ interface Versions {
 }
 
 interface WantedRange {
-  /** The database whose page is wanted, and the one to search. They differ if the page comes from a fork. */
+  /** `target` is the database whose page is requested, and `database` is searched. They differ if a fork inherits the page. */
   readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
   readonly page: number;
@@ -88,7 +88,7 @@ function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?:
 const snapshotSlot = (database: IndexedDatabase, page: number): number | undefined =>
   database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
 
-/** Returns the pages whose block has no version in effect, each with its next older record. */
+/** Reads pages from log blocks. Returns the pages whose block had no version in effect, each with its next older record. */
 async function fromMerged(
   index: PageIndex,
   inBlocks: ReadonlyMap<MergedBlock, readonly WantedRange[]>,
@@ -120,7 +120,8 @@ async function fromMerged(
     }
   };
   const blocks = [...inBlocks.keys()].toSorted((a, b) => a.number - b.number);
-  // The log of a restored cluster may begin in another cluster's archive, which has other keys.
+  // Use each block's own reader: the log of a restored cluster may begin in another cluster's archive, which has other
+  // keys.
   for (const reader of new Set(blocks.map(({ slice }) => slice.reader))) {
     await readBlocks(
       reader,
@@ -131,7 +132,7 @@ async function fromMerged(
   return older;
 }
 
-/** Throws DecodeError, as `image` does. */
+/** Decodes the page versions in a block. This function and the returned `image` methods throw DecodeError. */
 function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Versions[] {
   if (object.kind === 'merged') {
     return decodeBlock(content).map(versions => ({

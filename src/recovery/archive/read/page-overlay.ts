@@ -8,7 +8,7 @@ import { PageSpool, type SpoolOptions } from './page-spool.ts';
 
 /** One version of a database. Only pages that SQLite uses are exact: a free page may have older content. */
 export interface ArchivedVersionPages {
-  /** In pages. It is 0 if the database does not exist. */
+  /** The database size in pages, or 0 if the database does not exist. */
   readonly size: number;
   /** Returns undefined if the page has to be fetched first. */
   page(page: number): Uint8Array | undefined;
@@ -82,7 +82,7 @@ class PageSlots implements OverlayPages {
   }
 }
 
-/** A transaction is staged first, so that the versions before and after it can be compared. Methods throw like a spool's. */
+/** A transaction is staged before it is committed, so that the versions before and after it can be compared. Throws like `PageSpool`. */
 export class PageOverlay {
   readonly #base: ArchivedVersionPages;
   readonly #spool: PageSpool;
@@ -92,7 +92,7 @@ export class PageOverlay {
   #stagedSize: number;
   #missed = 0;
 
-  /** Overlays can share a spool. Its owner then closes it, instead of calling `close`. */
+  /** Several overlays can share one `PageSpool`. The caller then closes the spool itself, instead of calling `close`. */
   constructor(base: ArchivedVersionPages, spool: SpoolOptions | PageSpool) {
     this.#base = base;
     this.#spool = spool instanceof PageSpool ? spool : new PageSpool(spool);
@@ -142,7 +142,7 @@ export class PageOverlay {
     else this.#spool.write(slot, bytes);
   }
 
-  /** Sets the size that the staged transaction leaves. */
+  /** Sets the database size, in pages, after the staged transaction. */
   resize(size: number): void {
     this.#stagedSize = size;
   }
@@ -192,7 +192,8 @@ export class PageOverlay {
   }
 
   #readBase(page: number): Uint8Array | undefined {
-    // SQLite does not write a page that one transaction allocates and frees.
+    // A page beyond the base is all zeros, because SQLite does not write a page that one transaction allocates and
+    // frees.
     const bytes = page > this.#base.size ? new Uint8Array(PAGE_SIZE) : this.#base.page(page);
     if (bytes === undefined) this.#missed = page;
     return bytes;

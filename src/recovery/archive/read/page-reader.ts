@@ -18,7 +18,7 @@ export class PageReader {
   readonly spool: SpoolOptions;
   #logs: readonly ArchivedLog[];
   #index: PageIndex | undefined = undefined;
-  /** In pages. A deleted database has 0. */
+  /** The size of each database in pages, or 0 for a deleted database. */
   readonly #sizes = new Map<string, number>();
   /** Reads run one at a time. This bounds their memory, and lets a read replace the index. */
   #queue: Promise<unknown> = Promise.resolve();
@@ -60,7 +60,7 @@ export class PageReader {
     const readSizes = async (index: PageIndex): Promise<void> => {
       for (const key of unknown) {
         const database = index.databases.get(key)!;
-        // Every change of the size writes page 1.
+        // Every size change writes page 1, so without a logged page 1 the size is that of the base snapshot.
         if (index.find(database, 1) === 0) sizes.set(key, database.baseSize ?? 0);
       }
       const runs = [...unknown].map(key => ({ key, first: 1, count: 1 }));
@@ -90,7 +90,7 @@ export class PageReader {
           if (isStale || this.#index === undefined) await this.#buildIndex(isStale, onProgress);
           return await work(this.#index!);
         } catch (error) {
-          // Any of the readers may have found the unreadable object.
+          // Retry if any reader allows it, because any of them may have found the unreadable object.
           await Promise.any(retries.map(retry => retry(error))).catch(() => Promise.reject(error));
         }
       }
@@ -100,7 +100,7 @@ export class PageReader {
     return result;
   }
 
-  /** After a failure the previous index stays, because it may still serve other pages. */
+  /** If building the index fails, the previous index is kept, because it may still serve other pages. */
   async #buildIndex(isStale: boolean, onProgress: (progress: ReadProgress) => void): Promise<void> {
     if (isStale) this.#logs = await Promise.all(this.#logs.map(log => log.relisted()));
     const index = await PageIndex.of(this.#logs, this.spool, progress => {

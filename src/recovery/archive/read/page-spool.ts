@@ -7,7 +7,7 @@ import { PAGE_SIZE } from '../../../core/pages/index.ts';
 export interface SpoolOptions {
   /** Creates the file. Throws `FileError`. If undefined, all pages stay in memory. */
   readonly open: (() => TemporaryFile) | undefined;
-  /** The file is used only after this many bytes. */
+  /** The number of bytes kept in memory before the file is used. */
   readonly memoryBytes: number;
   /** The limit for memory if the file cannot be used. */
   readonly maxMemoryBytes: number;
@@ -19,7 +19,7 @@ const SLAB_BYTES = SLAB_PAGES * PAGE_SIZE;
 /** Methods throw DqliteError or `FileError`. */
 export class PageSpool {
   readonly #options: SpoolOptions;
-  /** Undefined stands for a slab in the file. */
+  /** Groups of `SLAB_PAGES` slots. An element is undefined if that slab is stored in the file. */
   #slabs: (Uint8Array | undefined)[] = [];
   #free: number[] = [];
   #slotCount = 0;

@@ -91,9 +91,9 @@ export class ArchiveReader {
   }
 
   /**
-   * Returns a function to call after each failed attempt. It resolves when the caller should retry with a fresh
-   * listing, and otherwise rejects with the error. The pauses start over whenever `position` has changed. A caller must
-   * not call `retries` again for that, because it would miss the objects that its read-ahead has found unreadable.
+   * Returns a function to call after each failed attempt. The function resolves if the caller should retry with a fresh listing,
+   * and otherwise rejects with the error. The backoff restarts whenever `position` changes. Do not call `retries` again to
+   * restart it: the new function would miss the objects that read-ahead has found unreadable.
    */
   retries(position: () => Index = () => 0): (error: unknown) => Promise<void> {
     let [failures, pauses, failedAt] = [this.#failures, 0, position()];

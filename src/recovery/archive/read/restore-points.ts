@@ -24,7 +24,7 @@ interface TimeCrossing {
   readonly after: TimeSegment | undefined;
 }
 
-/** Correct clocks differ by less than this. */
+/** The maximum difference between two clocks that are both considered correct. */
 export const SKEW_MS: number = MINUTE_MS;
 
 /**
@@ -71,8 +71,8 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
 }
 
 /**
- * A clock that is off by a year for a moment would make every time in that year ambiguous. So this drops the crossings
- * that involve an impossible date: one that is still in the future, or that precedes the timeline's first entry.
+ * Drops the crossings that involve an impossible date: a date in the future, or before the timeline's first entry. Otherwise a
+ * clock that was briefly off by a year would make every time in that year ambiguous.
  */
 async function plausible(
   all: TimeCrossing[],

@@ -12,7 +12,7 @@ import type { SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
 import { openVersion, type DatabaseLog } from './versions.ts';
 
-/** A smaller commit (4 MiB) costs less to replay than a restore point costs to open. */
+/** Replaying a commit with fewer pages than this (4 MiB) is cheaper than opening a restore point. */
 const MIN_PAGES = 1024;
 
 export interface Rewrite {
@@ -35,7 +35,7 @@ export async function openLastRewrite(
     if (written < MIN_PAGES) continue;
     const { version, close } = await openVersion(await archive.logsAt(commit.entry), database, spool);
     if (written >= version.size) return { entry: commit.entry, version, close };
-    // One attempt only, because each reads the indexes of the whole log.
+    // Try only the newest candidate, because each attempt reads the indexes of the whole log.
     close();
     break;
   }

@@ -76,7 +76,7 @@ export class SnapshotPages {
     });
   }
 
-  /** A block table has no checksum. A wrong one yields a block that fails its checksum or names another slot. */
+  /** Returns the byte range of each block. Block tables have no checksum, but a wrong range fails the block's checksum or slot check. */
   async #locate(firstSlots: readonly number[]): Promise<(BlockRange & { readonly firstSlot: number })[]> {
     const [reader, { parts, path }] = [this.#reader, this.#snapshot];
     const partOf = (slot: number): number => Math.floor(slot / PART_SLOTS);

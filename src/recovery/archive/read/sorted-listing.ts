@@ -31,7 +31,7 @@ export class SortedListing<Name> {
     this.#parse = parse;
   }
 
-  /** `start`: the lowest index to list, or the `next` of another page. */
+  /** Lists one page of names. `start` is the lowest index to list, or the `next` of the previous page. */
   async page(start: Index | string = 0, limit: number = PAGE_NAMES): Promise<Page<Name>> {
     const after = typeof start === 'string' ? start : sortKey(Math.max(0, start));
     const listed = await this.#objects.list(this.path, { after, limit });

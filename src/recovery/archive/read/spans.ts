@@ -28,7 +28,7 @@ export interface Extent {
 
 type Run = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: boolean };
 
-/** Enough names to skip the format marker and any stray files. */
+/** How many names to list to find the oldest object: enough to skip the format marker and any stray files. */
 const OLDEST_NAMES = 20;
 
 /** Returns the oldest chunks and merged objects. */

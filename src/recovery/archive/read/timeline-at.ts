@@ -46,7 +46,7 @@ async function hasReplaced(
   if (endMs <= beganMs || isFuture(endMs)) return true;
   const laterMs = Math.max(beganMs, await lastCommitBy(reader, later, Math.max(timeMs, endMs)));
   if (laterMs > endMs) return true;
-  // The later timeline's clock was corrected if its commits skip the rest of the earlier timeline.
+  // If the later timeline's commits skip the rest of the earlier timeline, its clock was corrected in between.
   const isSkipped = timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitBy(reader, earlier, timeMs)) > laterMs;
   if (isSkipped || timeMs === endMs) return false;
   throw ambiguous(earlier, later, timeMs, endMs);

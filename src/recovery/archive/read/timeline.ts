@@ -51,7 +51,7 @@ export class Timeline {
   readonly number: number;
   readonly start: TimelineStart;
   readonly chunks: SortedListing<ChunkName>;
-  /** Each has the name of its chunk. */
+  /** The indexes of large chunks. Each index has the same name as its chunk. */
   readonly chunkIndexes: SortedListing<ChunkName>;
   readonly merged: SortedListing<MergedName>;
   readonly snapshots: SortedListing<BaseSnapshotName>;
@@ -101,7 +101,8 @@ export class Timeline {
 
   /** Returns the objects with entries from `first` to `last`, and some of their neighbors. */
   async logBetween(first: Index, last: Index): Promise<LogObject[]> {
-    // Chunks first: a merge writes its object before it removes chunks, so one of the two listings has each entry.
+    // List chunks first: a merge writes its object before it removes chunks, so each entry appears in one of the two
+    // listings.
     const chunks = await this.chunks.from(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
     return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
   }
@@ -172,7 +173,7 @@ function parseStart(record: Uint8Array, source: string): TimelineStart {
     const { beganMs, firstEntry } = JSON.parse(decodeUtf8(record)) as TimelineStart;
     if (Number.isSafeInteger(beganMs) && Number.isSafeInteger(firstEntry)) return { beganMs, firstEntry };
   } catch {
-    // Reported below.
+    // Invalid JSON gets the same error as invalid fields.
   }
   throw new DqliteError('DAMAGED', `${source} is damaged: expected JSON with "beganMs" and "firstEntry"`, {
     hint: 'replace its contents with {"beganMs":0,"firstEntry":0}, which hides the earlier timelines',

@@ -38,7 +38,7 @@ export interface VersionStep extends VersionPair {
   readonly timeMs: number;
 }
 
-/** The entries after `after`, up to `last`. */
+/** The log entries of some databases after index `after`, up to and including `last`. */
 export interface DatabaseLog<Databases extends Selection = string> {
   readonly reader: ArchiveReader;
   readonly timeline: Timeline;
@@ -57,16 +57,16 @@ interface Written {
 /** The earlier versions of this many written pages are fetched together. */
 const BATCH_PAGES = 1024;
 /**
- * A reader of one small table needs few of the pages that a large transaction overwrites. So their earlier versions are
- * fetched together only after this many single fetches.
+ * The earlier versions of a large transaction's pages are fetched in bulk only after this many single fetches, because a reader
+ * of one small table needs few of them.
  */
 const SINGLE_FETCHES = 8;
-/** The cache of the base version starts over at this size, so that a long walk does not fill the disk. */
+/** The page cache of the base version is cleared at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
 /**
- * `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to twice: when it is
- * read, and when its earlier version is. Rejects with DqliteError or `FileError`.
+ * Yields each commit in `log`. `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to
+ * twice: when it is read, and when its earlier version is read. Rejects with DqliteError or `FileError`.
  */
 export async function* stepsOf(
   base: readonly ArchivedLog[],
@@ -123,7 +123,7 @@ interface DatabaseState {
 class VersionCursor {
   readonly #spool: SpoolOptions;
   readonly #states = new Map<string, DatabaseState>();
-  /** The newest one is last. */
+  /** The open restore points, oldest first. */
   #bases: Base[] = [];
 
   constructor(first: OpenCache, spool: SpoolOptions) {

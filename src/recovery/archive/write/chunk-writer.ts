@@ -105,7 +105,8 @@ export class ChunkWriter {
     const timeline = later.at(-1) ?? this.timeline;
     const tail = later.length === 0 ? known : await timeline.tail(hint);
     const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
-    // A node that got its data as a snapshot leaves a gap, which this node may be able to fill.
+    // A node that caught up from a snapshot leaves a gap in the archive. Resume at a gap if this node's log can fill
+    // it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
     const isRoutine = continued !== undefined && this.#hint !== undefined && later.length === 0;
@@ -149,7 +150,7 @@ export class ChunkWriter {
     return true;
   }
 
-  /** Only a confirmed leader may branch: a follower may itself be left over from the abandoned history. */
+  /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
   async #branch(foreign: Landmark): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
@@ -178,7 +179,7 @@ export class ChunkWriter {
     return true;
   }
 
-  /** Skips the entries up to the node's snapshot, because the gap makes them impossible to restore. */
+  /** Skips to the node's snapshot. The log has been compacted, so the entries before the snapshot can never be restored. */
   #skipGap(): void {
     const { node, logger } = this.#options;
     const { index, term } = node.log.snapshot!;

@@ -7,7 +7,7 @@ import { entrySum } from '../format/merged-index.ts';
 import type { LogObject } from '../read/chain.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 
-/** The last entry of `object`, or of a base snapshot if `object` is undefined. */
+/** An archived entry to compare with the node's log: the last entry of `object`, or of a base snapshot if `object` is undefined. */
 export interface Landmark {
   readonly last: Index;
   readonly term: Term;
@@ -16,7 +16,7 @@ export interface Landmark {
 
 export const landmarkOf = (object: LogObject): Landmark => ({ last: object.last, term: object.term, object });
 
-/** `ahead`: this node has not applied the entry yet, so it cannot compare it. */
+/** How an archived entry relates to this node's history. `ahead`: the node has not applied that index yet, so it cannot compare. */
 export type Relation = 'own' | 'ahead' | 'foreign';
 
 /** Compares terms only. An entry that was compacted out of the log is assumed to match. */
@@ -26,8 +26,8 @@ export function relationByTerm(node: ArchivedNode, { last, term }: Landmark): Re
 }
 
 /**
- * Also compares the content, because a cluster reuses terms if all its members revert to older copies. A confirmed
- * leader has every committed entry, so unlike a follower it can conclude that an entry beyond its log is foreign.
+ * Like `relationByTerm`, but also compares the content, because a cluster reuses terms if all its members revert to older copies.
+ * A confirmed leader has every committed entry, so it treats an entry beyond its log as foreign. A follower cannot.
  */
 export async function relationOf(node: ArchivedNode, reader: ArchiveReader, landmark: Landmark): Promise<Relation> {
   const isInLog = (): boolean => node.termAt(landmark.last) === landmark.term;

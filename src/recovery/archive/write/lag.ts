@@ -12,7 +12,7 @@ export interface Age {
 
 export class ArchiveLag {
   readonly #options: ArchiverOptions;
-  /** Monotonic times, so that a wall-clock jump neither hides lag nor reports a false one. */
+  /** When each entry was applied. The times are monotonic, so a wall-clock jump can neither hide lag nor cause false lag. */
   readonly #applied: CommitTimestamps;
   readonly #startMs: number;
   /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */
@@ -36,7 +36,7 @@ export class ArchiveLag {
     this.#inherited = this.#options.node.appliedIndex;
   }
 
-  /** `floorMs`: a wall-clock time at or before the commit, for an entry whose commit this node did not witness. */
+  /** Returns the time since an entry's commit. If this node did not observe it, `floorMs` is a wall-clock lower bound for the commit. */
   ageOf(index: Index, floorMs: number | undefined): Age {
     const { node, clock } = this.#options;
     if (index > node.appliedIndex) return { ms: 0, isKnown: true };

@@ -11,7 +11,7 @@ const MIB = 1024 ** 2;
 const MAX_BYTES = 1024 * MIB;
 /** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
 const MIN_BYTES = 80 * MIB;
-/** Entries are removed only up to a snapshot. This leaves space for the next one and for the log that precedes it. */
+/** Disk space kept free for the next snapshot and the log before it, because entries can be removed only up to a snapshot. */
 export const RESERVE_BYTES: number = 256 * MIB;
 const MEASURE_MS = 1000;
 
@@ -29,7 +29,7 @@ export class ArchiveQueue {
     this.#options = options;
   }
 
-  /** Returns the first entry to keep. `end` may be outdated or 0, so the newest entries stay if not all of them fit. */
+  /** Returns the first entry to keep, given the last archived entry `end` (possibly outdated or 0). Over the limit, keeps the newest. */
   firstKept(end: Index): Index {
     const { log } = this.#options.node;
     const limit = this.#limitBytes;
@@ -61,7 +61,7 @@ export class ArchiveQueue {
     void freeBytes()
       .then(
         free => (this.#spaceBytes = free + Math.min(logBytes, node.log.bytesAfter(0))),
-        // The previous value stays. The log reports a failing disk.
+        // Keep the previous measurement. The Raft log reports a failing disk itself.
         () => {},
       )
       .then(() => (this.#nextMeasureMs = clock.monotonicMs() + MEASURE_MS));

@@ -52,10 +52,10 @@ export class RestoreCheck {
   /** The last check, if it found nothing wrong. */
   #passed: { readonly end: Index; readonly startMs: number } | undefined = undefined;
   #failure: string | undefined = undefined;
-  /** Listings have shown the entries up to this one, so their absence is not caused by a lagging listing. */
+  /** The last entry that a listing has shown. If an entry up to this index is missing later, a lagging listing is not the cause. */
   #listed: Index = 0;
   #suspected: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
-  /** The path of the base that the current keys have decrypted. */
+  /** The path of the base snapshot (or first log object) that was last decrypted successfully. */
   #decrypted: string | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isRunning = false;
@@ -67,7 +67,7 @@ export class RestoreCheck {
     this.#links = links;
   }
 
-  /** Returns why there is no valid result for this term, or undefined if there is one. */
+  /** Returns why the archive is not known to be restorable in this term, or undefined if a recent check is still valid. */
   doubtIn(term: Term): string | undefined {
     const isValid = term === this.#term && this.#options.clock.monotonicMs() - this.#checkedMs <= VALID_MS;
     return isValid ? undefined : (this.#failure ?? 'the check has not finished yet');
@@ -140,7 +140,7 @@ export class RestoreCheck {
   async #usableBasis(): Promise<RestoreBasis> {
     const { objects, clock, node } = this.#options;
     const { timeline, timelines } = this.#writer;
-    // The first two also write back the keys and the timeline records if they are missing.
+    // `keys` and `ensureRecord` also rewrite the keys and the timeline records if they are missing.
     const [{ all: keys }, , later] = await Promise.all([
       this.#writer.keys(true),
       Promise.all(timelines.slice(1).map(each => each.ensureRecord())),
@@ -151,7 +151,8 @@ export class RestoreCheck {
     const { snapshot, chain } = basis;
     const landmarks = chain.map(({ object }) => landmarkOf(object));
     if (snapshot !== undefined) landmarks.push({ last: snapshot.index, term: snapshot.term });
-    // A deputy may not have applied what another node has archived.
+    // Only the leader treats entries that it has not applied as foreign. A deputy may simply be behind the node that
+    // archived them.
     const isForeign = (landmark: Landmark): boolean =>
       (node.isLeading || landmark.last <= node.appliedIndex) && relationByTerm(node, landmark) !== 'own';
     const foreign = landmarks.find(isForeign);
@@ -208,7 +209,7 @@ export class RestoreCheck {
     }
     [this.#checkedMs, this.shortfall] = [startMs, gap];
     if (this.#links.isSnapshotWanted()) return INTERVAL_MS;
-    // The writer gets the first chance, because rewriting entries from the log is cheaper than a base snapshot.
+    // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
     this.#links.distrust();
     if (isConfirmed && this.#suspected.isRewriteTried) this.#links.wantSnapshot(node.appliedIndex);
     this.#suspected.isRewriteTried = true;

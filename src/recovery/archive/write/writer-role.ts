@@ -15,7 +15,7 @@ import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 
 const INTERVAL_MS = 5 * MINUTE_MS;
-/** The interval while the leader is not known to archive, because its deputy may stop at any time. */
+/** The query interval while the leader is not known to archive. It is shorter because the leader's deputy may stop at any time. */
 const DEPUTY_INTERVAL_MS = MINUTE_MS;
 /** Under a dqlite-node leader, a follower learns the real identity well within this time. */
 const IDENTITY_MS = 5000;
@@ -35,7 +35,7 @@ export class WriterRole {
   #createMs = 0;
   #isAsking = false;
 
-  /** `changed` is called after the members have answered. */
+  /** `changed` is called after the members have responded. */
   constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
     this.#options = options;
     this.#formats = formats;
@@ -61,7 +61,7 @@ export class WriterRole {
       [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
       [this.#nextMs, this.#createMs] = [nowMs, nowMs + IDENTITY_MS];
     }
-    // The same leader may have restarted with other options.
+    // Query again in a new term, because the same leader may have restarted with different options.
     if (node.term !== this.#term) [this.#term, this.#nextMs] = [node.term, nowMs];
     if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
     if (node.leaderId === node.id && hasId) return Infinity;
