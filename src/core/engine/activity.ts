@@ -7,7 +7,7 @@ import { LongWrite } from './session/long-write.ts';
 import { Session } from './session/session.ts';
 import { keyBytes } from './text/sql-text.ts';
 
-/** Only work that takes longer than this is listed, and transactions that are open for longer. */
+/** Requests and open transactions are listed only after they have lasted this long. */
 const LONG_MS = 100;
 /** The maximum number of clients in one report. The longest-running work is listed first. */
 const MAX_CLIENTS = 200;
@@ -21,14 +21,14 @@ export interface Activity {
 
 interface LockActivity {
   readonly database: string;
-  /** Who holds the write lock, and for how long, in words. Undefined if it is free, but not granted yet. */
+  /** A description of the lock holder and how long it has held the lock. Undefined if the lock is free. */
   readonly holder: string | undefined;
-  /** How many requests wait for it. */
+  /** The number of requests that wait for the lock. */
   readonly waiting: number;
 }
 
 interface ClientActivity {
-  /** Identifies this request or transaction. Later ones of the same client get other ids. */
+  /** Identifies this request or transaction. The client's next request or transaction gets a new id. */
   readonly id: string;
   readonly database: string;
   /** The address of the client, if it is known. */
@@ -37,7 +37,7 @@ interface ClientActivity {
   readonly sql: string | undefined;
   readonly runsForMs: number | undefined;
   readonly transactionForMs: number | undefined;
-  /** Whether others wait for this client before they can write. */
+  /** Whether this client holds the write lock. */
   readonly holdsLock: boolean;
   readonly waitsForLock: boolean;
   /** Set while a runner executes the client's write. */
@@ -71,7 +71,7 @@ export class Activities {
     return { locks, clients: clients.slice(0, MAX_CLIENTS).map(({ client }) => client) };
   }
 
-  /** Cancels a request or transaction from `list`. Returns `ended`, or why that is impossible. */
+  /** Cancels a request or transaction that `list` returned. Returns `ended`, or the reason why it cannot be canceled. */
   end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
     const found = this.#busy().find(({ session }) => this.#idOf(session) === id);
     if (found === undefined) return 'finished';

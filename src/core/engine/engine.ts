@@ -101,7 +101,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
   #isPaged = true;
-  /** The last command that was applied, or the last entry of the snapshot that was restored. */
+  /** The log index of the last applied command, or of the last entry in the restored snapshot. */
   #appliedIndex = 0;
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
   isInstalling = false;
@@ -111,7 +111,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly unfinished: SplitTransactions = new SplitTransactions();
   readonly lockBarriers: Set<LockBarrier> = new Set();
 
-  /** Long statements run on the calling thread until `useThreads`. */
+  /** Creates an engine. Long statements run on the calling thread until `useThreads` is called. */
   static async create(
     options: EngineOptions,
     clock: Clock,
@@ -153,7 +153,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.readRunners.spill = this.writeRunners.spill = { directory, afterBytes: this.options.tempSpillBytes };
   }
 
-  /** Lets pages leave the memory. Must be called before any database exists. `sync` makes the file durable. */
+  /** Enables eviction of pages to `file`. Must be called before any database exists. `sync` makes the file durable. */
   usePageFile(file: PageFile, sync: () => Promise<void>): void {
     this.pool.file = file;
     this.flusher.sync = sync;
@@ -181,7 +181,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.catalog.sizes().filter(({ key, bytes }) => bytes > 0 && !this.permissions.refusal(user, key, 'read'));
   }
 
-  /** Set while long reads keep much disk space in use. */
+  /** The disk space that long reads keep in use, or undefined while it is small. */
   get heldSpace(): HeldSpace | undefined {
     return this.#maintenance.oldReads.held;
   }
@@ -280,10 +280,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.proposer.resume();
   }
 
-  /**
-   * Rejects writes from now on, because the log cannot be written. Undoes everything that is not committed; reads
-   * continue.
-   */
+  /** Rejects writes from now on, because the log cannot be written. Undoes all uncommitted changes. Reads continue. */
   writeFailed(refusal: () => SqlError): void {
     this.#diskRefusal = refusal;
     this.#undo(refusal, refusal, false);
@@ -344,10 +341,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     else this.#replicator!.confirmLeadership(leads => callback(leads ? undefined : notLeader()));
   }
 
-  /**
-   * Runs a read of the committed version. Leadership may be confirmed in parallel (design rules, "When a response may
-   * leave").
-   */
+  /** Runs a read of the committed version, possibly in parallel with a leadership check (design rules, "When a response may leave"). */
   readCommitted(read: () => void): void {
     if (this.#state === 'leading') this.#replicator!.confirmDuring(read);
     else read();
@@ -355,7 +349,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Clients --------------------------------------------------------------------------------------------------
 
-  // `key` is a database name as a byte string, and `user` identifies the client. Permission errors throw SqlError.
+  // In this section, `key` is a database name as a byte string and `user` identifies the client. A denied permission
+  // throws SqlError.
 
   /** Opens a database for a client, and creates it if necessary. `peer` is the client's address, for messages. */
   open(key: string, dialect: Dialect, user: string, peer?: string): Session {
@@ -365,7 +360,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return new Session(this, this.catalog.open(key), dialect, user, peer);
   }
 
-  /** Pins the committed content of a database. Returns undefined if there is none with that name. */
+  /** Pins the committed content of a database. Returns undefined if the database does not exist. */
   image(key: string, user: string): DatabaseImage | undefined {
     this.permissions.check(user, key, 'read');
     const database = this.catalog.find(key);
@@ -377,10 +372,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return this.catalog.open(key).sharedReaders;
   }
 
-  /**
-   * Pins the newest committed version for a transaction in a thread that reads the database directly. Returns undefined
-   * if there is no such thread.
-   */
+  /** Pins the newest committed version for a transaction of an in-process reader. Returns undefined if the database has no such reader. */
   hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
     const database = this.databases.get(key);
     const newest = database?.sharedReaders.newest;
@@ -507,7 +499,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     return new EngineSnapshot(this.pool, this.catalog, this.flusher);
   }
 
-  /** Whether a snapshot would contain a database. */
+  /** Whether any database has committed content. */
   get hasContent(): boolean {
     return this.catalog.sizes().some(({ bytes }) => bytes > 0);
   }

@@ -37,7 +37,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
   });
 }
 
-/** Databases are proposed independently, so the new epoch could otherwise overtake a write that is already executed. */
+/** Waits until all executed writes are committed. Databases are proposed independently, so a new epoch could commit before them. */
 function whenAllCommitted(engine: Engine, callback: DoneCallback): void {
   const databases = [...engine.databases.values()];
   engine.guard(() => {

@@ -1,7 +1,4 @@
-/**
- * Common errors that do not come from SQLite. Clients of dqlite's protocol get them as FAILURE, with the codes of wire
- * spec section 4.6.
- */
+/** Common errors that do not come from SQLite. The wire protocol sends them as FAILURE, with the codes of wire spec section 4.6. */
 
 import { missingText } from '../../base/lib/name-pattern.ts';
 import {
@@ -46,7 +43,7 @@ export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_C
 
 export const noStatement = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
 
-/** Ends a result that will never be read. */
+/** The error that ends a result which the client will never read. */
 export const resultCanceled = (): SqlError =>
   new SqlError(SQLITE_INTERRUPT, 'the client disconnected or canceled the query');
 
@@ -67,7 +64,7 @@ export const cannotShrink = (): SqlError => new SqlError(SQLITE_IOERR_WRITE, CAN
 export const transactionAborted = (cause: string): SqlError =>
   new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction was rolled back: ${cause}; send ROLLBACK to continue`);
 
-/** A transaction on a runner cannot continue after one of its writes was stopped. */
+/** The error for a transaction on a runner, which cannot continue after one of its writes was canceled. */
 export const statementCanceled = (): SqlError =>
   new SqlError(SQLITE_ABORT_ROLLBACK, 'one of its statements was canceled');
 

@@ -1,4 +1,4 @@
-/** Freezes, unfreezes and deletes a database that no client may change (design rules, "Frozen databases"). */
+/** Freezes and unfreezes databases, and deletes frozen databases (design rules, "Frozen databases"). */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
@@ -15,13 +15,13 @@ export const FREEZE_KINDS = ['freeze', 'unfreeze', 'deleteFrozen'] as const;
 
 export interface FreezeChange {
   readonly kind: (typeof FREEZE_KINDS)[number];
-  /** The name of the database. It must have no NUL. */
+  /** The name of the database. It must not contain NUL. */
   readonly frozen: string;
 }
 
 const FREEZE_TABLES = `${PERMISSION_TABLES} CREATE TABLE IF NOT EXISTS frozen (database TEXT PRIMARY KEY) WITHOUT ROWID;`;
 
-/** `obstacle` is why a future leader might ignore a freeze. `finished` is called once, with an error on failure. */
+/** `obstacle`, if set, says why a future leader might ignore a freeze. `finished` is called once, with an error on failure. */
 export function changeFreeze(
   engine: Engine,
   { kind, frozen: name }: FreezeChange,
@@ -57,7 +57,7 @@ function drain(engine: Engine, key: string, finished: DoneCallback): void {
   });
 }
 
-/** The caller may be inside a commit callback, which must not start a transaction. */
+/** Writes in a later event loop turn, because the caller may be in a commit callback, which must not start a transaction. */
 function writeLater(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const start = (): void => {
     try {

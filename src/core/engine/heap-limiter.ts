@@ -27,7 +27,7 @@ export class HeapLimiter {
     this.#fullBytes = this.#limit * FULL;
   }
 
-  /** Must be called before a request. Costs nothing while the heap is small. */
+  /** Reclaims memory if the heap is nearly full. Must be called before each request, and is cheap while the heap is small. */
   keep(): void {
     const { sqlite } = this.#engine;
     if (sqlite.heap.size < this.#fullBytes || sqlite.broken !== undefined) return;

@@ -1,6 +1,6 @@
 /**
- * What the parts of the engine need from each other, so that no two files import each other. An interface whose name
- * ends in `Engine` is the engine as one part sees it.
+ * Interfaces between the engine's modules, which avoid circular imports. An interface whose name ends in `Engine` lists the
+ * members of `Engine` that one module uses.
  */
 
 import type { Clock } from '../../base/host/types.ts';
@@ -25,10 +25,10 @@ export type DoneCallback = (error: SqlError | undefined) => void;
 
 // --- Outside the engine -----------------------------------------------------------------------------------------
 
-/** What a leader proposes. */
+/** A command that the leader proposes for the Raft log. */
 export interface ProposedCommand {
   readonly data: Uint8Array;
-  /** The command makes a database smaller, or deletes it. */
+  /** Whether the command shrinks or deletes a database. */
   readonly shrinks: boolean;
 }
 
@@ -59,7 +59,7 @@ export interface Replicator {
 
 // --- The engine -------------------------------------------------------------------------------------------------
 
-/** What every part of the engine may use. */
+/** The members of `Engine` that all of its modules use. */
 export interface EngineBase {
   readonly clock: Clock;
   readonly options: EngineOptions;
@@ -93,7 +93,7 @@ export interface DatabaseEngine<Database> extends EngineBase {
 
 /** A database with a split transaction whose last part is not committed yet. */
 export interface SplitDatabase {
-  /** Forgets the parts: the transaction will never be complete. */
+  /** Discards the committed parts, because the last part will never arrive. */
   dropParts(): void;
 }
 
@@ -103,7 +103,7 @@ export interface ReaderPort {
   close(): void;
 }
 
-/** A session as its database sees it. */
+/** The members of a client session that `ReplicatedDatabase` uses. */
 export interface DatabaseUser {
   /** The client reads the local replica, even while this node is a follower. */
   readonly isLocal: boolean;
@@ -122,7 +122,7 @@ export interface DatabaseUser {
   databaseDeleted(): void;
 }
 
-/** The database as its write group sees it. */
+/** The members of `ReplicatedDatabase` that its write group uses. */
 export interface GroupDatabase {
   readonly slowWrites: SlowWrites;
   readonly store: PageStore;
@@ -168,7 +168,7 @@ export interface StreamResponse {
 /** A session, as seen by its requests and by the code that reclaims connections and memory. */
 export interface ConnectionHolder extends OldReader, LockOwner {
   readonly hasConnection: boolean;
-  /** Nothing would be lost if the connection were closed and opened again. */
+  /** Whether the connection has no client state, so that it can be closed now and reopened later. */
   readonly isDisposable: boolean;
   dispose(): void;
   /** Called when the session's request ends, with or without a response. */
@@ -180,7 +180,7 @@ export interface ConnectionSource {
   /** Opens a connection for one client. Throws SqlError. */
   open(holder: ConnectionHolder, store: PageStore): SqlConnection;
   close(connection: SqlConnection): void;
-  /** Closes the connections that were only kept for the next request. */
+  /** Closes the connections that hold no client state. */
   disposeIdle(): void;
   /** Must be called when a session ends. */
   holderClosed(holder: ConnectionHolder): void;
@@ -194,7 +194,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   /** Calls back when this node can run or reject requests: immediately, or after an election or a restart of SQLite. */
   whenReady(ready: () => void): void;
 
-  /** What each client may do with each database. */
+  /** The clients' permissions on each database. */
   readonly permissions: {
     sessionLevelOf(client: string, key: string): number;
     isFrozen(key: string): boolean;
@@ -209,7 +209,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   preparedBytes: number;
   /** The memory used by optimistic transactions, in bytes. */
   optimisticBytes: number;
-  /** The memory used by the records of locked transactions, in bytes. */
+  /** The memory used by the recorded statements of transactions that hold a write lock, in bytes. */
   recordedBytes: number;
   readonly connections: ConnectionSource;
   readonly heapLimiter: { keep(): void };
@@ -243,7 +243,7 @@ export interface ClosableDatabase {
 
 export interface MaintenanceEngine extends HeapEngine {
   readonly databases: ReadonlyMap<string, ClosableDatabase>;
-  /** Makes a database dormant if that is possible. */
+  /** Makes a database dormant if it is unused and all its pages are in the page file. */
   makeDormant(database: ClosableDatabase): void;
   /** Creates a new SQLite instance, and switches to it if `mayReplace` returns true. */
   replaceSqlite(mayReplace: () => boolean): void;

@@ -16,7 +16,7 @@ const RECYCLE_SLICE = 10_000;
 const IDLE_MS = 10_000;
 /** An idle SQLite instance is replaced only if its heap exceeds this size. */
 const LARGE_HEAP_BYTES = 64 * 1024 * 1024;
-/** The shared connections of a database take from 100 KiB to about 2 MiB, depending on their caches. */
+/** The memory budget per open database. Its shared connections use 100 KiB to about 2 MiB, depending on their caches. */
 const BUDGET_PER_OPEN_BYTES = 4 * 1024 * 1024;
 const DEFAULT_MAX_OPEN = 256;
 
@@ -25,9 +25,9 @@ export class Maintenance {
   readonly oldReads: OldReads;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
-  /** The databases with pages to recycle. They take turns. */
+  /** The page stores that have pages to recycle, served round-robin. */
   readonly #recycled = new Set<PageStore>();
-  /** The next slice is already scheduled. */
+  /** Whether the next recycling step is scheduled. */
   #isScheduled = false;
   /** The databases that may have shared connections, the least recently used first. */
   readonly #open = new Set<ClosableDatabase>();
@@ -64,7 +64,7 @@ export class Maintenance {
     this.#open.add(database);
     if (this.#open.size <= this.#maxOpen || this.#isTrimScheduled) return;
     this.#isTrimScheduled = true;
-    // The caller is in the middle of a statement.
+    // Defer the closing, because the caller is in the middle of a statement.
     this.#engine.clock.defer(() => this.#closeLeastUsed());
   }
 
@@ -79,7 +79,7 @@ export class Maintenance {
     this.#lastUsed = undefined;
     for (const database of this.#open) {
       if (this.#isStopped || this.#open.size <= this.#maxOpen) return;
-      // The holder of the write lock may need them for its next statement.
+      // The holder of the write lock may need the shared connections for its next statement.
       if (database.lock.owner !== undefined) continue;
       this.#open.delete(database);
       database.closeShared();

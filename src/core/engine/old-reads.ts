@@ -6,12 +6,12 @@ import type { MaintenanceEngine, OldReader } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
 
 const WARN_INTERVAL_MS = 600_000;
-/** The time for a sweep to find the slots of a canceled read. */
+/** The minimum time between two cancellations, which lets a sweep free the page file slots of the canceled read. */
 const CANCEL_INTERVAL_MS = 5000;
 
 /** Disk space above `maxOldVersionBytes` that long reads keep in use. */
 export interface HeldSpace {
-  /** An upper bound: the used part of the page file, without the size of the databases. */
+  /** An upper bound on the retained bytes: the used part of the page file minus the size of the databases. */
   readonly bytes: number;
   readonly reads: number;
   readonly oldestMs: number;
@@ -40,7 +40,7 @@ export class OldReads {
     if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
   }
 
-  /** Returns whether the read was canceled. */
+  /** Cancels the oldest read if old page versions use too much memory. Returns whether it was canceled. */
   #limitMemory(oldest: OldReader): boolean {
     const { options, databases } = this.#engine;
     let retained = 0;
@@ -73,7 +73,7 @@ export class OldReads {
   }
 }
 
-/** An error is no evidence that the disk is full, and the log reports a failing disk. */
+/** Returns the free disk space, or Infinity on error. An error does not mean that the disk is full, and the log reports disk failures. */
 function freeBytesOf(file: { freeBytes(): number }): number {
   try {
     return file.freeBytes();

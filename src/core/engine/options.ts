@@ -16,7 +16,7 @@ export interface EngineOptions {
   readonly maxFastMs: number;
   /**
    * A write that runs longer than this restarts on another thread; 0: all writes run there. A statement in an interactive
-   * transaction gets five times as long, and takes its transaction along.
+   * transaction gets five times as long, and the whole transaction moves with it.
    */
   readonly maxFastWriteMs: number;
   /**
@@ -30,7 +30,7 @@ export interface EngineOptions {
   readonly maxRowBytes: number;
   /** Writes that grow a database are rejected once all databases together exceed this many bytes; 0: no limit. */
   readonly maxDatabaseBytes: number;
-  /** The memory that the node plans with, in bytes; 0: 80% of the machine or container. Caches are derived from it. */
+  /** The node's memory budget in bytes, from which cache sizes are derived; 0: 80% of the machine's or container's memory. */
   readonly maxMemoryBytes: number;
   /** The size of the page cache. By default half of `maxMemoryBytes` beyond 512 MiB, and at least 16 MiB. */
   readonly cacheBytes: number;
@@ -45,8 +45,8 @@ export interface EngineOptions {
    */
   readonly spillBytes: number;
   /**
-   * The number of databases that keep their shared SQLite connections, with their parsed schemas and caches. The least
-   * recently used one closes them first. 0 means 256, but at most one per 4 MiB of `maxMemoryBytes`.
+   * The number of databases that keep their shared SQLite connections open, with parsed schemas and caches. The connections of
+   * the least recently used database are closed first. 0 means 256, but at most one per 4 MiB of `maxMemoryBytes`.
    */
   readonly maxOpenDatabases: number;
   /** Once a database's parsed schema uses this much memory, no more schema objects can be created in it. */
@@ -119,14 +119,12 @@ export const defaultEngineOptions: EngineOptions = {
   },
 };
 
-/**
- * Returns the size of one buffer for large transactions (design rules, "Memory"). `maxMemoryBytes` is 0 if it is unknown.
- */
+/** Returns the size of one buffer for large transactions (design rules, "Memory"). `maxMemoryBytes` is 0 if it is unknown. */
 export function bufferBytesOf({ maxMemoryBytes }: Pick<EngineOptions, 'maxMemoryBytes'>): number {
   return Math.min(16, Math.max(8, Math.round((maxMemoryBytes || Infinity) / 64 / MIB))) * MIB;
 }
 
-/** The default limits of a transaction and of VACUUM where they need memory, as on members before version 0.5.0. */
+/** The default size limits of a transaction and of VACUUM while a member (before version 0.5.0) must hold them in memory. */
 export const RESIDENT_TRANSACTION_BYTES: number = 1024 * MIB;
 export const RESIDENT_VACUUM_BYTES: number = 64 * MIB;
 /** A batch is sealed at this many bytes of pages. Later transactions go into the next one. */
@@ -138,11 +136,11 @@ export const APPEND_BYTES: number = 8 * MIB;
 /** Disk writes up to this size all take about the same time. */
 export const SMALL_APPEND_BYTES: number = 64 * 1024;
 /**
- * When the records and private pages of all optimistic transactions exceed this size, further statements take the write
- * lock.
+ * Once all optimistic transactions together use this many bytes for recorded statements and private pages, further statements
+ * take the write lock.
  */
 export const MAX_OPTIMISTIC_BYTES: number = 64 * MIB;
-/** The memory for the record of one locked transaction, and for all of them. Without a record, it cannot move. */
+/** Memory limits for recorded statements, per transaction and in total. A transaction without a record cannot move to a runner. */
 export const MAX_RECORD_BYTES: number = 16 * MIB;
 export const MAX_RECORDED_BYTES: number = 64 * MIB;
 /**

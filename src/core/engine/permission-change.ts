@@ -18,10 +18,7 @@ export const PERMISSION_TABLES: string = `
   ) WITHOUT ROWID;
   CREATE TABLE IF NOT EXISTS enforced (yes INTEGER PRIMARY KEY);`;
 
-/**
- * `finished` is called when the change is committed and in force on this node, or with an error. Names must not contain
- * NUL.
- */
+/** Calls `finished` when the change is committed and in force on this node, or with an error. Names must not contain NUL. */
 export function changePermissions(engine: Engine, change: PermissionChange, finished: DoneCallback): void {
   writeAsNode(engine, PERMISSIONS_DATABASE, `${PERMISSION_TABLES} ${statementOf(change)}`, finished);
 }

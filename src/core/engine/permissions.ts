@@ -22,14 +22,14 @@ export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
 /** Whether only the node writes to a database. Administrators can read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
 
-/** The databases of `run --replicate-files` begin with this. They contain an application's keys, so only owners have access. */
+/** The name prefix of the databases of `run --replicate-files`. They contain an application's keys, so only owners have access. */
 const FILES_PREFIX = 'dqlite-node-files-';
 
 /** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER = 'member';
 /** A grant to this name applies to all clients. It also identifies clients that present neither a key nor a token. */
 export const EVERYBODY = 'everybody';
-/** This node itself, when it changes the grants or an epoch. */
+/** The identity with which this node itself changes grants and epochs. */
 export const NODE = 'node';
 
 export const PERMISSIONS = ['read', 'write', 'owner', 'admin'] as const;
@@ -38,7 +38,7 @@ export type PermissionLevel = (typeof PERMISSIONS)[number];
 /** Numeric permission levels. Each level includes the lower ones. */
 export const LEVEL = { none: 0, read: 1, write: 2, owner: 3, admin: 4 } as const;
 
-/** What the client tries to do, for the error message. */
+/** The verb for each permission level in error messages. */
 const ACTIONS: Readonly<Record<PermissionLevel, string>> = {
   read: 'read',
   write: 'write to',
@@ -57,7 +57,7 @@ export interface PermissionGrant {
 }
 
 export interface PermissionState {
-  /** Whether clients may only do what is granted. Otherwise everybody may do everything. */
+  /** Whether grants are enforced. If not, every client has all permissions. */
   readonly isOn: boolean;
   readonly grants: readonly PermissionGrant[];
 }
@@ -68,7 +68,7 @@ export interface PermissionEngine extends EngineBase {
 }
 
 const OFF: PermissionState = { isOn: false, grants: [] };
-/** If the grants cannot be read, only members may do anything. */
+/** The fallback state if the grants cannot be read: only cluster members have access. */
 const UNREADABLE: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
@@ -142,14 +142,14 @@ export class Permissions {
   }
 
   /**
-   * Returns the error for a client without an open database. If the client may no longer read the one that it opened
-   * last, that is why the server has closed it.
+   * Returns the error for a request without an open database: "access denied" if the client has lost read permission on
+   * `lastOpened`, which made the server close it, and otherwise "no database opened".
    */
   whyClosed(client: string, lastOpened: string | undefined): SqlError {
     return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
   }
 
-  /** Returns a string that changes whenever the permissions of a client do. */
+  /** Returns a string that changes whenever the client's permissions change. */
   fingerprintOf(client: string): string {
     if (!this.#state.isOn) return '';
     let fingerprint = this.#fingerprints.get(client);
@@ -199,7 +199,7 @@ export class Permissions {
   }
 }
 
-/** Throws SqlError. */
+/** Reads the grants and the enforcement flag from the permissions database. Throws SqlError. */
 function read(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
   const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
   return {
@@ -211,7 +211,7 @@ function read(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
   };
 }
 
-/** Throws SqlError. */
+/** Reads the keys of the frozen databases. Throws SqlError. */
 function readFrozen(sqlite: Sqlite, database: ReplicatedDatabase): Set<string> {
   if (readTexts(sqlite, database, "SELECT 1 FROM sqlite_schema WHERE name = 'frozen'", 1).length === 0)
     return new Set();

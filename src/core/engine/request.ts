@@ -20,7 +20,7 @@ export interface ExecutionRequest extends SqlSource {
   /** Binds the parameters and encodes the rows of a request in another protocol; undefined for dqlite's protocol. */
   readonly form: Form | undefined;
   readonly parameters: ParameterTuple | undefined;
-  /** `prepare`: more statements may follow the first. */
+  /** For mode `prepare`: whether more statements may follow the first. */
   readonly mayHaveTail: boolean;
 }
 
@@ -39,9 +39,9 @@ export function executionRequest(
 
 /** Receives the outcome of a request: exactly one of these methods is called, once. */
 export interface ResponseSink {
-  /** `tail`: offset in the text after the statement. */
+  /** Reports a compiled statement. `tail` is the offset in the SQL at which the statement ends. */
   prepared(parameterCount: number, tail: number): void;
-  /** `newRowids`: the rowids that the COMMIT of an optimistic transaction has reassigned. */
+  /** Reports a result without rows. `newRowids` are the rowids that the COMMIT of an optimistic transaction has reassigned. */
   result(lastInsertId: bigint, changes: number, newRowids?: readonly bigint[]): void;
   rows(source: RowSource): void;
   failed(error: SqlError): void;
@@ -49,20 +49,18 @@ export interface ResponseSink {
 
 /** The rows of a result, which the client's connection fetches chunk by chunk. */
 export interface RowSource {
-  /** Whether INTERRUPT may end the result: its statement has changed nothing. */
+  /** Whether INTERRUPT may end the result, which is true if its statement has changed nothing. */
   readonly mayStop: boolean;
-  /**
-   * Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqlError.
-   */
+  /** Appends messages to `writer`, up to about `size` bytes. Returns whether the result is complete. Throws SqlError. */
   fill(writer: Writer, size: number): boolean;
   /**
-   * Calls back when the next `fill` can write something, and others have had their turn. Without this method, that is
-   * in the next turn of the event loop. An earlier `fill` may write nothing.
+   * Calls back when `fill` has more to write and other clients have had a turn. Before that, `fill` may write nothing. If this
+   * method is missing, the caller waits one event loop turn instead.
    */
   whenMore?(callback: () => void): void;
   /** Calls back, possibly synchronously, when the outcome of the first `fill`, rows or error, may be sent. */
   whenSendable(callback: DoneCallback): void;
-  /** Frees what the result holds. Must be called once, whether it was read to its end or not. */
+  /** Frees the result's resources. Must be called once, even if the result was not read to the end. */
   close(): void;
 }
 
@@ -79,7 +77,7 @@ export function rejectTail(
   if (mode !== 'script' && !mayHaveTail && hasStatement(sql, tail)) throw statementTail();
 }
 
-/** Returns a copy of what a runner needs of a request: its bytes are part of a larger message. */
+/** Builds a runner job from a request. Copies the SQL and parameters, because they are views of a larger message. */
 export function readJobOf(
   { sql, key, strictNames, parameters, form }: ExecutionRequest,
   storedValues: boolean,

@@ -18,7 +18,7 @@ export class UnreadResponse {
   /** Frees the memory: disconnects the client, or ends its result with an error. */
   readonly disconnect: () => void;
   bytes = 0;
-  /** When the bytes were counted last, on the monotonic clock. */
+  /** When `bytes` was last updated, on the monotonic clock. */
   sinceMs = 0;
 
   constructor(all: UnreadResponses, disconnect: () => void) {
@@ -43,7 +43,7 @@ export class UnreadResponses {
   readonly #clock: Clock;
   readonly #logger: Logger;
   #bytes = 0;
-  /** Responses with unread bytes, in the order in which these were counted. */
+  /** The responses with unread bytes, least recently updated first. */
   readonly #responses = new Set<UnreadResponse>();
 
   constructor(limit: number, clock: Clock, logger: Logger) {
@@ -61,8 +61,8 @@ export class UnreadResponses {
   }
 
   /**
-   * Makes room for a response of `size` bytes, of which `counted` are counted already. Disconnects clients that do not
-   * read, if necessary. Throws SqlError if there is no room.
+   * Makes room for a response of `size` bytes, of which `counted` are already accounted for. Disconnects stalled clients if
+   * necessary. Throws SqlError if the response still does not fit.
    */
   admit(size: number, counted = 0): void {
     const others = this.#bytes - counted;

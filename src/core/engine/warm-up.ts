@@ -1,6 +1,6 @@
 /**
- * V8 compiles SQLite and the engine function by function, when they are first called. Without a warm-up the first
- * writes wait for that, 50 to 80 ms on a fast machine.
+ * Runs a few statements at startup. V8 compiles each function of SQLite and the engine on its first call, which would otherwise
+ * delay the first writes by 50 to 80 ms on a fast machine.
  */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -18,7 +18,7 @@ const STATEMENTS: readonly (readonly [ExecutionRequest['mode'], string])[] = [
   ['query', 'SELECT * FROM t WHERE id = 1'],
 ];
 
-/** Replaces the log: commits all proposals at once. */
+/** A stand-in for the Raft log that commits all proposals immediately. */
 class ImmediateReplicator implements Replicator {
   readonly canPropose = true;
   readonly #engine: Engine;

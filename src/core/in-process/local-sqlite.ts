@@ -29,13 +29,13 @@ export interface LocalSqliteOptions {
   readonly maxMs?: number;
   /** Whether the connection is dedicated to one client, which allows transactions, temporary tables and settings. */
   readonly ownsConnection?: boolean;
-  /** Opens the node's page file. Default: through the host of this thread. */
+  /** Opens the node's page file. Default: `ThreadHost.blockingFile`. */
   readonly openFile?: OpenBlocking | undefined;
 }
 
 const MAX_ATTEMPTS = 2;
 const MAX_MS = 10;
-/** The mirror's thread gives up on a page much earlier, so this limit matters only if that thread has died. */
+/** How long to wait for a page from a mirror. Its thread times out much earlier, so this matters only if that thread has died. */
 const FETCH_MS = 60_000;
 
 const NO_LIMIT = { maxStepMs: 0 };
@@ -50,11 +50,11 @@ const LIMITS: SqliteLimits = {
   cacheKib: 4096,
 };
 
-/** SQLite in this thread. */
+/** An SQLite instance in the application's thread, created on first use. */
 export class LocalSqlite {
   readonly host: ThreadHost;
   readonly #limits: SqliteLimits;
-  /** Memory for the pages of transactions. */
+  /** Reusable memory for the pages that transactions change. */
   readonly spare: Uint8Array[] = [];
   #sqlite: Sqlite | undefined = undefined;
 
@@ -141,7 +141,7 @@ export class InProcessReplica {
     this.#mailbox = this.#openMailbox();
   }
 
-  /** Whether another read may succeed. Valid only after the first read. */
+  /** Whether the replica is still available for reads. Valid only after the first read. */
   get isOpen(): boolean {
     return this.#pages.isOpen;
   }
@@ -160,7 +160,7 @@ export class InProcessReplica {
         const result = this.#attempt(sqlite, work);
         if (this.#pages.isIntact()) return sqlite.timedOut ? undefined : result;
       } catch (error) {
-        // The error of an invalidated read is discarded too.
+        // Errors count only if no commit has invalidated the read. Otherwise retry.
         if (this.#pages.isIntact()) {
           if (sqlite.timedOut || error instanceof InstanceBroken) return undefined;
           throw error;
@@ -186,12 +186,12 @@ export class InProcessReplica {
     );
   }
 
-  /** Throws SqlError. */
+  /** Returns the connection, and opens a new one if the SQLite instance has changed. Throws SqlError. */
   #connectionOf(sqlite: Sqlite): SqlConnection {
     let connection = this.#connection;
     if (connection?.sqlite !== sqlite) {
       connection = new SqlConnection(sqlite, this.#pages, this.#ownsConnection ? 'session' : 'shared');
-      // The journal of a large transaction would fill SQLite's heap.
+      // Keep the journal in a temporary file, because a large transaction's journal would fill SQLite's heap.
       if (this.#ownsConnection) connection.execute('PRAGMA journal_mode=TRUNCATE');
       this.#connection = connection;
       this.#pages.isSchemaUncertain = false;

@@ -21,10 +21,7 @@ export interface AcceptorOptions {
    * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
   readonly refuse: (inbound: Inbound, reason: RequestFailure) => ClientHandler;
-  /**
-   * Returns why the client on this connection must be rejected, for instance because of its certificate. Returns
-   * undefined for a client that is accepted. The acceptor itself checks `maxConnections`.
-   */
+  /** Returns why a connection must be rejected, such as for its certificate, or undefined. The acceptor checks `maxConnections`. */
   readonly refusal: (connection: Connection) => string | undefined;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
   readonly complain: (peer: string, reason: string) => void;
@@ -73,7 +70,7 @@ export class Acceptor {
     return [...this.#connections].some(inbound => inbound.isServing && (inbound.busy || inbound.peek() !== undefined));
   }
 
-  /** Returns the address that it listens on. Rejects with DqliteError. */
+  /** Starts listening, and returns the bound address. Rejects with DqliteError. */
   async listen(address: string, net: Net = this.#options.net): Promise<string> {
     const listener = await net.listen(address, connection => this.#accept(connection));
     this.#listeners.push(listener);
@@ -110,7 +107,7 @@ export class Acceptor {
     for (const inbound of this.#connections) inbound.drop();
   }
 
-  /** `siblings` is set if the connection is a channel. */
+  /** Sets up a new connection. For a channel of a multiplexed socket, `siblings` counts that socket's channels. */
   #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
     const { clock, maxRequestBytes, handler, refuse, complain } = this.#options;
     const refusal = this.#refusal(connection, siblings?.accepted === 0);
@@ -156,7 +153,7 @@ export class Acceptor {
     });
   }
 
-  /** `replacesSocket`: the connection is its socket's only channel, so the number of connections stays the same. */
+  /** Returns why a connection is rejected, or undefined. `replacesSocket` is true for a socket's only channel, which adds no connection. */
   #refusal(connection: Connection, replacesSocket: boolean): RequestFailure | undefined {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };

@@ -78,9 +78,7 @@ export class Dispatcher implements ResponseSink {
   readonly #node: GatewayNode;
   readonly #legacy: boolean;
   readonly #requester: Requester;
-  /**
-   * The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards.
-   */
+  /** The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards. */
   #negotiated: Omit<Negotiated, 'granted'>;
   /** Set if the client uses local reads. Must be called when the client disconnects. */
   #removeLocalReader: (() => void) | undefined = undefined;
@@ -218,7 +216,7 @@ export class Dispatcher implements ResponseSink {
     return true;
   }
 
-  /** Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
+  /** Handles DUMP. Any member can dump its replica, but a client that expects the leader must not get a deposed leader's data. */
   #dump(name: Uint8Array): void {
     const { engine, archived } = this.#node;
     const key = bytesKey(name);
@@ -296,7 +294,7 @@ export class Dispatcher implements ResponseSink {
     return this.#respond({ kind: 'db', database: 0 });
   }
 
-  /** Returns true if the database exists. Otherwise it rejects the request, or repeats it once that is certain. */
+  /** Returns true if the database exists. Otherwise rejects the request, or retries it after a pending creation or deletion commits. */
   #requireDatabase(key: string, request: Extract<WireRequest, { kind: 'open' }>): boolean {
     const { engine, clock, archived } = this.#node;
     engine.permissions.check(this.#requester.user, key, 'read');
@@ -306,21 +304,18 @@ export class Dispatcher implements ResponseSink {
       database.whenAllCommitted(() => clock.defer(() => this.#responder.isGone || this.dispatch(request)));
     else if (archived !== undefined || engine.catalog.exists(key)) return true;
     else if (this.#negotiated.dialect.isLocal === true) this.failed(missing());
-    // A deposed leader may not have the database yet.
+    // Confirm leadership first, because a deposed leader may not have received the database.
     else engine.whenSendable(error => this.failed(error ?? missing()));
     return false;
   }
 
-  /**
-   * Returns the session, or undefined if there is none or the server has closed it, for example after losing
-   * leadership. The client must then send OPEN again.
-   */
+  /** Returns the open session, if any. The server may have closed it, as after losing leadership, and OPEN must then be sent again. */
   #openSession(): Session | undefined {
     if (this.session?.isClosed === true) this.session = undefined;
     return this.session;
   }
 
-  /** If BEGIN fails, its error is the response, and the statement does not run (design rules, "Lazy BEGIN"). */
+  /** Runs BEGIN IMMEDIATE and then the statement. If BEGIN fails, sends its error and skips the statement (design rules, "Lazy BEGIN"). */
   #beginAndExecute(request: StatementRequest): void {
     const session = this.#sessionOf(request);
     session?.execute(executionRequest(session.text(BEGIN_IMMEDIATE), 'script', undefined), {
@@ -331,7 +326,7 @@ export class Dispatcher implements ResponseSink {
     });
   }
 
-  /** Returns undefined after it has rejected the request. */
+  /** Returns the request's session. If no database is open, sends an error and returns undefined. */
   #sessionOf(request: StatementRequest): Session | undefined {
     const session = request.database === 0 ? this.#openSession() : undefined;
     if (session === undefined) this.failed(this.#node.engine.permissions.whyClosed(this.#requester.user, this.#key));
@@ -468,7 +463,7 @@ function prepareRefusal({ options, preparedBytes }: Engine, session: Session, le
   return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
 }
 
-/** The fields of WELCOME that only clients of this project get. */
+/** Every client gets a guaranteed share, so that one client cannot prevent all others from preparing statements. */
 type Granted = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
 /** All features except the cluster identity, which a node may not know yet. */
@@ -488,11 +483,7 @@ interface Negotiated {
   readonly hasLazyBegin: boolean;
 }
 
-/**
- * Which features the gateway grants to a client of this project (wire spec section 3.2.1).
- * Returns undefined for clients of other projects. `id` and `wanted` are from CLIENT. `clusterId`: the identity of this
- * node's cluster, if it has one.
- */
+/** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
 function negotiate(id: bigint, wanted: number | undefined, clusterId: string | undefined): Negotiated | undefined {
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (one: number): boolean => (wanted & one) !== 0;

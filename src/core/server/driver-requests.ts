@@ -11,7 +11,7 @@ import type { GatewayNode, Respond } from './gateway-node.ts';
 
 type DriverRequest = Extract<WireRequest, { kind: 'session' | 'tag' | 'outcome' }>;
 
-/** The node must be the leader. Calls `respond` once, possibly later. */
+/** Handles SESSION, TAG and OUTCOME. The node must be the leader. Calls `respond` once, possibly later. */
 export function handleDriverRequest(
   request: DriverRequest,
   session: Session,
@@ -30,7 +30,7 @@ export function handleDriverRequest(
   return respond({ kind: 'tagged', index: node.commitIndex(), lastInsertId, changes });
 }
 
-/** "Not committed" must be final, so first make sure that no part of the request can still commit. */
+/** Handles OUTCOME. A "not committed" response must be final, so it first ensures that no part of the request can still commit. */
 function handleOutcome(
   request: Extract<WireRequest, { kind: 'outcome' }>,
   session: Session,
@@ -61,7 +61,7 @@ function handleOutcome(
 export class FileReceiver {
   readonly #engine: Engine;
   readonly #user: string;
-  /** Undefined between two files. */
+  /** The upload in progress, if any. */
   #upload: Upload | undefined = undefined;
 
   /** `user` is the identity that the client's permissions are granted to. */

@@ -1,6 +1,6 @@
 /**
- * Handles DUMP: sends a database as a file, chunk by chunk (wire spec section 4.5). C dqlite's clients expect a second
- * file, the WAL. It is empty, because the first file has everything.
+ * Handles DUMP: sends a database as a file, chunk by chunk (wire spec section 4.5). C dqlite's clients expect a second file, the
+ * WAL. It is sent empty, because the database file is complete.
  */
 
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
@@ -20,17 +20,17 @@ export type DumpSource = Pick<DatabaseImage, 'name' | 'size' | 'pages' | 'releas
 export class DumpStream implements ChunkSource {
   readonly #image: DumpSource;
   readonly #pages: Iterator<Uint8Array>;
-  /** A dump is one message, which must be complete. */
+  /** A dump is a single message, so INTERRUPT cannot cut it short. */
   readonly mayStop = false;
   #started = false;
 
-  /** Throws SqlError if there is no database. */
+  /** Creates a stream for an image. Throws SqlError if `image` is undefined, which means that the database does not exist. */
   static of(image: DumpSource | undefined): DumpStream {
     if (image === undefined) throw new SqlError(DQLITE_NOTFOUND, 'database does not exists');
     return new DumpStream(image);
   }
 
-  /** Takes over the image: `close` releases it. */
+  /** Takes ownership of the image, which `close` releases. */
   private constructor(image: DumpSource) {
     this.#image = image;
     this.#pages = image.pages();
@@ -69,7 +69,7 @@ export class DumpStream implements ChunkSource {
     writer.textBytes(walName(name));
     const suffix = writer.offset - body - prefix + 8;
     writer.offset = body + prefix;
-    // From 32 GiB on, only the file sizes show where the message ends.
+    // The header's size field saturates at 32 GiB. Clients then find the end of the message from the file sizes.
     writer.view.setUint32(header, Math.min((prefix + size + suffix) / 8, MAX_BODY_WORDS), true);
   }
 }

@@ -35,7 +35,7 @@ class RowWriter {
     this.writer = new Writer(capacity);
   }
 
-  /** Includes the large values. */
+  /** The encoded size in bytes, including the large values. */
   get size(): number {
     return this.writer.offset + this.#largeBytes;
   }
@@ -85,7 +85,7 @@ export const eventMessage: (event: FeedEvent) => Encoded = memoize(({ tables, ..
   const message = new RowWriter(parts.reduce((sum, { bytes }) => sum + bytes.length, 3 * json.length + 64));
   encodeResponse(message.writer, { kind: 'event', json, rows: new Uint8Array() });
   for (const part of parts) message.append(part);
-  // A message begins with the number of words that follow its first one.
+  // Patch the message header, which holds the body size in 8-byte words.
   message.writer.view.setUint32(0, message.size / WORD_SIZE - 1, true);
   return message.finish();
 });
@@ -105,7 +105,7 @@ type Columns = readonly { readonly name: string; readonly type: string }[];
 const keyColumns = ({ key, columns }: DiffTable): Columns =>
   key.length === 0 ? [{ name: 'rowid', type: '' }] : key.map(column => columns[column]!);
 
-/** Four row sets: the keys of deleted rows, the other keys, the old rows and the new rows. */
+/** Encodes a table's changes as four row sets: keys of deleted rows, keys of the other rows, old rows and new rows. */
 const tableRows = memoize(({ before, after, changes }: TableChanges) => {
   const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
   const out = new RowWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));

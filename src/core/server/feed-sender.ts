@@ -28,10 +28,10 @@ const jsonEvent = (value: object) => ({ kind: 'event', json: JSON.stringify(valu
 export class FeedSender implements ProtocolHandler, FeedSink {
   #out!: Outbound;
   readonly #subscription: FeedSubscription;
-  /** The rest of an event with large values, and the memory that it keeps in use. */
+  /** The unsent slices of an event with large values, and the bytes that they keep in memory. */
   #rest: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
+  /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user }: Requester,
@@ -86,7 +86,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   }
 
   end(error: SqlError): void {
-    // Nothing can follow half an event. The client reconnects, and gets the error then.
+    // An error cannot be sent in the middle of an event, so close. The client gets the error when it reconnects.
     if (this.#rest !== undefined) return this.close();
     this.#out.end(error);
   }
@@ -99,7 +99,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
     try {
       this.#pump();
     } catch {
-      // A page is unreadable. The client reconnects, and gets the error then.
+      // A page is unreadable, so close the connection. The client gets the error when it reconnects.
       return this.close();
     }
     this.#subscription.drained();
@@ -112,7 +112,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   }
 }
 
-/** Throws SqlError. */
+/** Handles RETAIN, which keeps the change history of the listed databases. Throws SqlError. */
 export function retain(node: GatewayNode, { user }: Requester, json: string): { kind: 'empty' } {
   const keys = parseJson(json);
   if (!Array.isArray(keys) || !keys.every(key => typeof key === 'string' && /^[^\u0100-\uffff]*$/.test(key)))
@@ -141,7 +141,7 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
   readonly #out: Outbound;
   readonly #watch: DatabaseWatch;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
+  /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user }: Requester,

@@ -1,4 +1,4 @@
-/** What client connections need from the node. */
+/** The interface through which client connections use their node. */
 
 import type { Engine } from '../engine/index.ts';
 import type { Feeds } from '../feed/index.ts';
@@ -37,7 +37,7 @@ export interface GatewayNode {
     /** Returns undefined if the database is not in the archive. */
     image(key: string): DumpSource | undefined;
   };
-  /** Undefined for a restore point. */
+  /** The node's change feeds. Undefined if the node serves a restore point. */
   readonly feeds?: Feeds;
   /** Undefined if the node cannot supervise applications. */
   readonly leases?: Leases;
@@ -47,23 +47,21 @@ export interface GatewayNode {
   /** Returns the leader, if this node is a voter and knows the leader. */
   leader(): { readonly id: ServerId; readonly address: string } | undefined;
   /**
-   * Returns the committed configuration. An uncommitted one may be undone, and an operator may stop one voter because
-   * another was added.
+   * Returns the committed configuration. An uncommitted configuration may still be undone, so it could mislead an operator into
+   * stopping a voter whose replacement is not yet a member.
    */
   configuration(): Configuration;
   /** The last committed entry that this node knows of. */
   commitIndex(): number;
-  /** Reads stored entries after the given one, up to `last`. Returns undefined if the log does not continue that entry. */
+  /** Reads the log entries that follow `after`, up to `last`. Returns undefined if the log does not contain the entry `after`. */
   readLog?(after: { index: number; term: number }, last: number, maxBytes: number): Promise<RaftEntry[]> | undefined;
   /** The last entry that this node has applied. */
   appliedIndex(): number;
-  /** Calls `listener` whenever entries were applied, until the returned function is called. */
+  /** Calls `listener` each time entries are applied. Returns a function that unsubscribes. */
   whenApplied(listener: () => void): () => void;
-  /** Whether the leader sends all data to a member: it is a voter or a standby. */
+  /** Whether the leader replicates its log to a member, which is true for voters and standbys. */
   receivesLog(id: ServerId): boolean;
-  /**
-   * Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term.
-   */
+  /** Whether a member is this leader or has acknowledged it, and so cannot believe that it still leads an earlier term. */
   knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
@@ -85,15 +83,13 @@ export interface GatewayNode {
   freezeObstacle?(): string | undefined;
   /** Called when a client has sent CLIENT with this id. */
   greeted(id: bigint): void;
-  /**
-   * Called when a client enables local reads. Returns a function that must be called once, when the client disconnects.
-   */
+  /** Registers a client that uses local reads. The returned function must be called once, when the client disconnects. */
   addLocalReader(): () => void;
-  /** Handles FOUND (wire spec section 3.17). */
+  /** Handles FOUND, the request that bootstraps a cluster (wire spec section 3.17). */
   found(question: number, finished: (refusal?: RequestFailure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
-  /** Compares the archive with the databases. Calls back with the result as JSON, or with an error message. */
+  /** Verifies the archive against the databases. Calls back with the result as JSON, or with an error message. */
   prove(finished: (json: string | undefined, error: string) => void): void;
   weight: bigint;
   readonly failureDomain: bigint;

@@ -27,10 +27,7 @@ import type { ClientStream } from './stream.ts';
 
 /** The approximate size of one chunk of rows or of a dump. Other connections are served between chunks. */
 const CHUNK_SIZE = 64 * 1024;
-/**
- * Only large rows produce a chunk above this size. Such a chunk is rejected while the memory limit for unread responses
- * is exceeded.
- */
+/** Only large rows produce a larger chunk than this. Such a chunk is rejected while unread responses exceed their memory limit. */
 const MAX_SMALL_CHUNK = 2 * CHUNK_SIZE;
 /**
  * How long a half-closed connection keeps receiving rows. Most such clients have disconnected, and their queries would
@@ -249,8 +246,8 @@ export class Gateway implements Responder {
   }
 
   /**
-   * Sends the chunk in the output buffer, and schedules the next chunk. That happens after other connections have had a
-   * turn or, under backpressure, when the socket has drained.
+   * Sends the chunk in the output buffer. Schedules the next chunk for after other connections have had a turn or, under
+   * backpressure, for when the socket has drained.
    */
   #chunkReady(source: ChunkSource, done: boolean): void {
     this.#responses.send();

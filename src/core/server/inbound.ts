@@ -19,13 +19,13 @@ import type { ProtocolHandler } from './stream.ts';
 
 /** Serves one client. */
 export interface ClientHandler {
-  /** Bytes have arrived. The handler takes complete messages with `next`. */
+  /** Called when bytes have arrived. The handler takes complete messages with `Inbound.next`. */
   readable(): void;
-  /** The operating system has accepted all bytes. */
+  /** Called when the operating system has accepted all pending output. */
   drained(): void;
   /** The client has half-closed the connection. The handler answers what has arrived and then calls `finish`. */
   ended(): void;
-  /** The connection is closed. */
+  /** Called when the connection has closed. */
   closed(): void;
   /**
    * A message exceeds the size limit, or the requests of all connections hold too much memory. The handler sends the
@@ -91,10 +91,10 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   #counted = 0;
   /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
   #servedBytes = 0;
-  /** The client holds memory because it is still sending a large request or is not reading its response. */
+  /** Whether the client is tracked for stalls, because it is still sending a large request or is not reading its response. */
   #isSending = false;
   #protocol: ProtocolHandler | undefined = undefined;
-  /** Drops the connection if the client is idle, because the number of connections is limited. */
+  /** Drops a client that stalls during the handshake or the close, because the number of connections is limited. */
   #deadline: Timer;
   /** Whether the handler is busy. Further messages are buffered while it is. */
   busy = false;
@@ -144,7 +144,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     writer.clear();
   }
 
-  /** Passes the connection to the successor that `begin` returns: for raft after CONNECT, or for HTTP. */
+  /** Hands the connection over to the protocol handler that `begin` returns, such as raft after CONNECT, or HTTP. */
   takeOver(begin: (connection: Connection) => ProtocolHandler): void {
     this.#options.takenOver();
     this.#switchTo(begin);
@@ -274,7 +274,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     });
   }
 
-  /** Discards the bytes that no handler has taken, and all that arrive from now on. A successor still gets them. */
+  /** Stops parsing requests, and discards buffered and future input. A protocol handler that took over still receives input. */
   #stopReading(): void {
     this.#finished = true;
     // Keep reading, to notice when the other end closes the connection.
@@ -295,7 +295,7 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     if (bytes === 0) this.#stopSending();
   }
 
-  /** Called when a large request has fully arrived or has ended. */
+  /** Stops tracking the client for stalls. Called when a large request has fully arrived or has ended. */
   #stopSending(): void {
     if (this.#isSending) this.#options.memory.ended(this);
     this.#isSending = false;

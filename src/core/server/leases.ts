@@ -35,15 +35,15 @@ const TRANSFER_PAUSE_MS = 30_000;
 interface Application {
   readonly name: string;
   readonly arbiter: Arbiter;
-  /** When the next connection check may begin. */
+  /** The earliest monotonic time for the next connection check of the lease holder. */
   probeMs: number;
-  /** When leadership may next be transferred to the holder. */
+  /** The earliest monotonic time for the next leadership transfer to the lease holder. */
   transferMs: number;
 }
 
 export class Leases {
   readonly #node: LeaseNode;
-  /** By name. Those without recent reports are dropped whenever one is added. */
+  /** The applications by name. Adding an application drops those whose supervisors have not reported recently. */
   readonly #applications = new Map<string, Application>();
   /** The term in which `#applications` was filled. */
   #term = 0;
@@ -52,13 +52,13 @@ export class Leases {
     this.#node = node;
   }
 
-  /** Returns the applications whose supervisors report to this leader, by name, or undefined if there are none. */
+  /** Returns the status of the applications whose supervisors report to this leader, sorted by name, or undefined if there are none. */
   status(): ApplicationStatus[] | undefined {
     const all = [...this.#current().values()].flatMap(application => this.#statusOf(application) ?? []);
     return all.length === 0 ? undefined : all.sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
-  /** The client must be an administrator. Calls `respond` once, possibly later. */
+  /** Handles a LEASE request from an administrator. Calls `respond` once, possibly later. */
   answer(request: LeaseRequest, respond: (result: LeaseAnswer | SqlError) => void): void {
     const { engine } = this.#node;
     let answer: LeaseAnswer;
@@ -125,7 +125,7 @@ export class Leases {
     const mayGrant = this.#node.voterWithoutFencing() === undefined;
     const next = arbiter.next(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());
     if (next === undefined) return;
-    // After an error, the next report leads to a new decision.
+    // Errors are ignored, because the next lease renewal triggers a new decision.
     advanceEpoch(engine, name, next, error => {
       if (error !== undefined) return;
       application.transferMs = 0;
@@ -149,7 +149,10 @@ export class Leases {
     });
   }
 
-  /** Statements are fastest on the leader's machine. If there are several applications, the first by name gets it. */
+  /**
+   * Transfers leadership to the lease holder, because statements are fastest on the leader's machine. The first application by
+   * name wins.
+   */
   #followHolder(application: Application, { address, state, isEverywhere }: Renewal): void {
     const nowMs = this.#node.clock.monotonicMs();
     if (isEverywhere || address === this.#node.address || nowMs < application.transferMs) return;
@@ -181,7 +184,7 @@ export class Leases {
     }
   }
 
-  /** Reports from an earlier term are outdated, because another leader may have received newer ones. */
+  /** Returns the applications. Clears them after a change of term, because another leader may have received newer reports. */
   #current(): ReadonlyMap<string, Application> {
     const term = this.#node.term();
     if (term !== this.#term || !this.#node.engine.isLeading) this.#applications.clear();

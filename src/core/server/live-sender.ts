@@ -32,16 +32,16 @@ export class LiveSender implements ProtocolHandler {
   readonly #user: string;
   readonly #key: string;
   readonly #strictNames: boolean;
-  /** Keeps the database open. */
+  /** A session that only keeps the database open. */
   readonly #session: Session;
   readonly #parser = new FrameParser(MAX_LIVE_BYTES);
   readonly #queries = new Map<number, Query>();
-  /** The queries whose next result is wanted, but which wait for log entries or for the client to read. */
+  /** The queries whose next result was requested, but must wait for log entries to be applied or for the client to read. */
   readonly #held = new Set<Query>();
   readonly #ends: (() => void)[];
   #isClosed = false;
 
-  /** Returns a function that must be called immediately with the connection. Throws SqlError. */
+  /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
   static prepare(
     node: GatewayNode,
     { user, peer }: Requester,
@@ -86,7 +86,7 @@ export class LiveSender implements ProtocolHandler {
     if (!this.#isClosed && this.#out.isFull) this.#out.connection.pause();
   }
 
-  /** A request may name a query that has just failed, so unknown ids are ignored. */
+  /** Handles a LIVE request. Unknown ids are ignored, because the request may refer to a query that has just failed. */
   #handle(request: LiveRequest): void {
     const { action, id } = request;
     const query = this.#queries.get(id);
@@ -168,7 +168,7 @@ export class LiveSender implements ProtocolHandler {
     this.#out.countUnread();
   }
 
-  /** Ends the connection if the client has lost its permission. */
+  /** Returns whether the client may still read the database. If not, ends the connection. */
   #isPermitted(): boolean {
     const refusal = this.#node.engine.permissions.refusal(this.#user, this.#key, 'read');
     if (refusal !== undefined || this.#session.isClosed) this.#end(refusal ?? notLeader());

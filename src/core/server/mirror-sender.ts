@@ -23,9 +23,9 @@ import type { GatewayNode, Requester } from './gateway-node.ts';
 import type { ProtocolHandler } from './stream.ts';
 import { Outbound } from './outbound.ts';
 
-/** Pages in one message. */
+/** The maximum number of pages in one message. */
 const CHUNK_PAGES = 64;
-/** If more pages change between two updates, a partial mirror discards its cache. */
+/** If more than this many pages change between two updates, a partial mirror discards its whole cache. */
 const MAX_CHANGED = 16_384;
 /** Yield to other clients after this many messages. */
 const CHUNKS_PER_TURN = 4;
@@ -34,7 +34,7 @@ const MAX_PENDING_BYTES = 2 ** 20;
 /** The session runs no statements, so its dialect does not matter. */
 const DIALECT = { storedValues: false, strictNames: false, isLocal: true };
 
-/** One state of the database, while its pages are being sent. */
+/** A version of the database whose changed pages are being sent to the mirror. */
 interface MirrorUpdate {
   readonly image: DatabaseImage;
   readonly index: number;
@@ -58,10 +58,10 @@ export class MirrorSender implements ProtocolHandler {
   #hasAllChanged = false;
   /** The pages that the partial mirror is waiting for. */
   #fetch: { readonly first: number; readonly count: number } | undefined = undefined;
-  /** The word that is being received, and how many of its bytes have arrived. */
+  /** The 8-byte word that is being received from the client, and how many of its bytes have arrived. */
   readonly #word = new Uint8Array(8);
   #wordBytes = 0;
-  /** SQLite must parse the schema again, although its cookie may be the same. */
+  /** Whether the mirror must reload the schema, although the schema cookie may be unchanged. */
   #hasNewSchema = false;
   #sending: MirrorUpdate | undefined = undefined;
   /** The log index that the client is waiting for. */
@@ -128,7 +128,7 @@ export class MirrorSender implements ProtocolHandler {
     return this.#changed.size > 0 || this.#hasAllChanged || this.#fetch !== undefined;
   }
 
-  /** The client sends words: the log index or the pages that it is waiting for. Only the latest of each kind counts. */
+  /** Parses the client's 8-byte words, each a log index or a page range that it waits for. Only the latest of each kind counts. */
   received(bytes: Uint8Array): void {
     for (const byte of bytes) {
       this.#word[this.#wordBytes++] = byte;
@@ -168,12 +168,12 @@ export class MirrorSender implements ProtocolHandler {
     this.#send();
   }
 
-  /** Sends one message, so that the pages and the list of changes belong to the same version. */
+  /** Updates a partial mirror in a single message, so that the pages and the list of changes belong to the same version. */
   #sendPartial(image: DatabaseImage, index: number): void {
     const exists = (page: number): boolean => page >= 1 && page <= image.pageCount;
     const changed = [...this.#changed].filter(exists);
     const { first, count } = this.#fetch ?? { first: 0, count: 0 };
-    // The page that the client is blocked on comes last, so that the others cannot displace it from the cache.
+    // Send the page that the client is blocked on last, so that the read-ahead pages cannot evict it from the cache.
     const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
     const listed = this.#hasAllChanged ? [0] : changed;
     const options = mirrorOption.partial | mirrorOption.last | (this.#hasNewSchema ? mirrorOption.newSchema : 0);

@@ -198,7 +198,7 @@ function handleLease(
   );
 }
 
-/** A deposed leader may be missing entries, so leadership is confirmed after the commit index is read. */
+/** Handles READINDEX. Confirms leadership after reading the commit index, because a deposed leader may be missing entries. */
 function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void {
   if (!node.receivesLog(id)) {
     return respond({ code: SQLITE_ERROR, message: `the cluster does not replicate data to node ${id}` });
@@ -207,7 +207,7 @@ function handleReadIndex(node: GatewayNode, id: bigint, respond: Respond): void 
   node.engine.whenSendable(error => respond(error ?? { kind: 'readIndex', index }));
 }
 
-/** Every member answers with its own statistics. */
+/** Reports or resets the statement statistics. Any member can respond, and covers only its own statistics. */
 function handleStatistics(json: string, node: GatewayNode, { user }: Requester, respond: Respond): void {
   const { engine } = node;
   let filter: StatisticsFilter & { readonly reset?: unknown };
@@ -236,7 +236,7 @@ function handleDatabases({ engine }: GatewayNode, { user }: Requester, respond: 
   engine.whenSendable(error => respond(error ?? { kind: 'report', json: JSON.stringify(readable) }));
 }
 
-/** One request reads about this much of the log. */
+/** The approximate number of log bytes that one LOG request reads. */
 const MAX_LOG_BYTES = 1024 * 1024;
 
 /** Handles LOG: the committed commands of one database after an entry (wire spec section 3.39). */
@@ -247,7 +247,7 @@ function handleLog(
   respond: Respond,
 ): void {
   const key = bytesKey(name);
-  // The log has deleted rows.
+  // Require the owner permission, because the log still contains deleted rows.
   const refusal = node.engine.permissions.refusal(user, key, 'owner');
   if (refusal !== undefined) return respond(refusal);
   const committed = node.commitIndex();
@@ -278,7 +278,7 @@ function commandsOf(entries: readonly RaftEntry[], key: string): Uint8Array {
     if (command?.kind !== 'frames' || bytesKey(command.name) !== key) continue;
     if (command.source !== undefined)
       throw new Error('a fork has replaced the database, and does not contain its pages');
-    // Receipts follow the pages. They hold responses to other clients.
+    // Cut off the receipts that follow the pages, because they contain responses to other clients.
     const size = framesSize(command.name, command.count);
     writer.safeUint64(size);
     writer.raw(data.subarray(0, size));

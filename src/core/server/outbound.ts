@@ -5,16 +5,16 @@ import { Writer } from '../../base/lib/bytes.ts';
 import { encodeResponse, writeEmpty, writeFailure, type WireResponse } from '../../protocol/wire/index.ts';
 import { UnreadResponse, type Engine, type SqlError } from '../engine/index.ts';
 
-/** Nothing more is produced for a client while the operating system has not accepted this many bytes. */
+/** Output for a client pauses while more than this many bytes are waiting for the operating system to accept them. */
 export const MAX_PENDING_BYTES: number = 64 * 1024;
 
 export class Outbound {
   readonly connection: Connection;
-  /** Counts toward the node's memory limit for unread responses. */
+  /** The client's unread bytes, which count toward the node's memory limit for unread responses. */
   readonly unread: UnreadResponse;
   readonly #maxPendingBytes: number;
 
-  /** `evict` must close the stream. It is called if the client stalls while others need its memory. */
+  /** `evict` must close the stream. It is called if the client stalls while other clients need the memory. */
   constructor(connection: Connection, engine: Engine, evict: () => void, maxPendingBytes: number = MAX_PENDING_BYTES) {
     this.connection = connection;
     this.unread = new UnreadResponse(engine.unread, evict);
@@ -26,7 +26,7 @@ export class Outbound {
     return this.connection.pendingBytes > this.#maxPendingBytes;
   }
 
-  /** Sends a response, or a heartbeat if it is undefined. `payloadBytes` avoids growing the buffer. */
+  /** Sends a response, or a heartbeat if `response` is undefined. `payloadBytes` presizes the buffer. */
   send(response: WireResponse | undefined, payloadBytes = 0): void {
     const writer = new Writer(payloadBytes + 256);
     if (response === undefined) writeEmpty(writer);
@@ -34,7 +34,7 @@ export class Outbound {
     this.connection.send(writer.written());
   }
 
-  /** Counts the memory of a client that has fallen behind. The sender itself holds `heldBytes` for it. */
+  /** Records the unread bytes of a client that has fallen behind: the socket's backlog plus the `heldBytes` that the sender buffers. */
   countUnread(heldBytes = 0): void {
     if (heldBytes > 0 || this.isFull) this.unread.set(heldBytes + this.connection.pendingBytes);
   }

@@ -55,7 +55,7 @@ export function handlePermissions(
   );
 }
 
-/** Returns undefined for other kinds of changes. Throws an Error if the name is not valid. */
+/** Parses a freeze change, or returns undefined for other kinds of changes. Throws an Error if the database name is invalid. */
 function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
   const known = FREEZE_KINDS.find(each => each === kind);
   if (known === undefined) return undefined;
@@ -65,7 +65,7 @@ function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange
   return { kind: known, frozen };
 }
 
-/** Throws an Error if the value is not a valid change. */
+/** Parses a permission change. Throws an Error if it is invalid. */
 function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): PermissionChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
   if (typeof client !== 'string' || !CLIENT.test(client)) {

@@ -6,15 +6,15 @@
 
 /** A client whose large request cannot finish until the client sends or reads more. */
 export interface RequestSender {
-  /** Ends the request, because others need its memory. Must free the memory at once. */
+  /** Aborts the request, because other clients need its memory. Must free the memory immediately. */
   abandon(): void;
 }
 
 /** Requests up to this size are never rejected, because the connection limit bounds their total memory. */
 export const SMALL_REQUEST_BYTES: number = 64 * 1024;
-/** Each client is guaranteed 1/n of the memory limit for stored SQL strings, where n is this value. */
+/** Each client is guaranteed `1 / GUARANTEED_SHARES` of the memory limit for stored SQL strings. */
 export const GUARANTEED_SHARES = 1024;
-/** If others need the memory, a client that sends less than `MIN_PROGRESS_BYTES` in this time loses its request. */
+/** When memory is short, a request is aborted if its client sends less than `MIN_PROGRESS_BYTES` in this time. */
 const STALL_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
 /** The error message for an aborted request. */
@@ -29,12 +29,11 @@ interface Progress {
 
 export class RequestMemory {
   readonly #limit: number;
-  /** In bytes. */
+  /** The memory that the requests of all clients use, in bytes. */
   used = 0;
   /** The clients that the node is waiting on to send or read more, longest stalled first. */
   readonly #senders = new Map<RequestSender, Progress>();
 
-  /** `limit`: in bytes. */
   constructor(limit: number) {
     this.#limit = limit;
   }

@@ -11,7 +11,7 @@ import type { ClientStream } from './stream.ts';
 import { MAX_PENDING_BYTES } from './outbound.ts';
 
 export interface HeldResponse {
-  /** Complete messages. */
+  /** The encoded response, as complete protocol messages. */
   bytes: Uint8Array;
   isReady: boolean;
 }
@@ -27,11 +27,11 @@ export class ResponseQueue {
   readonly #engine: Engine;
   /** The output buffer that all connections share. */
   readonly #writer: Writer;
-  /** Called when no response is held any more. */
+  /** Called when the last held response has been sent. */
   readonly #released: () => void;
   readonly #held = new Queue<HeldResponse>();
   #heldBytes = 0;
-  /** Whether to wait for `drained`, or for held responses, before anything more is produced. */
+  /** Whether output is paused until the socket has drained or the held responses are sent. */
   isCongested = false;
   /** Counts the bytes that the client has not read. Created when the client first falls behind. */
   #unread: UnreadResponse | undefined = undefined;
@@ -43,7 +43,7 @@ export class ResponseQueue {
     this.#released = released;
   }
 
-  /** Sends what is in the writer, behind the responses that are held. */
+  /** Sends the content of the output buffer, or queues it behind the held responses. */
   send(): void {
     const writer = this.#writer;
     if (this.#held.length === 0) this.#stream.send(writer);
@@ -62,7 +62,7 @@ export class ResponseQueue {
     return this.#held.length < MAX_HELD && this.#heldBytes < MAX_HELD_BYTES;
   }
 
-  /** Holds a response behind the others. */
+  /** Appends a response to the queue of held responses. */
   hold(bytes: Uint8Array, isReady: boolean): HeldResponse {
     const response = { bytes, isReady };
     this.#held.push(response);
@@ -93,7 +93,7 @@ export class ResponseQueue {
 
   // --- Clients that read slowly ---------------------------------------------------------------------------------
 
-  /** Whether the client has fallen behind. Then the next chunk or request waits for `drained`. */
+  /** Whether the client has fallen behind. If so, the next chunk or request must wait for `drained`. */
   mustWait(): boolean {
     const { pendingBytes } = this.#stream;
     if (pendingBytes < MAX_PENDING_BYTES) return false;
@@ -103,7 +103,7 @@ export class ResponseQueue {
     return true;
   }
 
-  /** Throws SqlError, and empties the writer, if clients have too much to read already. */
+  /** Checks the output buffer against the memory limit for unread responses. If it does not fit, clears it and throws SqlError. */
   admit(): void {
     try {
       this.#engine.unread.admit(this.#writer.offset);

@@ -7,14 +7,14 @@ import type { Frame, FrameHeader, TransactionStatus } from '../../protocol/wire/
 /** Handles a connection after it has changed to another protocol. */
 export interface ProtocolHandler {
   received(bytes: Uint8Array): void;
-  /** The operating system has accepted all bytes. */
+  /** Called when the operating system has accepted all pending output. */
   drained?(): void;
-  /** The connection is closed, or the other end sends nothing more. */
+  /** Called when the connection has closed, or the peer has half-closed it. */
   close(): void;
 }
 
 export interface ClientStream {
-  /** Whether a request runs. Further requests wait in the connection. */
+  /** Whether a request is running. Further requests stay buffered until it ends. */
   busy: boolean;
   /** Bytes that were sent but that the operating system has not accepted yet. */
   readonly pendingBytes: number;
@@ -28,13 +28,13 @@ export interface ClientStream {
   peek(): FrameHeader | undefined;
   /** Sends the bytes in the writer, and empties it. */
   send(writer: Writer): void;
-  /** Pauses or resumes reading, depending on how much waits. Call this after `busy` was cleared. */
+  /** Pauses or resumes reading, depending on how much input is buffered. Must be called after `busy` is cleared. */
   regulate(): void;
   /** Records that the running request continues only when the client has read more of its response. */
   blockedOnReader(): void;
-  /** Passes the connection to the successor that `begin` returns, because another protocol follows. */
+  /** Hands the connection over to the handler of another protocol, which `begin` returns. */
   takeOver(begin: (connection: Connection) => ProtocolHandler): void;
-  /** Treats all further bytes as the frames of channels. */
+  /** Switches to multiplexing: all further input is parsed as channel frames. */
   multiplex(): void;
   /** Closes the connection after all bytes were sent. */
   finish(): void;

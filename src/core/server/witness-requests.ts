@@ -6,12 +6,12 @@ import { SQLITE_ERROR, SQLITE_PERM } from '../../base/lib/sqlite-codes.ts';
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { RequestFailure, GatewayNode, Requester, Respond } from './gateway-node.ts';
 
-/** What these requests need from the node. A restore point has no `witness`. */
+/** The members of the node that the witness requests use. `witness` is undefined if the node serves a restore point. */
 export interface WitnessNode extends Pick<GatewayNode, 'engine'> {
   readonly witness?: {
     /** Sets or moves the witness, or turns it off. Rejects with the reason. */
     set(location: string | undefined): Promise<void>;
-    /** Answers another member. Never rejects. */
+    /** Responds to another member's WITNESSSYNC request. Never rejects. */
     answer(json: string): Promise<string>;
   };
 }
@@ -27,7 +27,7 @@ export function setWitness(
   if (witness === undefined) return finished(UNSUPPORTED);
   const invalid = location === '' ? undefined : witnessLocationError(location);
   if (invalid !== undefined) return finished({ code: SQLITE_ERROR, message: invalid });
-  // A node that does not lead must answer with the error that sends the client to the leader.
+  // Confirm leadership first, so that a follower responds with "not leader" and the client retries on the leader.
   return engine.whenSendable(refusal => {
     if (refusal !== undefined) return finished(refusal);
     witness.set(location || undefined).then(

@@ -4,14 +4,14 @@ import { sortedPages, type PageBatch } from '../../pages/index.ts';
 import type { LoggedReceipt } from '../../disk-format/index.ts';
 import type { SplitDatabase, ObstacleKind } from '../interfaces.ts';
 
-/** The pages that one entry has of a batch: all of them, or those from `from` up to `to`. */
+/** The pages of a batch that go into one log entry: `batch.pages[from]` up to, but excluding, `batch.pages[to]`. */
 export interface BatchSlice {
   readonly batch: PageBatch;
   readonly from: number;
   readonly to: number;
   /** The receipts of the batch, if this is its last slice. */
   readonly receipts: readonly LoggedReceipt[];
-  /** The size in bytes of its command. */
+  /** The size of the slice's log command, in bytes. */
   readonly size: number;
 }
 
@@ -19,13 +19,13 @@ export const isPartial = ({ batch, from, to }: BatchSlice): boolean => from > 0 
 
 export const isLast = ({ batch, to }: BatchSlice): boolean => to === batch.pages.length;
 
-/** The databases with a transaction of which some parts are committed, but not the last one. */
+/** The databases that have an incomplete split transaction: some parts are committed, but not the last part. */
 export class SplitTransactions extends Set<SplitDatabase> {
   #term: number | undefined = undefined;
 
   /**
-   * Must be called with the term of each committed entry before the entry is applied. The first entry of another term
-   * ends all these transactions: the leader of their term did not append the last part.
+   * Must be called with the term of each committed entry before the entry is applied. A new term discards all incomplete
+   * transactions, because their leader never appended the last part.
    */
   enterTerm(term: number): void {
     if (term === this.#term) return;
@@ -40,8 +40,8 @@ export function obstacleOf(shrinks: boolean, isPart: boolean): ObstacleKind | un
 }
 
 /**
- * Returns the batch with its pages in ascending order, but page 1 last. Page 1 has the size of the database. So no part
- * has pages far beyond the previous ones, or declares a size that includes later pages.
+ * Returns the batch with its pages in ascending order, except that page 1, which holds the database size, comes last. In this
+ * order no part has pages far beyond the earlier parts, or declares a size that includes later pages.
  */
 export function inPartOrder(batch: PageBatch): PageBatch {
   const pages = sortedPages(batch.pages);

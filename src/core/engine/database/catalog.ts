@@ -1,6 +1,6 @@
 /**
- * All databases of a node, by name. A database that is unused and completely in the page file is *dormant*: it is only a
- * name and a stored version, until something needs it again.
+ * All databases of a node, by name. An unused database whose pages are all in the page file is *dormant*: only its name and
+ * stored version stay in memory until it is opened again.
  */
 
 import { SQLITE_IOERR_READ } from '../../../base/lib/sqlite-codes.ts';
@@ -73,7 +73,7 @@ export class DatabaseCatalog {
     ];
   }
 
-  /** Whether a database has committed content. Does not wake it. */
+  /** Whether a database has committed content. A dormant database stays dormant. */
   exists(key: string): boolean {
     return (this.#active.get(key)?.committedBytes ?? this.#dormant.get(key)?.stored.size ?? 0) > 0;
   }
@@ -84,7 +84,7 @@ export class DatabaseCatalog {
     return this.#active.get(key)?.growingSize ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;
   }
 
-  /** Returns the stored version that has the cold pages of each database. */
+  /** Returns, for each database, the version in the page file that holds its cold (evicted) pages. */
   bases(): [key: string, base: StoredVersion][] {
     const bases: [string, StoredVersion][] = [];
     for (const [key, { store }] of this.#active) bases.push([key, store.baseAt(store.committed)]);
@@ -92,7 +92,7 @@ export class DatabaseCatalog {
     return bases;
   }
 
-  /** Returns where the committed pages of a database are, without waking it; undefined if there is no database. */
+  /** Returns the locations of a database's committed pages, or undefined if it does not exist. A dormant database stays dormant. */
   pagesOf(key: string): PageMapping | undefined {
     const store = this.#active.get(key)?.store;
     const stored = this.#dormant.get(key)?.stored;
@@ -162,7 +162,7 @@ export class DatabaseCatalog {
     return { stored, firstPage, pages };
   }
 
-  /** Replaces the content of a database by a version in the page file. Throws like `PageFile`. */
+  /** Replaces the content of a database with a version in the page file. Throws `PageFile` errors. */
   adopt({ name, stored }: StoredDatabase): void {
     const key = bytesKey(name);
     this.dropDormant(key);
@@ -178,7 +178,7 @@ export class DatabaseCatalog {
     return this.open(key).replace(content);
   }
 
-  /** A single page may stand for a deleted database. */
+  /** A database of one page is never dormant, because that page may be a deletion marker. */
   #mayBeDormant(key: string, stored: StoredVersion): boolean {
     return stored.size > 1 && !this.#isEssential(key);
   }
@@ -222,26 +222,26 @@ export class DatabaseCatalog {
 }
 
 /**
- * Applies a committed transaction straight to the page file. A database whose page 1 is unreadable cannot be woken, but
- * its log entries must not block those of the other databases (design rules, "Damage").
+ * Applies a committed transaction directly to the page file. A dormant database whose page 1 is unreadable cannot be opened, but
+ * its log entries must not block those of other databases (design rules, "Damage").
  */
 class DormantWrite {
   readonly #writer: VersionWriter;
   #pageCount = 0;
-  /** The size that page 1 has set. */
+  /** The database size in pages according to the header on page 1. */
   #statedSize: number | undefined = undefined;
-  /** The size so far, in pages. */
+  /** The database size in pages, including the parts added so far. */
   size: number;
 
-  /** `close` must be called. */
+  /** The caller must call `close`. */
   constructor(file: PageFile, base: StoredVersion) {
     this.#writer = new VersionWriter(file, base);
     this.size = base.size;
   }
 
   /**
-   * Follows the rules of `ReplicatedDatabase.apply`. Returns the new version after the last part. Throws DecodeError, or
-   * like `PageFile`. The same command can then be added again.
+   * Adds a command by the rules of `ReplicatedDatabase.apply`. Returns the new version after the last part. Throws DecodeError or
+   * a `PageFile` error, after which the same command can be added again.
    */
   add(command: FramesCommand): StoredVersion | undefined {
     const { part, count, lastPage, firstPageIndex } = command;
@@ -265,13 +265,10 @@ class DormantWrite {
   }
 }
 
-/** dqlite's limit in bytes. */
+/** C dqlite's limit on the length of a database name, in bytes. */
 const MAX_NAME_SIZE = 511;
 
-/**
- * Database names (wire spec section 6.4). A name is an opaque byte string, and almost any name is valid.
- * Returns why a name is rejected, or undefined if it is allowed.
- */
+/** Returns why a database name is invalid, or undefined. A name is an opaque byte string (wire spec section 6.4). */
 export function nameError(name: Uint8Array): string | undefined {
   if (name.length === 0) return 'the database name must not be empty';
   if (name.length > MAX_NAME_SIZE)

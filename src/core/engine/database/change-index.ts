@@ -1,6 +1,6 @@
 /** Records the last log entry that changed each database, also for databases that were deleted since. */
 
-/** Beyond this many names of deleted databases, the index starts over. */
+/** The index is cleared when it holds more than this many deleted databases. */
 const MAX_DELETED = 10_000;
 
 export class ChangeIndex {
@@ -35,7 +35,7 @@ export class ChangeIndex {
     return keys;
   }
 
-  /** Calls `listener` while a command is being applied, until the returned function is called. */
+  /** Calls `listener` with the key of each changed database, during the apply. Returns a function that unsubscribes. */
   listen(listener: (key: string) => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);

@@ -1,6 +1,6 @@
 /**
- * Every new version of a database passes through here. A version is *published* when its transaction was executed here:
- * it can still be undone. It is *committed* when a quorum has stored it. Listeners are notified of both.
+ * Notifies listeners of every new version of a database. A version is *published* when this node has executed its transaction,
+ * and can still be undone. It is *committed* when a quorum has stored it.
  */
 
 import type { PageBatch, PageStore, StoredChange, StoredVersion, PageMapping, WriteSet } from '../../pages/index.ts';
@@ -17,11 +17,11 @@ export interface CommittedChange {
 export interface ChangeListener {
   published?(): void;
   committed?(change: CommittedChange): void;
-  /** These pages have become cold. Their images are intact until the listener returns. */
+  /** These pages were evicted to the page file. Their in-memory images stay valid until the listener returns. */
   evicted?(pages: readonly number[]): void;
-  /** The next version has another schema, possibly with the same cookie. */
+  /** Cached schemas are invalid: the next version has a different schema, possibly with the same schema cookie. */
   schemaForgotten?(): void;
-  /** A snapshot that ends with this entry was installed. The changes that it caused belong to no earlier entry. */
+  /** A snapshot that ends at `index` was installed. The changes that the installation caused must not be attributed to an earlier entry. */
   restored?(index: number): void;
 }
 
@@ -47,12 +47,12 @@ export class ChangeHub {
     this.published();
   }
 
-  /** Must be called after SQLite has committed a transaction, which has made a version (`core/sqlite/main-file.ts`). */
+  /** Notifies the listeners. Must be called after an SQLite commit has created a version (`core/sqlite/main-file.ts`). */
   published(): void {
     for (const listener of this.#listeners) listener.published?.();
   }
 
-  /** A quorum has stored the oldest batch in flight. Returns the batch. */
+  /** Commits and returns the oldest batch in flight, once a quorum has stored it. */
   commit(): PageBatch {
     return this.#committing(() => this.#store.commit());
   }
@@ -67,13 +67,13 @@ export class ChangeHub {
     return this.#committing(() => this.#store.applyCopy(source, firstPage));
   }
 
-  /** Does what `PageStore.evict` does. */
+  /** Evicts pages with `PageStore.evict` and notifies the listeners. */
   evict(version: number, stored: StoredVersion): void {
     const pages = this.#store.evict(version, stored);
     for (const listener of this.#listeners) listener.evicted?.(pages);
   }
 
-  /** Must be called when the next version has another schema, possibly with the same cookie. */
+  /** Invalidates cached schemas. Must be called when the next version may have a different schema with the same cookie. */
   forgetSchema(): void {
     this.#store.beginSchemaGeneration();
     for (const listener of this.#listeners) listener.schemaForgotten?.();

@@ -7,10 +7,10 @@ import { pageFileError, SqlError } from '../../sqlite/index.ts';
 import type { OldReader, StreamEngine } from '../interfaces.ts';
 import type { ReplicatedDatabase } from './database.ts';
 
-/** `release` must be called. */
+/** The caller must call `release`. */
 export class DatabaseImage implements OldReader {
   readonly #database: ReplicatedDatabase;
-  /** Set if the image may be ended because old versions take too much memory. */
+  /** Set if the engine may terminate this read when old versions use too much memory. */
   readonly #engine: StreamEngine | undefined;
   readonly readsSinceMs: number | undefined;
   readonly heapBytes = 0;
@@ -20,10 +20,7 @@ export class DatabaseImage implements OldReader {
   #terminated: SqlError | undefined = undefined;
   readonly #refusal: () => SqlError | undefined;
 
-  /**
-   * Holds the committed version, or an older one that is pinned. `refusal` returns the error if the reader has lost its
-   * permission.
-   */
+  /** Holds the committed version, or an older pinned version. `refusal` returns an error once the reader has lost its permission. */
   constructor(
     database: ReplicatedDatabase,
     engine?: StreamEngine,
@@ -66,7 +63,7 @@ export class DatabaseImage implements OldReader {
     for (let page = 2; page <= this.pageCount; page++) yield this.page(page);
   }
 
-  /** Returns a page, which is valid until `release`. Throws SqlError if it is unreadable or the image was ended. */
+  /** Returns a page, which is valid until `release`. Throws SqlError if the page is unreadable or the read was terminated. */
   page(page: number): Uint8Array {
     const error = this.#terminated ?? this.#refusal();
     if (error !== undefined) throw error;

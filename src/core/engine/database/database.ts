@@ -52,12 +52,12 @@ import { WriteLock } from './write-lock.ts';
 /** A response that waits until a version is committed. */
 interface WaitingResponse {
   readonly version: number;
-  /** The request created the version, so its commit also confirms leadership. */
+  /** Whether the request created the version. If so, the version's commit also confirms leadership. */
   readonly isCreator: boolean;
   readonly callback: DoneCallback;
 }
 
-/** This many queued transactions keep the lock busy for about as long as a commit takes. */
+/** An append waits for more transactions only if more than this many are queued: they run for about as long as a commit takes. */
 const QUEUE_RESERVE = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
@@ -72,7 +72,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly sharedReaders: SharedReaders;
   readonly lock: WriteLock;
   readonly barrier: LockBarrier;
-  /** Reads the version of `barrier`. */
+  /** Repeats reads on the version that `barrier` pins. */
   readonly barrierShadow: Shadow;
   /** Repeats the lock holder's statements on the committed version. */
   readonly committedShadow: Shadow;
@@ -86,11 +86,11 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** Batches that are full, and wait until the log has room. */
   readonly #sealed = new Queue<PageBatch>();
   #sealedBytes = 0;
-  /** The batch that is being proposed in parts, and the number of its pages that were proposed. */
+  /** The batch that is being proposed in parts. `from` counts its pages that are already proposed. */
   #split: { readonly batch: PageBatch; readonly from: number } | undefined = undefined;
   /** The newest committed part of the oldest batch in flight. */
   #committedPart: BatchSlice | undefined = undefined;
-  /** The pages of a transaction whose last part is not applied yet. This node has not executed it. */
+  /** The applied parts of an incomplete split transaction that this node did not execute. */
   #parts: WriteSet | undefined = undefined;
   #readers: Readers | undefined = undefined;
   #readersSqlite: Sqlite | undefined = undefined;
@@ -102,11 +102,11 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   unusedSinceMs: number | undefined;
   /** No committed log entry after this one has changed the database. Set by the engine. */
   changedIndex = 0;
-  /** How often uncommitted versions were dropped. */
+  /** The number of times that uncommitted versions were discarded. */
   undoCount = 0;
-  /** Whether the last lock holder that found uncommitted versions was answered early, instead of waiting for them. */
+  /** Whether the last lock holder that ran on uncommitted versions got its response before they were committed. */
   respondsEarly = false;
-  /** The newest version that a request waits for although it did not create it. */
+  /** The newest version whose commit is awaited by a request that did not create it. */
   #awaitedVersion = 0;
   /** The number of open images and uploads. */
   #uses = 0;
@@ -179,7 +179,6 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return store.schemaCookieAt(version) === store.schemaCookieAt(store.committed);
   }
 
-  /** Whether a write group is open. */
   get hasGroup(): boolean {
     return this.#group?.isOpen === true;
   }
@@ -248,7 +247,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     if (isOpen && !this.hasGroup) this.#retireShared();
   }
 
-  /** Keeps this object in the engine until `unuse`. */
+  /** Prevents the engine from dropping this database until the matching `unuse`. */
   use(): void {
     this.#uses++;
   }
@@ -297,7 +296,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#hurry(version);
   }
 
-  /** Takes what is to be proposed next: a batch or, if `hasPart`, up to `partPages` pages of it. */
+  /** Removes and returns the next slice to propose: a whole batch or, if `hasPart`, up to `partPages` of its pages. */
   takeNext(partPages: number): BatchSlice {
     const isPart = this.hasPart;
     const split = this.#split;
@@ -397,7 +396,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     if (bytes !== undefined) {
       // A size field of 0 in a single page 1 deletes the database.
       const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
-      // The author of the command may have dropped the deleted database, and restarted its schema cookie at 0.
+      // The leader may have dropped the deleted database and restarted its schema cookie at 0.
       if (isDeletion || store.size === 1) this.#dropShared();
       set.truncate(isDeletion ? 1 : (statedSize(bytes) ?? set.size));
     }
@@ -426,18 +425,15 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
   }
 
-  /**
-   * Deletes all content. Called when a snapshot lacks this database, because entries that this node did not receive
-   * have deleted it.
-   */
+  /** Deletes all content. Called when an installed snapshot does not contain this database, which means that it was deleted. */
   empty(): void {
     this.dropParts();
     if (!this.isEmpty) this.replace(this.#deletion());
   }
 
   /**
-   * Drops the shared connections, and makes all others parse the next version's schema, even if they know its cookie
-   * (design rules, "Deleted databases").
+   * Closes the shared connections, and makes all other connections reload the schema even if its cookie is unchanged (design
+   * rules, "Deleted databases").
    */
   #dropShared(): void {
     this.changes.forgetSchema();
@@ -468,9 +464,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#engine.flusher.consider();
   }
 
-  /**
-   * Publishes a deletion: one page whose size field is 0. The caller owns the write lock. Returns the version.
-   */
+  /** Publishes a deletion marker (one page whose size field is 0) and returns its version. The caller holds the write lock. */
   deleteContent(): number {
     this.changes.publish(this.#deletion());
     for (const session of this.sessions) session.databaseDeleted();
@@ -516,7 +510,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.barrier.undone();
   }
 
-  /** Keeps the pages up to and including the `committed` part, as if this node had applied them as a follower. */
+  /** Discards uncommitted versions. Keeps the pages up to and including the `committed` part, as a follower would. */
   #undoVersions(committed: BatchSlice | undefined): void {
     const { store } = this;
     const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);

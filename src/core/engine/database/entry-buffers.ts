@@ -8,7 +8,7 @@ const MIN_GRANULARITY = 4096;
 export class EntryBuffers {
   /** Unused buffers by their size. */
   readonly #spare = new Map<number, ArrayBuffer[]>();
-  /** Buffers in use. Weak, because not all are returned: the garbage collector frees the others. */
+  /** Buffers in use. The set is weak so that buffers that are never returned can be garbage-collected. */
   readonly #lent = new WeakSet<ArrayBuffer>();
   readonly #maxSpareBytes: number;
   #spareBytes = 0;
@@ -18,7 +18,7 @@ export class EntryBuffers {
     this.#maxSpareBytes = maxSpareBytes;
   }
 
-  /** Returns `size` bytes with any content. */
+  /** Returns an uninitialized buffer of `size` bytes. */
   take(size: number): Uint8Array {
     const capacity = capacityFor(size);
     let buffer = this.#spare.get(capacity)?.pop();

@@ -14,10 +14,10 @@ const STRUCTURE_HEADING = '*** in database main ***';
 /** SQLite can still use a database that has leaked free pages. */
 const HARMLESS = /never used$/;
 
-/** Calls back with SqlError if SQLite cannot use the pages. For `wallMs`, see `ReadJob`. */
+/** Calls back with SqlError if the file is corrupt or cannot be checked. For `wallMs`, see `ReadJob`. */
 export function checkContent(runners: LongReads, file: SharedVersion, wallMs: number, checked: DoneCallback): void {
-  // SQLite checks the structure first, and then the rows. There it can fail in a healthy file, for example on a virtual
-  // column that reads malformed JSON. That discards its findings, so ask again for the first one alone.
+  // SQLite checks the structure, then the rows. The row check can fail on a healthy file, as when a virtual column
+  // reads malformed JSON. That failure discards all findings, so retry with a limit of one error.
   quickCheck(runners, file, wallMs, MAX_ERRORS, error => {
     if (error?.code !== SQLITE_ERROR) return checked(error);
     return quickCheck(runners, file, wallMs, 1, first => checked(first?.code === SQLITE_ERROR ? undefined : first));

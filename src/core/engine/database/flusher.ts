@@ -1,6 +1,6 @@
 /**
- * Moves changed pages from memory to the page file (design rules, "The page file"). Snapshots normally do that. If too
- * many pages pile up without one, for example between the parts of a large transaction, it flushes by itself.
+ * Moves changed pages from memory to the page file (design rules, "The page file"). Snapshots normally trigger this. The flusher
+ * also starts on its own if too many pages accumulate, for example between the parts of a large transaction.
  */
 
 import { PAGE_SIZE, pagesBeyond, type Flush, type StoredVersion } from '../../pages/index.ts';
@@ -30,7 +30,7 @@ export class Flusher {
   #queue: Promise<unknown> = Promise.resolve();
   #isFlushingAll = false;
   #isStopped = false;
-  /** The fewest images in use since the last flush of all databases. */
+  /** The lowest number of page images in use since the last flush of all databases. */
   #floor = 0;
   /** The number of page images in use after the previous flush step. */
   #usedBefore = Infinity;
@@ -41,14 +41,14 @@ export class Flusher {
     this.#engine = engine;
   }
 
-  /** How much memory changed pages may take before they are flushed. */
+  /** The number of bytes that changed pages may use in memory before they are flushed. */
   get maxBytes(): number {
     const { options } = this.#engine;
     // A small cache means that memory is scarce.
     return Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
   }
 
-  /** Must be called after each commit. */
+  /** Starts a flush if changed pages use too much memory. Must be called after each commit. */
   consider(): void {
     const { maxBytes } = this;
     const { pool, options } = this.#engine;
@@ -78,7 +78,7 @@ export class Flusher {
     return this.flush(image, moved).finally(() => image.release());
   }
 
-  /** Does what `DatabaseImage.flush` does, after all earlier flushes. */
+  /** Queues a `DatabaseImage.flush` behind all earlier flushes. */
   flush(image: DatabaseImage, moved?: readonly number[]): Promise<StoredVersion> {
     const flushed = this.#queue.then(() => image.flush(flush => this.#write(flush), moved));
     this.#queue = flushed.catch(() => {});
@@ -111,8 +111,8 @@ export class Flusher {
   }
 
   /**
-   * Moves up to about `maxPages` pages from slots at or after `limit` to the lowest free ones, so that the file can shrink.
-   * Returns their number. No sweep may run meanwhile. Rejects like `PageFile`.
+   * Moves up to about `maxPages` pages from slots at or after `limit` to the lowest free slots, so that the file can shrink.
+   * Returns the number moved. Must not overlap a sweep of the page file. Rejects with `PageFile` errors.
    */
   async relocate(limit: number, maxPages: number): Promise<number> {
     const { catalog, pool } = this.#engine;

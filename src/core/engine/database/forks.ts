@@ -47,14 +47,14 @@ export class Forks {
   readonly #engine: ForkEngine;
   /** Whether all members that receive the log can apply forks. */
   areAccepted = true;
-  /** The forks that this leader has proposed, by their entry. */
+  /** The forks that this leader has proposed, by log index. */
   readonly #proposed = new Map<number, Fork>();
 
   constructor(engine: ForkEngine) {
     this.#engine = engine;
   }
 
-  /** Throws SqlError, or calls `finished` once. */
+  /** Starts a fork. Either throws SqlError or calls `request.finished` exactly once. */
   request(request: ForkRequest): void {
     const { catalog, clock } = this.#engine;
     this.#checkAllowed(request);
@@ -100,7 +100,7 @@ export class Forks {
     } else this.#proposed.set(replicator.propose([outcome]), fork);
   }
 
-  /** Returns undefined if the pages must be copied instead. Throws SqlError. */
+  /** Returns the log command for a fork, or undefined if the client must copy the pages instead. Throws SqlError. */
   #commandFor({ source: key, database: target }: Fork): ProposedCommand | undefined {
     const { catalog, proposer } = this.#engine;
     if (!this.areAccepted) return undefined;
@@ -155,7 +155,7 @@ export class Forks {
     return obstacle;
   }
 
-  /** Copying the images is fastest, but a series of forks would fill the memory. They then go to the page file. */
+  /** Calls `use` with the source's pages. If memory is short, first writes them to the page file, so that forks cannot fill the memory. */
   #withinMemoryLimit(source: PageMapping, use: (pages: PageMapping) => ObstacleKind): ObstacleKind {
     const { pool, flusher } = this.#engine;
     const hasRoom = source.images.size <= 1 || pool.slabs.used * PAGE_SIZE <= flusher.maxBytes;
@@ -165,7 +165,7 @@ export class Forks {
     try {
       pages = { size: source.size, images: new Map(), stored: flush.finish() };
     } catch (error) {
-      // A committed entry cannot be rejected, so it needs memory if the disk fails.
+      // A committed entry cannot be rejected, so keep the pages in memory if the disk fails.
       if (!(pageFileError(error) instanceof SqlError)) throw error;
     }
     const obstacle = use(pages);

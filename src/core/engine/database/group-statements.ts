@@ -24,7 +24,7 @@ import type { StatementMeter } from '../statistics/meter.ts';
 import { compile, type CompiledSql } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
-/** The client's counters after a member of a group, and its error. */
+/** The result of one member of a write group: the client's counters afterwards, and the error, if any. */
 export interface GroupOutcome extends ClientCounters {
   readonly error: SqlError | undefined;
   /** The outcome might differ if the member ran alone. */
@@ -94,7 +94,7 @@ export class GroupStatements {
     return { error, lastInsertId, changes, totalChanges, isUncertain };
   }
 
-  /** Compiles a statement of an optimistic transaction. Returns undefined if there is none. Throws SqlError. */
+  /** Compiles the statement at `offset` for an optimistic transaction. Returns undefined if no statement remains. Throws SqlError. */
   compile(request: ExecutionRequest, offset: number): CompiledSql | undefined {
     const { key } = request;
     const isCached = offset === 0 && this.#transactionCache.accepts(key);

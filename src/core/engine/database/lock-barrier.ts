@@ -1,6 +1,6 @@
 /**
- * Keeps reads from missing the version on which a transaction holds the write lock (design rules, "Lock barrier"). The
- * barrier is up from the holder's first response until that version is committed or undone.
+ * Makes reads wait for the uncommitted version that the write lock's holder has seen (design rules, "Lock barrier"). The barrier
+ * is up from the holder's first response until that version is committed or undone.
  */
 
 import { Queue } from '../../../base/lib/queue.ts';
@@ -8,12 +8,12 @@ import type { PageStore, Pin } from '../../pages/index.ts';
 
 export class LockBarrier {
   readonly #store: PageStore;
-  /** The barriers of all databases that are up. */
+  /** All raised barriers of the engine, shared between its databases. */
   readonly #raised: Set<LockBarrier>;
   /** Called with a version that a read waits for. */
   readonly #awaited: (version: number) => void;
   #pin: Pin | undefined = undefined;
-  /** In the order of their versions. */
+  /** The reads that wait at the barrier, in version order. */
   readonly #waiting = new Queue<{ readonly version: number; readonly proceed: () => void }>();
 
   constructor(store: PageStore, raised: Set<LockBarrier>, awaited: (version: number) => void) {
@@ -26,12 +26,12 @@ export class LockBarrier {
     return this.version > this.#store.committed;
   }
 
-  /** The version that a read must not miss. It can be read until it is undone. */
+  /** The oldest version that a new read may see. It stays readable unless it is undone. */
   get version(): number {
     return this.#pin?.version ?? this.#store.committed;
   }
 
-  /** Must be called before a response shows a transaction that it holds the lock. */
+  /** Pins the newest version. Must be called before a response tells a client that it holds the write lock. */
   raise(): void {
     const store = this.#store;
     if (store.newest === this.version) return;
@@ -47,14 +47,14 @@ export class LockBarrier {
     this.#awaited(this.version);
   }
 
-  /** Must be called after a commit. */
+  /** Resumes the reads whose version is committed. Must be called after each commit. */
   committed(): void {
     if (!this.isUp) this.lower();
     const waiting = this.#waiting;
     while (waiting.length > 0 && waiting.peek()!.version <= this.#store.committed) waiting.shift()!.proceed();
   }
 
-  /** Must be called before an undo, because a pinned version cannot be undone. */
+  /** Unpins the version. Must be called before an undo, because a pinned version cannot be undone. */
   lower(): void {
     if (this.#pin === undefined) return;
     this.#store.unpin(this.#pin);
@@ -62,7 +62,7 @@ export class LockBarrier {
     this.#raised.delete(this);
   }
 
-  /** Must be called after an undo. */
+  /** Resumes all waiting reads. Must be called after an undo. */
   undone(): void {
     for (const { proceed } of this.#waiting.drain()) proceed();
   }

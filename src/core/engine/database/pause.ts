@@ -1,12 +1,12 @@
 /**
- * A pause after each long step on the main thread (design rules, "Pauses"). Statements on dedicated connections wait
- * for its end. Meanwhile heartbeats leave, and all other requests are served.
+ * Pauses statements on dedicated connections after each long SQLite step on the main thread (design rules, "Pauses"). During the
+ * pause, the node sends heartbeats and serves all other requests.
  */
 
 import type { Clock, Timer } from '../../../base/host/types.ts';
 
 const LONG_STEP_MS = 100;
-/** Longer than a commit takes. */
+/** The maximum length of a pause. It is chosen to be longer than a commit. */
 const PAUSE_MS = 250;
 
 export class Pause {
@@ -30,8 +30,8 @@ export class Pause {
     this.#longMs += tookMs;
     this.#timer?.cancel();
     const endSoon = (): void => {
-      // If this timer is late, the one for heartbeats may be due in the same turn. Its tick comes two turns later
-      // (design rules, "Late ticks").
+      // If this timer fires late, the heartbeat timer may be due in the same turn. The Raft tick runs two turns after
+      // that timer, so wait three turns (design rules, "Late ticks").
       const clock = this.#clock;
       clock.defer(() => clock.defer(() => clock.defer(() => this.#end(timer))));
     };
@@ -46,7 +46,7 @@ export class Pause {
     else this.#clock.defer(callback);
   }
 
-  /** Returns how long the long steps since the last call took together. */
+  /** Returns the total duration of the long steps since the last call, and resets it. */
   takeLongMs(): number {
     const longMs = this.#longMs;
     this.#longMs = 0;

@@ -34,33 +34,30 @@ interface Proposal {
 export class Proposer {
   replicator: Replicator | undefined = undefined;
   readonly #engine: ProposerEngine;
-  /** Databases with something to propose, the longest waiting first. */
+  /** Databases with changes to propose, in arrival order. */
   readonly #waiting = new Set<ReplicatedDatabase>();
-  /** Proposals of this leadership that are not committed. */
+  /** The uncommitted proposals of the current term. */
   readonly #proposals = new Queue<Proposal>();
-  /** An append is in progress. */
   #isAppending = false;
   #lastAppendBytes = 0;
-  /** A proposal is due within two turns of the loop, or is being made. */
+  /** Whether a proposal is running, or is scheduled within two event loop turns. */
   #isProposing = false;
-  /** Responses since the last proposal that did not wait for a commit: to reads, and inside transactions. */
+  /** The number of responses since the last proposal that did not wait for a commit, such as responses to reads. */
   #otherResponses = 0;
   #lastServed: object | undefined = undefined;
-  /**
-   * Whether responses have gone to different sessions since the last proposal. Otherwise its writer is the only client.
-   */
+  /** Whether more than one session got a response since the last proposal. */
   #hasSeveralClients = false;
   /** Whether every client served before the last proposal is waiting for its commit. */
   allClientsWait = false;
   readonly #pace: PartSizer;
-  /** A part of a transaction is not committed yet. The next one waits for that. */
+  /** Whether a part of a split transaction is uncommitted. The next part waits for its commit. */
   #isPartInFlight = false;
-  /** The last append was a part. */
+  /** Whether the last append was a part of a split transaction. */
   #wasPart = false;
   /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
   #othersUntilMs = 0;
   #timer: Timer | undefined = undefined;
-  /** Set from when the next append begins to wait for more lock holders, and `over` once it has waited long enough. */
+  /** The timer that delays the next append to collect more transactions, or `over` once the delay has expired. */
   #hold: Timer | 'over' | undefined = undefined;
 
   constructor(engine: ProposerEngine) {
@@ -74,7 +71,7 @@ export class Proposer {
     if (!this.#isAppending && !this.#holds()) this.#proposeSoon();
   }
 
-  /** Returns whether the next append waits, because every database in it expects more transactions. */
+  /** Delays the next append if every database in it expects more transactions. Returns whether the append is delayed. */
   #holds(): boolean {
     if (this.#hold === 'over') return false;
     for (const database of this.#waiting) if (!database.expectsMore) return false;
@@ -95,9 +92,9 @@ export class Proposer {
   }
 
   /**
-   * Proposes what has waited for the log to store the last append. The clients that are being answered now will send
-   * their next requests at once. After a small append, gives these requests two turns of the event loop to arrive,
-   * because one append is cheaper than two. After a large one, proposes at once to keep the disk busy.
+   * Proposes the batches that accumulated during the last append. Clients that get their responses now will send new requests at
+   * once. After a small append, waits two event loop turns for those requests, because one append is cheaper than two. After a
+   * large append, proposes immediately to keep the disk busy.
    */
   appendStored(): void {
     this.#isAppending = false;
@@ -106,12 +103,12 @@ export class Proposer {
     else this.#propose();
   }
 
-  /** Proposes what has waited for the end of a disk failure or of a failed handover. */
+  /** Proposes the waiting batches, for example after a disk failure or a failed handover has ended. */
   resume(): void {
     if (this.#waiting.size > 0 && !this.#isAppending) this.#proposeSoon();
   }
 
-  /** Forgets everything that is not committed: it is being undone. */
+  /** Discards all waiting and uncommitted proposals. Called when their versions are undone. */
   clear(): void {
     this.#isAppending = false;
     this.#waiting.clear();
@@ -181,7 +178,7 @@ export class Proposer {
     clock.defer(() => (this.#hasSeveralClients ? clock.defer(propose) : propose()));
   }
 
-  /** Whether a client waits for rows that this thread produces or passes on. */
+  /** Whether a client is waiting for rows that the main thread must produce or forward. */
   get #hasRowsToSend(): boolean {
     for (const { waitsForRunner } of this.#engine.streams) if (waitsForRunner !== true) return true;
     return false;
@@ -273,9 +270,9 @@ export class Proposer {
 
 const MIN_PAGES = 16;
 const INITIAL_PAGES = 64;
-/** A part may also take this much longer, because a commit of a few milliseconds is not noticeable. */
+/** Added to the target commit time of a part, because a delay of a few milliseconds is not noticeable. */
 const GRACE_MS = 4;
-/** The weight of the newest commit in the mean. */
+/** The weight of the newest commit time in the moving average. */
 const SMOOTHING = 0.2;
 
 /**
@@ -285,7 +282,7 @@ const SMOOTHING = 0.2;
 class PartSizer {
   readonly #maxPages: number;
   readonly #minPages: number;
-  /** The mean time until a small entry is committed that waits for no other. */
+  /** The moving average of the commit time of small entries that did not queue behind a part. */
   #quickMs: number | undefined = undefined;
   /** The size of the next part, in pages. */
   pages: number;
@@ -296,7 +293,7 @@ class PartSizer {
     this.pages = Math.min(INITIAL_PAGES, maxPages);
   }
 
-  /** Records the commit time of such an entry. */
+  /** Records the commit time of a small entry that did not queue behind a part. */
   quickCommitted(ms: number): void {
     this.#quickMs = this.#quickMs === undefined ? ms : this.#quickMs + (ms - this.#quickMs) * SMOOTHING;
   }

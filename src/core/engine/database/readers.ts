@@ -42,19 +42,17 @@ export interface ReadStatement {
   /** The statement was slow last time, so it starts directly on a runner. */
   isLong: boolean;
   /**
-   * The statement reads a full-text table, or checks the whole database. It always runs on a runner, because nothing can
-   * stop a search for many words.
+   * Whether the statement reads a full-text table or checks the whole database. It then always runs on a runner, because a search
+   * for many words cannot be interrupted.
    */
   readonly isAlwaysLong: boolean;
-  /** Limits the values that the statement can touch on this thread, in bytes. */
+  /** The size limit in bytes for values that the statement handles on the main thread. */
   readonly maxValueBytes: number;
 }
 
 export type SharedStatement =
   | { readonly kind: 'read'; readonly read: ReadStatement }
-  /**
-   * A write. `mayJoin` is true if the SQL is one INSERT, UPDATE or DELETE without RETURNING, which can run in a group.
-   */
+  /** A write. `mayJoin` is true for a single INSERT, UPDATE or DELETE without RETURNING, which can run in a write group. */
   | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoin: boolean }
   /** A statement that needs the client's dedicated connection. */
   | { readonly kind: 'session' }
@@ -68,9 +66,9 @@ export class ReadConnection {
   readonly #maxRowBytes: number;
   /** The version that the open transaction reads, 0 if none is open. */
   version = 0;
-  /** A statement runs, or its rows are being sent. */
+  /** Whether a statement is running or its rows are being sent. */
   busy = false;
-  /** To be closed when its result has ended. */
+  /** Whether the connection closes when its current result ends. */
   isRetired = false;
   readonly #cache = new StatementCache<ReadStatement>(read => read.statement.finalize());
   /** The schema cookie of `version`. */
@@ -82,7 +80,7 @@ export class ReadConnection {
     this.#keeper = this.connection.prepareInternal(KEEP_OPEN_SQL);
   }
 
-  /** Moves on to the newest committed version. No result may be open. Throws SqlError. */
+  /** Restarts the read transaction at the newest committed version. No result may be open. Throws SqlError. */
   renew(): void {
     const { store } = this.connection.file;
     if (this.version === store.committed) return;
@@ -180,7 +178,7 @@ export class Readers {
     return compiled;
   }
 
-  /** Returns a reader at the committed version, without a result. Throws SqlError. */
+  /** Returns an idle reader at the committed version. Throws SqlError. */
   acquire(): ReadConnection {
     let idle: ReadConnection | undefined;
     for (const reader of this.#readers) {
@@ -196,10 +194,7 @@ export class Readers {
     return idle;
   }
 
-  /**
-   * Releases the old version after a commit, and closes readers that are not needed. A reader with a result keeps its
-   * version.
-   */
+  /** After a commit, ends the read transactions of idle readers and closes surplus readers. Busy readers keep their version. */
   committedChanged(): void {
     let idle = 0;
     for (let i = this.#readers.length - 1; i >= 0; i--) {

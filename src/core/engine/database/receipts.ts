@@ -14,7 +14,7 @@ import type { ClientCounters, SqlError } from '../../sqlite/index.ts';
 const MAX_ROW_BYTES = 2 ** 20;
 /** The limit for all receipts that a node keeps. */
 const MAX_BYTES = 16 * 2 ** 20;
-/** About what a kept receipt takes in memory without its response. */
+/** The approximate memory use of a stored receipt, excluding its response. */
 const OVERHEAD_BYTES = 400;
 const ROWS_LOST =
   'the statement was committed, but its response was lost, and a result larger than 1 MiB cannot be recovered. Do not run it again';
@@ -22,7 +22,7 @@ const ROWS_LOST =
 /** Identifies a request. */
 export type RequestTag = Pick<LoggedReceipt, 'writer' | 'sequence'>;
 
-/** The receipt of a statement that has made a version which is not proposed yet. */
+/** The receipt of a statement whose version is not proposed yet. */
 export class PendingReceipt {
   readonly version: number;
   readonly #tag: RequestTag;
@@ -36,7 +36,7 @@ export class PendingReceipt {
     writeResult(this.#response, lastInsertId, changes);
   }
 
-  /** This and `failed` must be called in the turn of the event loop in which the version was made. */
+  /** Records the rows of RETURNING. Like `failed`, it must be called in the event loop turn that created the version. */
   returned(rows: Uint8Array): void {
     if (rows.length <= MAX_ROW_BYTES) this.#response.raw(rows);
     else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST, true);
@@ -54,7 +54,7 @@ export class PendingReceipt {
 
 /** The pending receipts of one database, in the order of their versions. */
 export class PendingReceipts extends Queue<PendingReceipt> {
-  /** Takes the latest receipt of each writer up to a version. */
+  /** Removes the receipts up to `version`, and returns the latest of each writer. */
   takeUpTo(version: number): LoggedReceipt[] {
     if (this.length === 0) return [];
     const latest = new Map<bigint, LoggedReceipt>();
@@ -68,13 +68,13 @@ export class PendingReceipts extends Queue<PendingReceipt> {
 
 interface StoredReceipt extends LoggedReceipt {
   readonly database: string;
-  /** The log entry that has it. */
+  /** The index of the log entry that contains the receipt. */
   readonly index: number;
 }
 
 /** The latest committed receipt of each writer, for all databases of a node. */
 export class CommittedReceipts {
-  /** The oldest first. */
+  /** The receipts by writer id, oldest first. */
   readonly #kept = new Map<bigint, StoredReceipt>();
   readonly #maxBytes: number;
   #bytes = 0;
@@ -88,7 +88,7 @@ export class CommittedReceipts {
   add(database: string, index: number, receipts: readonly LoggedReceipt[]): void {
     for (const { writer, sequence, tail, response } of receipts) {
       this.#remove(writer);
-      // A view would keep the whole entry in memory.
+      // Copy the response, because a view would keep the whole log entry in memory.
       this.#kept.set(writer, { writer, sequence, tail, response: new Uint8Array(response), database, index });
       this.#bytes += OVERHEAD_BYTES + response.length;
     }

@@ -1,6 +1,6 @@
 /**
- * Limits the size of a database's schema. Each connection reads all of it before its first statement and after each
- * change, while all clients wait.
+ * Limits the size of a database's schema. Each connection parses the whole schema before its first statement and after each
+ * schema change, which blocks all clients.
  */
 
 import { SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
@@ -11,10 +11,7 @@ const BYTES_PER_CHARACTER = 8;
 
 export class SchemaSize {
   #bytes = 0;
-  /**
-   * Measuring takes as long as creating a table. So the schema is measured again only after new definitions of this
-   * many bytes in total.
-   */
+  /** The bytes of new definitions that may be added before the schema is measured again. Measuring costs as much as CREATE TABLE. */
   #unmeasured = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */

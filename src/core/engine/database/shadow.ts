@@ -23,7 +23,7 @@ import { countersOf, runRequest, type RequestClient } from '../rows/run-statemen
 import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
 
-/** A comparison that takes longer than a commit gains nothing. */
+/** The time limit for a comparison. A longer comparison would be slower than waiting for the commit. */
 const COMPARISON_MS = 2;
 /** Longer SQL strings can take a long time to compile, and SQLite cannot be interrupted while it plans a query. */
 const MAX_SQL_BYTES = 4096;
@@ -61,17 +61,16 @@ export function readForComparison(
 export class Shadow {
   readonly #store: PageStore;
   readonly #view: View;
-  /** Opened at first use. */
   #connection: SqlConnection | undefined = undefined;
   #cache = newCache();
 
-  /** The schema of `view` must be the committed one whenever a statement runs. */
+  /** Whenever a statement runs, `view` must have the same schema as the committed version. */
   constructor(store: PageStore, view: View) {
     this.#store = store;
     this.#view = view;
   }
 
-  /** Returns whether a read has these rows here too. */
+  /** Repeats a read on this connection, and returns whether it produces the same `rows`. */
   reads(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
     const ours = this.#run(request, client, statement => readForComparison(statement, request, client));
     return ours !== undefined && sameRows(rows, ours);
@@ -139,7 +138,6 @@ export class Shadow {
     return result;
   }
 
-  /** Throws SqlError. */
   #open(sqlite: Sqlite): SqlConnection {
     if (this.isOpen) return this.#connection!;
     this.#cache = newCache();
@@ -148,7 +146,6 @@ export class Shadow {
     return this.#connection;
   }
 
-  /** Throws SqlError. */
   #compile(connection: SqlConnection, request: ExecutionRequest): SqlStatement | undefined {
     const cached = this.#cache.get(request.key, connection.file.schemaCookie);
     if (cached !== undefined) return cached;

@@ -41,7 +41,7 @@ export class SharedReaders {
     this.#ports.add(port);
   }
 
-  /** The newest committed version, as the readers know it; undefined if there are none. */
+  /** The newest committed version in the shared page table, or undefined if no thread is reading. */
   get newest(): HeldVersion | undefined {
     return this.#table?.newest;
   }

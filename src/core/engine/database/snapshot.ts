@@ -22,13 +22,13 @@ export class EngineSnapshot {
   readonly #flusher: Flusher;
   readonly #images: readonly DatabaseImage[];
   readonly #dormant: StoredDatabase[];
-  /** In bytes. */
+  /** The size of the encoded content, in bytes. */
   readonly size: number;
 
   constructor(pool: PagePool, databases: DatabaseCatalog, flusher: Flusher) {
     this.#pool = pool;
     this.#flusher = flusher;
-    // A deleted database that is still open would come back as an empty one.
+    // Skip deleted databases that are still open. A restore would recreate them as empty databases.
     const written = [...databases.active.values()].filter(({ committedBytes }) => committedBytes > 0);
     this.#images = written.map(database => new DatabaseImage(database));
     this.#dormant = databases.dormant;

@@ -74,22 +74,22 @@ export class Upload implements LockOwner {
   readonly #options: FileUploadOptions;
   /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
   readonly #held = new Map<number, Uint8Array>();
-  /** The last transaction. With `replaces`, it has the whole file. */
+  /** The pages of the upload's final transaction. With `replaces`, they are the whole file. */
   #staged: WriteSet | undefined = undefined;
-  /** The version that the last transaction builds on, unless it has the whole file. */
+  /** The version that the final transaction builds on. Undefined if `#staged` holds the whole file. */
   #base: DatabaseImage | undefined = undefined;
   #isWhole = false;
   /** The number of pages that have arrived, and the total that the file header specifies. */
   #size = 0;
   #statedSize = 0;
-  /** The newest page of the free list, and the number of free pages. */
+  /** The newest trunk page of the free list, and the number of free pages. */
   #trunk = 0;
   #free = 0;
   /** The database, and its version after the chunk that was written last. */
   #left: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
   #isClosed = false;
-  /** The file is in WAL mode: its newest pages may be in another file. */
+  /** Whether the uploaded file is in WAL mode, in which case its newest pages may be missing from it. */
   isWalMode = false;
 
   constructor(options: FileUploadOptions) {
@@ -147,7 +147,7 @@ export class Upload implements LockOwner {
     if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.unuse() })) remove();
   }
 
-  /** An upload has the lock only while it takes over the pages of one chunk. */
+  /** Does nothing, because an upload holds the lock only while it publishes one chunk. */
   abort(): void {}
 
   describe(): string {
@@ -188,7 +188,7 @@ export class Upload implements LockOwner {
     return new SqlError(SQLITE_TOOBIG, message);
   }
 
-  /** Returns why the database cannot have the first `size` pages of the file now, or undefined. */
+  /** Returns why the first `size` pages of the file cannot be written to the database now, or undefined. */
   #refusal(database: ReplicatedDatabase, size: number): SqlError | undefined {
     const { store } = database;
     const { replaces } = this.#options;
@@ -211,7 +211,7 @@ export class Upload implements LockOwner {
 
   // --- Pages ----------------------------------------------------------------------------------------------------
 
-  /** Adds a chunk to the last transaction. Throws SqlError. */
+  /** Adds a chunk to the upload's final transaction. Throws SqlError. */
   #stage(database: ReplicatedDatabase, chunk: Uint8Array): void {
     const { pool } = this.#options;
     if (this.#left !== undefined) this.#base = new DatabaseImage(database);
@@ -289,7 +289,7 @@ export class Upload implements LockOwner {
     database.whenSendable(version, true, done);
   }
 
-  /** Publishes all pages that were held back. Then the file is the content of the database. */
+  /** Publishes the final transaction, which makes the file the content of the database. */
   #publishAll(done: DoneCallback): void {
     this.#whenLocked(this.#size, done, database => {
       const { store, changes } = database;

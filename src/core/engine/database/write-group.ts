@@ -23,16 +23,16 @@ import type { LockOwner } from './write-lock.ts';
 
 /** A member of a group, such as an autocommit write. Exactly one of the last three methods is called, once. */
 export interface GroupMember {
-  /** Runs in the open transaction of the group. Returns undefined if it must run alone, and has changed nothing. */
+  /** Runs the member in the group's transaction. Returns undefined, without any change, if the member must run alone. */
   run(statements: GroupStatements): GroupOutcome | undefined;
   /**
    * Called after the commit. `version` is the newest version that the group saw. `isCreator` is true if the group created
    * it, and false if the group changed nothing.
    */
   groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void;
-  /** The member must run again, alone. */
+  /** Called when the group was rolled back. The member must run again, alone. */
   groupRolledBack(): void;
-  /** The member is lost, by an undo or because the SQLite instance broke. It does not run again. */
+  /** Called when an undo or a broken SQLite instance has discarded the group. The member must not run again. */
   groupLost(error: SqlError): void;
 }
 
@@ -91,9 +91,7 @@ export class WriteGroup implements LockOwner {
     return true;
   }
 
-  /**
-   * Commits the transaction, which makes one version if it has changed something, and delivers the members' outcomes.
-   */
+  /** Commits the transaction and delivers the members' outcomes. Creates one version if anything changed. */
   close(): void {
     if (!this.isOpen) return;
     const { file } = this.#connection;
@@ -113,7 +111,7 @@ export class WriteGroup implements LockOwner {
     this.#database.lock.release(this);
   }
 
-  /** Closes the connection, which loses the open group. Returns its members: the caller must call their `groupLost`. */
+  /** Closes the connection and discards the open group. Returns the members, on which the caller must call `groupLost`. */
   dispose(): GroupMember[] {
     const members = this.#end().map(({ member }) => member);
     if (this.#sqlite.broken === undefined) this.#connection.close();
@@ -121,7 +119,7 @@ export class WriteGroup implements LockOwner {
     return members;
   }
 
-  /** A group ends within two turns of the event loop. */
+  /** Does nothing, because a group ends by itself within two event loop turns. */
   abort(): void {}
 
   describe(): string {

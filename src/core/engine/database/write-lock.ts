@@ -12,18 +12,17 @@ import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../../sqlite/index.ts';
 import type { Pause } from './pause.ts';
 
-/** A holder of the write lock. */
 export interface LockOwner {
   /**
    * The monotonic time when the owner began waiting for its client to send a request or read rows. Undefined while it
    * is working.
    */
   readonly idleSince: number | undefined;
-  /** The owner is a client transaction or is similarly short-lived. These are the only kinds of owner in C dqlite. */
+  /** Whether the owner is a client transaction or similarly short-lived. C dqlite has only such owners. */
   readonly isOrdinary: boolean;
   /** The owner may stay idle indefinitely unless another writer wants the lock. */
   readonly keepsIdleLock?: boolean;
-  /** Makes the owner release the lock. Owners that soon do so by themselves do nothing. */
+  /** Makes the owner release the lock. An owner that is about to release it anyway may ignore the call. */
   abort(cause: SqlError): void;
   /** Describes the owner's activity, in a phrase that can be followed by "for 5 s". */
   describe(): string;
@@ -31,12 +30,12 @@ export interface LockOwner {
 
 /** A request for the lock, while it is in the queue. */
 export interface LockWaiter {
-  /** Gets the lock, and must release it. */
+  /** The owner that will get the lock, and must then release it. */
   readonly owner: LockOwner;
-  /** Set by the lock. */
+  /** The monotonic time at which the wait expires. Set by `WriteLock.request`. */
   deadlineMs: number;
   granted(): void;
-  /** The waiter will not get the lock: its deadline has passed, or the lock was reset. */
+  /** Called if the waiter will not get the lock, because its deadline has passed or the lock was reset. */
   expired(): void;
 }
 
@@ -85,8 +84,8 @@ export class WriteLock {
   }
 
   /**
-   * Describes why a waiter has not got the lock. It joined the queue at `sinceMs`, when `grants` had that value. One
-   * holder is to blame if it has had the lock for most of the wait.
+   * Describes why a waiter did not get the lock. `sinceMs` and `grants` are the time and the grant count when it joined the
+   * queue. Names the current holder if that holder had the lock for most of the wait.
    */
   describeWait(sinceMs: number, grants: number): string | undefined {
     const nowMs = this.#clock.monotonicMs();
@@ -123,9 +122,7 @@ export class WriteLock {
     return true;
   }
 
-  /**
-   * Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy` is about to request the lock.
-   */
+  /** Aborts an owner that has been idle for more than `limitMs` (0: no limit). `wantedBy` is about to request the lock. */
   endIdleOwner(limitMs: number, wantedBy?: LockOwner): void {
     const owner = this.#owner;
     if (limitMs === 0 || owner === wantedBy || owner?.idleSince === undefined) return;
@@ -135,7 +132,6 @@ export class WriteLock {
     owner.abort(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
   }
 
-  /** Takes a waiter out of the queue. */
   withdraw(waiter: LockWaiter): void {
     this.#queue.remove(waiter);
   }
@@ -173,8 +169,8 @@ export class WriteLock {
   }
 
   /**
-   * Grants the lock to the first waiter. A loop, not a recursion: a waiter may release the lock within `granted`. After a
-   * long step the next waiter gets the lock when the pause is over (design rules, "Pauses").
+   * Grants the lock to the first waiter. It loops instead of recursing, because a waiter may release the lock inside `granted`.
+   * After a long step, granting waits until the pause is over (design rules, "Pauses").
    */
   #grant(): void {
     if (this.#isGranting) return;

@@ -19,11 +19,11 @@ const MIB = 1024 * 1024;
 const MAX_BYTES = 32 * MIB;
 const QUERY_BYTES = 1000;
 const SUBSCRIBER_BYTES = 300;
-/** Longer statements take a long time to compile on the main thread, which every run does. */
+/** The size limit for a live query's SQL. Every run compiles it on the main thread, which is slow for long statements. */
 const MAX_SQL_BYTES = 64 * 1024;
 /** Runs yield to other work after this time. It is short, because these runs delay the requests of other clients. */
 const SLICE_MS = 2;
-/** If commits change more pages during a run on a runner, its result counts as stale. */
+/** If commits change more than this many pages while a query is on a runner, its result counts as stale. */
 const MAX_CHANGED_PAGES = 10_000;
 
 export interface LiveEngine extends LiveRunEngine {
@@ -34,16 +34,16 @@ export interface LiveEngine extends LiveRunEngine {
 }
 
 export interface LiveSubscriber {
-  /** The digest of the result that the subscriber has. */
+  /** The digest of the last result that the subscriber received. */
   readonly digest: string;
-  /** Answers `next`. `rows` is the body of a ROWS message with stored values. */
+  /** Delivers the result that `LiveSubscription.next` requested. `rows` is the body of a ROWS message with stored values. */
   changed(rows: Uint8Array, digest: string): void;
-  /** The subscription has ended. */
+  /** Called when an error ends the subscription. */
   failed(error: SqlError): void;
 }
 
 export interface LiveSubscription {
-  /** Requests the next result whose digest differs. It shows at least the version that is committed now. */
+  /** Requests the next result with a different digest. That result is at least as new as the current committed version. */
   next(): void;
   close(): void;
 }
@@ -55,7 +55,7 @@ class LiveQuery {
   readonly subscribers = new Set<LiveSubscriber>();
   /** The subscribers that wait, each with the oldest version that it accepts. */
   readonly waiting = new Map<LiveSubscriber, number>();
-  /** Set while no page that the last run read has changed. `rows` is dropped if memory is short. */
+  /** The last result, as long as no page that it depends on has changed. `rows` is dropped if memory is short. */
   current: { readonly digest: string; readonly rows: Uint8Array | undefined; readonly bytes: number } | undefined =
     undefined;
   isLong = false;
@@ -76,7 +76,7 @@ interface DatabaseQueries {
 
 interface RemoteRun {
   readonly query: LiveQuery;
-  /** The pages that have changed since the run started. Undefined if any page may have. */
+  /** The pages that have changed since the run started, or undefined if all pages count as changed. */
   changed: Set<number> | undefined;
   readonly cancel: () => void;
 }
@@ -86,7 +86,7 @@ export class LiveQueries {
   readonly #groups = new Map<ReplicatedDatabase, DatabaseQueries>();
   /** The queries that must run, in order. */
   readonly #due = new Set<LiveQuery>();
-  /** The queries that wait for a runner. They use one at a time, which leaves the other to ordinary reads. */
+  /** The queries that wait for a runner. Live queries use one runner at a time, so that ordinary reads can use the second. */
   readonly #dueRemotely = new Set<LiveQuery>();
   #remote: RemoteRun | undefined = undefined;
   #isScheduled = false;
@@ -207,7 +207,7 @@ export class LiveQueries {
 
   // --- Runs -----------------------------------------------------------------------------------------------------
 
-  /** Must be called when a snapshot is installed. Runs wait for that, because until then no log index describes the data. */
+  /** Resumes runs after a snapshot is installed. They are suspended during the installation, when the data matches no log index. */
   resume(): void {
     if (this.#groups.size > 0) this.#schedule();
   }
@@ -223,7 +223,7 @@ export class LiveQueries {
     this.#isScheduled = false;
     if (this.#engine.isInstalling) return;
     const [waiting] = this.#dueRemotely;
-    // It is validated again, because the schema may have changed while it waited.
+    // Validate the queued query again, because the schema may have changed while it waited.
     if (waiting !== undefined && this.#remote === undefined) this.#run(waiting);
     const endMs = clock.monotonicMs() + SLICE_MS;
     for (const query of this.#due) {
@@ -285,7 +285,7 @@ export class LiveQueries {
     for (const [subscriber] of served) if (query.subscribers.has(subscriber)) subscriber.changed(rows, digest);
   }
 
-  /** Keeps as much of a result as fits. Without its rows or pages, the query only runs more often. */
+  /** Caches a result's rows and page list if they fit in memory. Without them the query stays correct but runs more often. */
   #keep(query: LiveQuery, { rows, digest, pages }: LiveResult): void {
     const hasShippedPages = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
     // Page lists save more runs per byte, so rows may use only half of the memory.

@@ -2,7 +2,7 @@
 
 import { PageSet } from '../../pages/index.ts';
 
-/** A query with more pages is searched instead of indexed, because an index entry takes about 40 times the memory. */
+/** Page lists longer than this are binary-searched instead of indexed, because an index entry takes about 40 times the memory. */
 const MAX_INDEXED_PAGES = 64;
 const INDEX_ENTRY_BYTES = 160;
 
@@ -29,7 +29,7 @@ export class PageWatchers<Watcher> {
   readonly #indexed = new Map<Watcher, Uint32Array>();
   readonly #unindexed = new Map<Watcher, Uint32Array | undefined>();
 
-  /** The watcher must not be watching yet. */
+  /** Registers a watcher for `pages` (undefined: all pages). The watcher must not be registered already. */
   add(watcher: Watcher, pages: Uint32Array | undefined): void {
     if (pages === undefined || !isIndexed(pages)) {
       this.#unindexed.set(watcher, pages);
@@ -53,7 +53,7 @@ export class PageWatchers<Watcher> {
   of(changed: readonly number[]): Set<Watcher> {
     const found = new Set<Watcher>();
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
-    // After a large commit, each query looks up its own pages. Searching for all changed ones would block the node.
+    // After a large commit, iterate over each query's pages. A search for every changed page would block the node.
     const set = new PageSet();
     if (changed.length > MAX_INDEXED_PAGES && this.#unindexed.size > 0) for (const page of changed) set.add(page);
     for (const [watcher, pages] of this.#unindexed) {

@@ -19,7 +19,7 @@ import { StatementMeter } from '../statistics/meter.ts';
 import type { StatisticsStore } from '../statistics/store.ts';
 import { bytesKey } from '../text/sql-text.ts';
 
-/** Every change sends the whole result, and the main thread computes its digest. */
+/** The size limit for a result. It is low because every change resends the result, and the main thread computes its digest. */
 const MAX_RESULT_BYTES = 8 * 1024 * 1024;
 const MARKER_BYTES = 8;
 const NO_CHANGES = { totalChanges: 0 };
@@ -34,7 +34,7 @@ export interface LiveRunEngine {
 export interface LiveResult {
   /** The body of one ROWS message with stored values. */
   readonly rows: Uint8Array;
-  /** The same on every node for the same columns and rows. */
+  /** A hash of the columns and rows, which is identical on all nodes. */
   readonly digest: string;
   readonly pages: Dependencies['pages'];
   /** Whether the next run should start on a runner. */
@@ -49,8 +49,8 @@ const CLOCK =
   / current_(?:date|time|timestamp) | (?:date|time|datetime|julianday|unixepoch|timediff) \( (?:\)|'now'|'subsec(?:ond)?') | strftime \( '[^']*' (?:\)|, 'now') /;
 
 /**
- * Throws SqlError if the SQL names the current time. A run finds every other use of the clock, but only once a row
- * reaches it, which may be long after the application was tested.
+ * Throws SqlError if the SQL text refers to the current time. Other uses of the clock are detected at run time, but only when a
+ * row evaluates them, which may be long after the application was tested.
  */
 export function rejectClock(sql: Uint8Array): void {
   const text = bytesKey(sql).toLowerCase();
@@ -108,7 +108,7 @@ export function runLocally(
       meter.ran(statement, read.key);
       reader.finish(read, hasFailed);
     }
-    // A run that moves is counted on the runner.
+    // If the query moves to a runner, `runRemotely` records its statistics instead.
     if (hasEnded) meter.end();
   }
 }
@@ -158,7 +158,7 @@ export function runRemotely(
     meter.end();
     finished(outcome);
   };
-  // A runner that cannot start fails the read at once.
+  // If no runner can start, the read has already failed. Defer the callback in that case.
   if (read.isFilled) readRunners!.clock.defer(filled);
   else read.whenFilled(filled);
   return () => read.close();

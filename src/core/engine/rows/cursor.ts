@@ -12,10 +12,7 @@ import { RowEncoder, type RowWriter } from './row-encoder.ts';
 import type { JsonForm } from './form.ts';
 import { JsonRows } from './json/rows.ts';
 
-/**
- * A message ends with the row that reaches this size, header included: the rule of C dqlite, so that both send the same
- * bytes.
- */
+/** A message ends with the row that reaches this size, including the header. This matches C dqlite byte for byte. */
 const FULL_MESSAGE = 4096;
 
 /** Returns a ROWS message without columns. */
@@ -33,13 +30,10 @@ export class RowCursor {
   readonly #encoder: RowWriter;
   readonly #maxStepMs: number;
   readonly #isStored: boolean;
-  /**
-   * Result code of the first step, until its row is written. The columns are read after this step, because it can
-   * change them.
-   */
+  /** The result code of the first step, until its row is written. The columns are read after that step, because it can change them. */
   #ahead: number | undefined = undefined;
   #started = false;
-  /** Rows of the result that were written, or skipped. */
+  /** The number of rows written or skipped so far. */
   rows = 0;
   /** Whether a slow query ends a message early. If not, equal rows always have equal bytes. */
   cutsByTime = true;
@@ -81,7 +75,7 @@ export class RowCursor {
     const limits = { maxStepMs: this.#maxStepMs, grantedMs: maxMs, refusal } as const;
     const readAll = (): boolean => {
       try {
-        // A single row may be of any size.
+        // Apply the size limit only from the second message on, because a single row may have any size.
         for (let messages = 1; !this.#message(writer, Infinity); messages++) {
           if (messages > 1 && writer.offset - start >= FAST_READ_BYTES) return false;
         }
@@ -115,7 +109,7 @@ export class RowCursor {
     });
   }
 
-  /** Writes one message, with at least one row unless there is none left. Returns whether the result is complete. */
+  /** Writes one message, with at least one row if any remain. Returns whether the result is complete. */
   #message(writer: Writer, sliceEndMs: number): boolean {
     const { sqlite } = this.statement.connection;
     if (!this.#started) {
@@ -152,7 +146,7 @@ export class RowCursor {
   }
 }
 
-/** An encoder holds the encoded column names of its statement, which take longer to produce than a short result. */
+/** Encoders are cached per statement, because encoding the column names takes longer than producing a short result. */
 const encoders = new WeakMap<SqlStatement, RowEncoder>();
 
 /** Returns the writer for the rows of a statement. Without `form`, they are messages of dqlite's protocol. */

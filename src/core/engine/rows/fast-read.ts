@@ -1,7 +1,7 @@
 /**
- * Reads on the main thread must finish quickly, but SQLite checks the clock only once in many instructions, and cannot
- * be stopped in between. The work in between is at most about the number of these instructions times the size of the
- * values that they touch. So the size of values is limited (design rules, "Long statements").
+ * Reads on the main thread must finish quickly, but SQLite can be interrupted only at a clock check, once in many VM
+ * instructions. The work between two checks is roughly bounded by the number of instructions times the size of the values that
+ * they handle. This module therefore limits the size of values (design rules, "Long statements").
  */
 
 import type { Writer } from '../../../base/lib/bytes.ts';
@@ -11,11 +11,11 @@ import type { RemoteRead } from '../runners/remote-read.ts';
 import type { RowCursor } from './cursor.ts';
 
 /**
- * Limit for the instructions between two clock checks times the bytes of a value. The slowest ones, comparisons that
- * ignore case, then take 60 ms.
+ * The limit for (instructions between two clock checks) × (value size in bytes). At this limit the slowest instructions,
+ * case-insensitive comparisons, take 60 ms.
  */
 const MAX_WORK = 64 * 1024 * 1024;
-/** The limit for most statements: SQLite checks the clock every 1,000 instructions. */
+/** The value size limit for most statements, given that SQLite checks the clock every 1,000 instructions. */
 const SMALL_VALUE = MAX_WORK / 1000;
 
 /** Returns the size limit for values in the first attempt to run a statement, in bytes. */
@@ -64,12 +64,12 @@ export function tryFastRead(
 
 /** Describes how a slow read continues on a runner. */
 export interface ReadMove {
-  /** How long it may compute on this thread. */
+  /** How long the read may run on the main thread. */
   readonly maxMs: number;
-  /** Largest value that it may touch on this thread, in bytes. */
+  /** The size limit in bytes for values that the read handles on the main thread. */
   readonly maxValueBytes: number;
   /** The statement is part of a transaction, which must not end when the statement is stopped. */
   readonly keepsTransaction?: boolean;
-  /** Starts it again on a runner. */
+  /** Restarts the read on a runner. */
   run(): RemoteRead;
 }

@@ -1,20 +1,20 @@
 /**
- * The parameters and rows of a request from HTTP, in JSON. With a form, `query` answers `result` if the statement has no
- * columns, and `script` ignores rows.
+ * The JSON encoding (the "form") of the parameters and rows of an HTTP request. With a form, mode `query` responds with `result`
+ * if the statement has no columns, and mode `script` ignores rows.
  */
 
 import type { SqlStatement } from '../../sqlite/index.ts';
 import type { Parameters } from './json/parameters.ts';
 import { columnsOf, type ResultColumn, type RowStyle } from './json/rows.ts';
 
-/** What a runner needs: only data, because it travels in a message. */
+/** The part of a form that is sent to a runner. It must be plain data. */
 export interface JsonForm {
   readonly parameters: Parameters;
   readonly style: RowStyle;
 }
 
 export interface StatementDescription {
-  /** Undefined for a `?` or an unused number. */
+  /** The name of each parameter, or undefined for an anonymous `?` or an unused parameter number. */
   readonly parameterNames: readonly (string | undefined)[];
   readonly columns: readonly ResultColumn[];
   readonly isExplain: boolean;
@@ -22,7 +22,7 @@ export interface StatementDescription {
 }
 
 export interface Form extends JsonForm {
-  /** Called for `prepare`. */
+  /** Receives the description of the statement in mode `prepare`. */
   readonly compiled?: ((statement: StatementDescription) => void) | undefined;
 }
 

@@ -48,7 +48,7 @@ import {
  */
 const CONVERTED_FLOAT = -1;
 
-/** Up to this length a loop is faster than a native copy with its view object. */
+/** Texts up to this length are copied in a loop, which is faster than creating a view for a native copy. */
 const SHORT_TEXT = 48;
 
 /** Encodes the rows of a running statement in one protocol, chunk by chunk. */
@@ -204,7 +204,7 @@ export class RowEncoder implements RowWriter {
   }
 }
 
-/** Whether exactly one flag is set, and `#writeValue` knows it. */
+/** Whether `kind` is exactly one type flag that `#writeValue` can handle. */
 function isPlain(kind: number): boolean {
   return kind <= VALUE_BLOB && kind > 0 && (kind & (kind - 1)) === 0;
 }
@@ -223,7 +223,7 @@ function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boo
   let length = 0;
   for (; length + 4 <= size; length += 4) {
     const word = view.getInt32(text + length, true);
-    // One of the four bytes is a NUL (Hacker's Delight, "Find First 0-Byte").
+    // Stop if one of the four bytes is NUL (Hacker's Delight, "Find First 0-Byte").
     if (((word - 0x01010101) & ~word & 0x80808080) !== 0) break;
     target.setInt32(offset + length, word, true);
   }

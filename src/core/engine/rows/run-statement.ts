@@ -135,7 +135,7 @@ function bufferRows(
 ): Writer {
   const { sqlite } = statement.connection;
   const cursor = new RowCursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
-  // A replay compares these bytes.
+  // Keep message boundaries independent of timing, because a replay compares these bytes.
   cursor.cutsByTime = false;
   const endMs = maxStepMs === 0 ? Infinity : sqlite.clockCheckedMs + maxStepMs;
   const rows = new Writer(512);
@@ -150,10 +150,7 @@ function bufferRows(
   return rows;
 }
 
-/**
- * Runs a write inside a savepoint, and rolls back to the savepoint if the write fails and SQLite does not undo it.
- * Throws SqlError.
- */
+/** Runs a write in a savepoint, and rolls back to it if the write fails and SQLite does not undo it. Throws SqlError. */
 function inSavepoint<T>(
   statement: SqlStatement,
   before: ClientCounters,
@@ -250,8 +247,8 @@ function integrityError(connection: SqlConnection): string | undefined {
 }
 
 /**
- * Checks an UPDATE of `sqlite_schema` (design rules, "Schema edits").
- * Runs the statement with `step`. It must be in a savepoint, which the caller rolls back if this throws SqlError.
+ * Runs an UPDATE of `sqlite_schema` with `step`, and checks the resulting schema (design rules, "Schema edits"). The caller must
+ * open a savepoint, and roll it back if this throws SqlError.
  */
 function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) => T): T {
   const { connection } = statement;
@@ -266,7 +263,7 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
     return rows;
   });
   connection.forgetSchema();
-  // With the flag set, SQLite would not report what is wrong with a definition.
+  // While schema edits are allowed, SQLite does not report invalid definitions.
   connection.mayEditSchema = false;
   try {
     const damage = integrityError(connection);

@@ -42,7 +42,7 @@ import { isMaintenance, timeLimitOf } from './time-limit.ts';
 import type { RunAction, StepResult, TransactionAction, WriteSettings } from './write-messages.ts';
 import { beginStatement, setQuerying } from './write-meter.ts';
 
-/** SQLite's default. Only the first transaction on a thread gets the large cache, so that all of them fit in its heap. */
+/** SQLite's default cache size. Only the first transaction on a thread gets the large cache, so that all fit in the thread's heap. */
 const SMALL_CACHE_KIB = 2000;
 
 const CANNOT_RETURN = 'this transaction has moved to a worker thread because of a long statement';
@@ -78,10 +78,10 @@ export class HostedTransaction {
   #query: OpenQuery | undefined = undefined;
   /** The time limit of each statement in the current step; 0 means none. */
   #maxMs = 0;
-  /** A maintenance statement has lifted the time limit. */
+  /** Whether a maintenance statement has removed the time limit. */
   #isUnlimited = false;
   #usesTemporaryObjects = false;
-  /** An error has made it unsafe to continue or to commit. */
+  /** Whether an error has made it unsafe to continue or commit the transaction. */
   #isDoomed = false;
   #computedMs = 0;
 
@@ -112,10 +112,10 @@ export class HostedTransaction {
     const counters = connection === undefined ? NO_COUNTERS : countersOf(connection);
     const isOpen = !this.#isDoomed && connection?.autocommit === false;
     const flags = connection?.flags ?? 0;
-    // Nothing reads the pages again, so SQLite need not restore them.
+    // The pages of a doomed transaction are never read again, so SQLite need not roll them back.
     if (this.#isDoomed && connection !== undefined) connection.file.doomed = true;
     const changed = isOpen ? undefined : sqlite.limited({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
-    // The clock of a canceled step is at infinity.
+    // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
     if (Number.isFinite(ms)) this.#computedMs += ms;
     const nothing = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
@@ -134,7 +134,8 @@ export class HostedTransaction {
       case 'run':
         return this.#run(action, (this.#job = action.job ?? this.#job!), reply);
       case 'more':
-        // Other connections have drawn random numbers since the previous chunk.
+        // A query that uses random() is not repeatable past its first chunk, because other connections share the
+        // generator.
         return this.#fill(reply, (this.#query!.rows.cursor.statement.sqlFlags & STMT_RANDOM) === 0);
       case 'close':
         this.#isDoomed = true;
@@ -195,14 +196,14 @@ export class HostedTransaction {
   }
 
   /**
-   * Decides about a statement that would leave state on this connection, which ends with the transaction. Returns false
-   * if the transaction should return to the client's connection. Throws SqlError if there is no way to run it.
+   * Handles a statement that leaves state on the connection, which closes with this transaction. Returns true if it may run here,
+   * or false if the transaction should return to the client's dedicated connection. Throws SqlError if neither is possible.
    */
   #mayStay({ sqlFlags }: SqlStatement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
     if (mayReturn) return false;
     const name = statementName(sql, offset);
     if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
-      // A pragma has taken effect during compilation.
+      // A pragma may already have taken effect during compilation, so the transaction cannot continue.
       this.#isDoomed = true;
       throw new SqlError(SQLITE_ERROR, `${CANNOT_RETURN}, where this ${name} cannot run. Run it after the COMMIT`);
     }
@@ -235,7 +236,7 @@ export class HostedTransaction {
     if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
   }
 
-  /** Temporary objects that outlive the transaction would be lost, and their names could resolve to other tables. */
+  /** Throws SqlError if temporary objects outlive the transaction. They would be lost, and their names could resolve to other tables. */
   #refuseTemporaryObjects(connection: SqlConnection): void {
     this.#isDoomed = true;
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
@@ -263,7 +264,7 @@ export class HostedTransaction {
     const startMs = clock.monotonicMs();
     clock.wallMs = query.wallMs;
     try {
-      // A failed allocation or page read would roll back the transaction.
+      // Stop only by interrupt, because a failed allocation or page read would roll back the transaction.
       const limits = { maxStepMs: query.maxMs, refusal: 'nothing' } as const;
       reply.hasMore = !sqlite.limited(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
@@ -271,7 +272,7 @@ export class HostedTransaction {
       reply.work = cursor.statement.takeWork();
     }
     query.computedMs += clock.monotonicMs() - startMs;
-    // A replay may run on the main thread, so it verifies only the rows that take well below its time limit.
+    // A replay may run on the main thread, so record only the rows produced within half of that thread's time limit.
     const isFast = query.computedMs < (settings.maxStepMs || Infinity) / 2;
     if (isRepeatable && isFast && isComparable(cursor.statement)) reply.read = query.rows.resultDigest(!reply.hasMore);
   }

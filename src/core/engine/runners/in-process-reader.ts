@@ -14,7 +14,7 @@ import { compile } from '../text/compile.ts';
 import { hasStatement, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { LocalStatementCache, type ReadableReplica } from './local-statement-cache.ts';
 
-/** Slower reads run on the node. */
+/** The time limit for a read in the client's thread. Slower reads run on the node. */
 const MAX_MS = 10;
 /** Must differ from `MAX_MS`, so that `Sqlite.limited` counts CPU time rather than wall time. */
 const MAX_STEP_MS = 2 * MAX_MS;

@@ -5,7 +5,7 @@ import { StatementCache } from '../text/statement-cache.ts';
 
 /** A database that this thread reads in shared memory (`InProcessReplica`). */
 export interface ReadableReplica {
-  /** May run `work` several times. Returns undefined if commits have invalidated every run. */
+  /** Runs `work`, and retries it if a concurrent commit invalidates the read. Returns undefined if all attempts were invalidated. */
   read<T>(work: (connection: SqlConnection) => T): T | undefined;
 }
 

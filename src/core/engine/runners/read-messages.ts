@@ -1,4 +1,4 @@
-/** What a node and its runners send each other. */
+/** The messages between a node's main thread and its read runners (worker threads). */
 
 import type { Dependencies, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
 import type { SharedVersion } from '../../pages/index.ts';
@@ -17,17 +17,17 @@ export interface ReadJob {
   readonly parameters: { readonly bytes: Uint8Array; readonly schema: number } | undefined;
   /** Set for HTTP clients, and undefined for dqlite's protocol. */
   readonly form: JsonForm | undefined;
-  /** The client wants values as they are stored. */
+  /** Whether the client wants values as SQLite stores them, without conversion by declared column type. */
   readonly storedValues: boolean;
   /** The time that SQL sees, for example in `datetime('now')`. */
   readonly wallMs: number;
   /** The settings of the client's connection (`SqlConnection.flags`), if it has one. */
   readonly flags?: number;
-  /** The last chunk must have `dependencies`. */
+  /** Whether the runner records what the query reads, and sends it as `dependencies` with the last chunk. */
   readonly recordsReads?: boolean;
   /** The statement checks an uploaded file. If it does not compile, it fails with SQLITE_NOTADB or SQLITE_CORRUPT. */
   readonly checksFile?: boolean;
-  /** `sql` is a normalized statement, and does not run. The result is one chunk with its `Explanation` as JSON. */
+  /** If set, the runner explains the normalized statement in `sql` instead of running it, and sends the `Explanation` as JSON. */
   readonly explains?: ScanEvidence;
 }
 
@@ -39,13 +39,13 @@ export interface ReadStart extends ReadJob {
 
 /** Slots in the memory that a runner shares with its node, for signals that cannot wait until a statement ends. */
 export const CONTROL = {
-  /** From the node: the number of the job that must stop now. */
+  /** Written by the node: the number of the job that must stop now. */
   stopped: 0,
-  /** From the runner: the number of its current job. */
+  /** Written by the runner: the number of its current job. */
   present: 1,
   /** Written by the runner: the number of times it has read its clock. */
   clockReads: 2,
-  /** From the runner: the number of a job that has no time limit. */
+  /** Written by the runner: the number of a job that has no time limit. */
   unlimited: 3,
   size: 4,
 } as const;
@@ -90,7 +90,7 @@ export type FromReadRunner =
       /** The number of rows so far, including skipped ones. */
       readonly rows: number;
       readonly isLast: boolean;
-      /** How long the chunk took. */
+      /** The CPU time spent on this chunk. */
       readonly computedMs: number;
       /** Running the statement again at the same version returns the same rows in the same order. */
       readonly isRepeatable: boolean;

@@ -42,7 +42,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.post({ kind: 'begin', limits, spill: owner.spill, maxRowBytes, control: this.control });
   }
 
-  /** Produces the next chunk of a result. */
+  /** Asks the runner for the next chunk of a result. */
   run(result: RemoteRead): void {
     assert(this.running === undefined, 'a runner computes for one result at a time');
     this.running = result;
@@ -59,7 +59,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     this.watch(number, maxMs === 0 ? Infinity : maxMs);
   }
 
-  /** Closes the statement of a result, and stops it if it runs. */
+  /** Tells the runner to close a result's statement, and interrupts the statement if it is running. */
   drop(result: RemoteRead): void {
     this.#asked.push(result);
     this.post({ kind: 'drop', job: result.number });
@@ -144,7 +144,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
     this.#dispatch();
   }
 
-  /** `error` is undefined if the runner was stopped. */
+  /** Handles the exit of a runner's thread. `error` is undefined if the node terminated the thread. */
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
     if (this.isClosed) return;
     this.runners.delete(runner);

@@ -31,10 +31,10 @@ export interface LongReads {
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead;
 }
 
-/** What a result needs from `ReadRunners`. */
+/** The members of `ReadRunners` that a `RemoteRead` uses. */
 export interface ResultScheduler<Version = PinnedVersion> {
   readonly clock: Clock;
-  /** The memory of answers that clients have not read. */
+  /** Accounts for the memory of responses that clients have not read yet. */
   readonly unread: UnreadResponses;
   /** Produces the next chunk when a runner is free. */
   wants(result: RemoteRead<Version>): void;
@@ -45,7 +45,7 @@ export class RemoteRead<Version = PinnedVersion> {
   /** Identifies the statement to runners. */
   readonly number: number;
   readonly job: ReadJob;
-  /** Keeps the version readable. Released when no runner is reading it. A moved transaction has its own. */
+  /** Keeps the version readable until no runner needs it. A transaction that has moved to a runner holds its version itself. */
   readonly version: Version;
   readonly #scheduler: ResultScheduler<Version>;
   /** The number of rows and bytes received so far. */
@@ -63,7 +63,7 @@ export class RemoteRead<Version = PinnedVersion> {
   readonly #chunks = new Queue<Uint8Array>();
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
-  /** The next chunk has been requested. */
+  /** Whether the next chunk has been requested. */
   #isWanted = false;
   #isComplete = false;
   #failure: SqlError | undefined = undefined;
@@ -83,12 +83,12 @@ export class RemoteRead<Version = PinnedVersion> {
     return this.#chunks.length === 0 ? this.#failure : undefined;
   }
 
-  /** Whether `fill` has something to write or to throw, or is at the end. */
+  /** Whether `fill` can proceed: a chunk or an error has arrived, or the result has ended. */
   get isFilled(): boolean {
     return this.#chunks.length > 0 || this.#isComplete || this.#isClosed || this.#failure !== undefined;
   }
 
-  /** Calls back when `isFilled`. */
+  /** Calls back, possibly synchronously, once `isFilled` is true. */
   whenFilled(callback: () => void): void {
     if (this.isFilled) return callback();
     this.#waiting = callback;
@@ -115,14 +115,14 @@ export class RemoteRead<Version = PinnedVersion> {
     this.#scheduler.wants(this);
   }
 
-  /** The client wants no more rows. */
+  /** Discards the buffered rows and stops the read. */
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
     this.#chunks.drain();
     this.#unread.set(0);
     this.#scheduler.drop(this);
-    // If the server has ended the result, the client still waits for its error.
+    // Wake a waiting client, which still needs its error if the server closed the result.
     this.#scheduler.clock.defer(() => this.#wake());
   }
 
@@ -149,7 +149,7 @@ export class RemoteRead<Version = PinnedVersion> {
     this.#wake();
   }
 
-  /** Ends the result with an error, which follows a last chunk. */
+  /** Queues a final chunk, if any, and then fails the result with `error`. */
   failedAfter(chunk: Uint8Array | undefined, error: SqlError): void {
     if (!this.#isClosed && chunk !== undefined && chunk.length > 0) {
       this.#unread.set(this.#unread.bytes + chunk.length);

@@ -43,7 +43,7 @@ const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT
 /** Whether an error depends only on the statement and on the database contents. */
 export const isRepeatable = ({ code }: { readonly code: number }): boolean => REPEATABLE.has(code & 0xff);
 
-/** Returns a digest of what a client learns from a result, except the rowid. */
+/** Returns a digest of the client-visible result (error, change count and rows), without the last insert rowid. */
 export function digestOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
   if (error !== undefined) return `${error.code} ${error.message}`;
   return rows === undefined ? `${changes}` : `${changes} ${fingerprint(rows.written())}`;
@@ -69,10 +69,7 @@ export class VerifiableQuery {
     this.cursor = new RowCursor(statement, this.#digest, maxStepMs, storedValues);
   }
 
-  /**
-   * Returns the digest of the rows so far. If the result is complete, a replay must also verify that no further row
-   * exists.
-   */
+  /** Returns the digest of the rows so far. For a complete result, a replay must also verify that no further row exists. */
   resultDigest(isComplete: boolean): ReadDigest {
     const { fingerprint: digest, rows } = this.#digest;
     return { resultDigest: digest.text, maxRows: isComplete ? rows + 1 : rows };
@@ -98,7 +95,7 @@ export class VerifiableQuery {
   }
 }
 
-/** Whether a write has failed for a reason that a replay need not meet, such as a full disk. It has changed no rows. */
+/** Whether a write has failed for a reason that may not recur in a replay, such as a full disk. Such a write changes no rows. */
 export function isUnrepeatable(
   { isReadOnly }: Pick<SqlStatement, 'isReadOnly'>,
   error: Pick<SqlError, 'code'> | undefined,
@@ -107,8 +104,8 @@ export function isUnrepeatable(
 }
 
 /**
- * After an unrepeatable write, brings the transaction into a state that a replay can reach without that write. Returns
- * whether it has done so. The caller must then record the write with `NO_EFFECT`.
+ * After an unrepeatable write, puts the transaction into a state that a replay can reach without that write. Returns true on
+ * success, and the caller must then record the write as `NO_EFFECT`.
  */
 export function settleFailedWrite(statement: SqlStatement, error: SqlError | undefined): boolean {
   const { connection } = statement;
@@ -124,8 +121,8 @@ export function settleFailedWrite(statement: SqlStatement, error: SqlError | und
 }
 
 /**
- * The first write of a transaction opens the journal, which consumes random numbers. A failed write may or may not have
- * done so, and the values of `random()` in the next write must not depend on that. Throws SqlError.
+ * Forces the journal open, which consumes random numbers. A failed write may or may not have opened it, and `random()` in the
+ * next write must not depend on that. Throws SqlError.
  */
 function openJournal(connection: SqlConnection): void {
   const counters = countersOf(connection);
@@ -160,7 +157,7 @@ export function runInTransaction(statement: SqlStatement, from: TransactionState
   return connection.sqlite.at(timeAndSeed, () => runRequest(statement, request, parameters, client, rules));
 }
 
-/** Throws SqlError if the statement is too slow, or if its result differs from the recorded one. */
+/** Runs a recorded statement again. Throws SqlError if it is too slow, or if its result differs from the recorded result. */
 export function replay(connection: SqlConnection, recorded: RecordedStatement, limits: Limits): void {
   const { sqlite } = connection;
   const { job, offset, rowid, maxRows } = recorded;

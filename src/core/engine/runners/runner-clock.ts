@@ -35,7 +35,7 @@ export class RunnerClock {
     this.#control = control;
   }
 
-  /** What SQLite needs from this thread. */
+  /** Returns the clocks, random source and temporary files for this thread's SQLite instance. */
   environment(spill: SpillOptions | undefined): SqliteEnvironment {
     const { random, sameBytes, temporaryFile, sourceOf } = this.#host;
     return {
@@ -60,10 +60,7 @@ export class RunnerClock {
     Atomics.store(this.#control, CONTROL.unlimited, this.#job);
   }
 
-  /**
-   * Returns the CPU time of this thread. Returns Infinity for a job that must stop, so that SQLite finds its time limit
-   * exceeded.
-   */
+  /** Returns the CPU time of this thread, or Infinity if the job must stop, so that SQLite sees its time limit as exceeded. */
   monotonicMs(): number {
     Atomics.add(this.#control, CONTROL.clockReads, 1);
     return Atomics.load(this.#control, CONTROL.stopped) === this.#job ? Infinity : this.#computedMs();

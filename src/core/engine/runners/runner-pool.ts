@@ -1,7 +1,4 @@
-/**
- * The base class of the read and write runner pools. It stops idle threads, and disables the pool if a thread cannot
- * start.
- */
+/** The base class of the read and write runner pools. Stops idle threads, and disables the pool if a thread cannot start. */
 
 import type { Clock, Logger, Timer } from '../../../base/host/types.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
@@ -10,7 +7,7 @@ import { SqlError } from '../../sqlite/index.ts';
 import type { EngineOptions } from '../options.ts';
 import type { SpillOptions } from './read-messages.ts';
 
-/** Stopping an idle thread frees 19 MiB, plus the memory that its statements used. */
+/** Threads stop after this much idle time. Each one frees 19 MiB, plus the memory that its statements used. */
 const IDLE_MS = 60_000;
 
 export class RunnerPool<Runner extends { stop(): void }> {
@@ -53,7 +50,7 @@ export class RunnerPool<Runner extends { stop(): void }> {
     this.#idleTimer = undefined;
   }
 
-  /** Stops using threads, because one could not be started. A client's retry then runs on the main thread. */
+  /** Disables the pool and fails the waiting jobs, because a thread could not start. Retries then run on the main thread. */
   protected giveUp(error: unknown, what: string, waiting: Iterable<{ failed(error: SqlError): void }>): void {
     this.isAvailable = false;
     const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;

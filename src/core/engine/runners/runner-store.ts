@@ -1,4 +1,4 @@
-/** What a write runner needs for every write: a private store, and a connection that may write to it. */
+/** The private page store and the SQLite connection that a write runner creates for each write. */
 
 import type { ThreadHost } from '../../../base/host/types.ts';
 import { attachPool, PageStore } from '../../pages/index.ts';
@@ -25,7 +25,7 @@ export class RunnerStore {
     this.#store.mayShrink = start.mayShrink;
   }
 
-  /** Throws SqlError. */
+  /** Opens a connection that may write to the private store. Throws SqlError. */
   connect(sqlite: Sqlite): SqlConnection {
     const connection = (this.#connection = new SqlConnection(sqlite, this.#store, 'session'));
     connection.selectView('newest');
@@ -34,7 +34,7 @@ export class RunnerStore {
     return connection;
   }
 
-  /** Rolls back an open transaction. Returns the committed changes, if there are any and the node wants them. */
+  /** Closes the connection, which rolls back any open transaction. With `wantsChanges`, returns the committed changes, if any. */
   close(wantsChanges: boolean): WriteResult['changed'] {
     const connection = this.#connection;
     const hasChanged = wantsChanges && connection !== undefined && connection.file.published > 0;

@@ -47,7 +47,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
 
   protected abstract received(reply: Reply): void;
 
-  /** `error` is undefined if `stop` ended the thread. */
+  /** Called when the thread has exited. `error` is undefined if `stop` ended it. */
   protected abstract ended(error: Error | undefined): void;
 
   protected post(request: Request): void {
@@ -69,7 +69,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
     return this.#cause ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
   }
 
-  /** Asks the runner to stop a job, and terminates it if it does not. */
+  /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */
   interrupt(job: number): void {
     Atomics.store(this.control, CONTROL.stopped, job);
     this.watch(job, 0);

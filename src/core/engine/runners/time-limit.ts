@@ -17,10 +17,7 @@ const TIME_HINT = /^\s*(?:\w+\s*)?\/\*\+\s*MAX_EXECUTION_TIME\s*\(\s*(\d+)\s*\)\
 /** The hint must end within this many bytes. */
 const HEAD_BYTES = 200;
 
-/**
- * Returns the time limit of a read; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot
- * exceed it.
- */
+/** Returns a read's time limit; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot exceed it. */
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
   const asked = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
   if (asked === undefined) return maxStatementMs;
@@ -28,14 +25,14 @@ export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
   return Math.min(Math.max(1, Number(asked)), most);
 }
 
-/** Whether the limit is at least the default. A lower one is a deliberate choice, and has no exceptions. */
+/** Whether `maxStatementMs` is at least the default. A lower limit is deliberate, so neither hints nor maintenance may exceed it. */
 export function isAtLeastDefault(maxStatementMs: number): boolean {
   return maxStatementMs === 0 || maxStatementMs >= defaultEngineOptions.maxStatementMs;
 }
 
 /**
- * Whether a statement is maintenance that takes time in proportion to the data. Only owners can run one. It lifts the
- * limit for the rest of its transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
+ * Whether a statement is maintenance, whose run time grows with the data and which only owners can run. It lifts the time limit
+ * for the rest of its transaction, because a table rebuild begins with CREATE TABLE and then copies the rows.
  */
 export function isMaintenance(sql: Uint8Array, offset: number): boolean {
   return /^(?:VACUUM|REINDEX|ANALYZE|CREATE|ALTER|DROP)\b/.test(statementName(sql, offset));

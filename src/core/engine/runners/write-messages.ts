@@ -1,4 +1,4 @@
-/** What a node and the threads for long writes send each other. */
+/** The messages between a node's main thread and its write runners (worker threads). */
 
 import type { SlotClaim, PageLimits, StoredChange, WrittenPages } from '../../pages/index.ts';
 import type { ClientCounters, TimeAndSeed, SqlError, SqliteLimits, StatementWork } from '../../sqlite/index.ts';
@@ -8,16 +8,16 @@ import type { RunnerFailure, ReadJob, ReadStart, SpillOptions } from './read-mes
 
 /** One autocommit write of a client, or a whole transaction in one SQL string. */
 export interface WriteJob extends ReadJob {
-  /** Position of the statement in the text. */
+  /** The byte offset of the statement in the SQL string. */
   readonly offset: number;
-  /** The statement is a BEGIN, and the job runs up to and including the COMMIT. */
+  /** Whether the statement is a BEGIN. The job then runs up to and including the COMMIT. */
   readonly isTransaction: boolean;
   /** The number of parameters that earlier statements consumed. */
   readonly skippedParameters: number;
   /** `ExecutionMode` of the request. */
   readonly mode: 'prepare' | 'exec' | 'script' | 'query';
   readonly counters: ClientCounters;
-  /** What the client may do, for the statements that were not compiled yet (`refusal.ts`). */
+  /** The client's permission level (`LEVEL`), which the runner checks for each statement that it compiles (`refusal.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
   /** The settings of the client's connection (`SqlConnection.flags`). */
@@ -26,7 +26,7 @@ export interface WriteJob extends ReadJob {
 
 /** The version that a write starts from, and its limits. */
 export interface PagesStart extends Pick<ReadStart, 'version'> {
-  /** Lets the runner write to the page file. */
+  /** The claim on free slots that lets the runner write to the page file. */
   readonly claim: SlotClaim | undefined;
   /** Where the runner reports its progress (`write-meter.ts`). */
   readonly meter: Uint32Array;
@@ -38,15 +38,15 @@ export interface PagesStart extends Pick<ReadStart, 'version'> {
 
 export type WriteStart = WriteJob & PagesStart;
 
-/** How a write has ended. */
+/** The outcome of a write on a runner. */
 export interface WriteResult {
   readonly counters: ClientCounters;
-  /** The settings of the client's connection afterwards. */
+  /** The settings of the client's connection after the write. */
   readonly flags: number;
   readonly failure: RunnerFailure | undefined;
-  /** The failure has left the transaction open. */
+  /** Whether the transaction was still open after the failure. */
   readonly isOpen: boolean;
-  /** The transaction needs the client's dedicated connection, and made no changes on the runner. */
+  /** Whether the runner declined the transaction, without changes, because it needs the client's dedicated connection. */
   readonly isRefused: boolean;
   /** Offset in the text after the last statement that has run. */
   readonly tail: number;
@@ -57,9 +57,9 @@ export interface WriteResult {
   /** Undefined if nothing was changed. With a FAIL clause a failed write can still have changes. */
   readonly changed: WrittenPages | StoredChange | undefined;
   readonly computedMs: number;
-  /** The last statement. Undefined if it did not compile. */
+  /** The work counters of the last statement. Undefined if it did not compile. */
   readonly work?: StatementWork | undefined;
-  /** The statements of a transaction before the last one. */
+  /** The work counters of the transaction's earlier statements. */
   readonly script?: ScriptWork;
 }
 
@@ -67,29 +67,29 @@ export interface WriteResult {
 export interface TransactionStatement {
   readonly job: ReadJob;
   readonly mode: WriteJob['mode'];
-  /** Position of the statement in the text. */
+  /** The byte offset of the statement in the SQL string. */
   readonly offset: number;
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
   readonly timeAndSeed: TimeAndSeed;
-  /** The client's counters before the statement. If undefined, those of the previous statement apply. */
+  /** The client's counters before the statement. If undefined, the counters continue from the previous statement. */
   readonly counters: ClientCounters | undefined;
   /** The settings of the client's connection (`SqlConnection.flags`). */
   readonly flags: number;
-  /** See `StatementRules`. */
+  /** See `StatementRules.guardsForeignKeys`. */
   readonly guardsForeignKeys: boolean;
 }
 
 export interface RecordedStatement extends TransactionStatement {
-  /** A digest of what the client has received (`answerOf`). */
+  /** A digest of the result that the client has received (`digestOf`). */
   readonly resultDigest: string;
   /** `last_insert_rowid()` after the statement. Undefined if it failed. */
   readonly rowid: bigint | undefined;
-  /** Set for a query. `resultDigest` covers its rows up to this number. */
+  /** Set for a query: the maximum number of rows that `resultDigest` covers. */
   readonly maxRows?: number | undefined;
 }
 
-/** What a replay must find in the rows of a query. */
+/** The digest that a replay of a query must reproduce from its first `maxRows` rows. */
 export interface ReadDigest {
   readonly resultDigest: string;
   readonly maxRows: number;
@@ -101,12 +101,12 @@ export interface RunAction extends Omit<TransactionStatement, 'job'> {
   readonly job: ReadJob | undefined;
   readonly counters: ClientCounters;
   readonly mayHaveTail: boolean;
-  /** What the client may do (`refusal.ts`). */
+  /** The client's permission level (`LEVEL`), which the runner checks (`refusal.ts`). */
   readonly level: number;
   readonly database: { readonly key: string };
-  /** Why the node rejects writes now. */
+  /** The error for writes, if the node currently rejects them. */
   readonly refusal: RunnerFailure | undefined;
-  /** The transaction can return to the client's dedicated connection, if the statement needs that connection. */
+  /** Whether the transaction can move back to the client's dedicated connection if the statement needs it. */
   readonly mayReturn: boolean;
 }
 
@@ -127,7 +127,7 @@ export interface TransactionStep {
   readonly action: TransactionAction;
 }
 
-/** What the node needs to know about a statement that only the runner has compiled. */
+/** Properties of a compiled statement. The runner reports them because the main thread has not compiled it. */
 export interface StatementTraits {
   readonly sqlFlags: number;
   readonly isReadOnly: boolean;
@@ -136,21 +136,21 @@ export interface StatementTraits {
 }
 
 /**
- * The reply to a step. Without `isOpen`, the runner has closed the transaction. With `isRefused`, the statement has not
+ * The reply to a step. If `isOpen` is false, the runner has closed the transaction. If `isRefused` is true, the statement has not
  * run. `computedMs` is the total of all steps so far.
  */
 export interface StepResult extends WriteResult {
   /** Undefined if no statement was compiled. */
   readonly traits?: StatementTraits | undefined;
-  /** The statement was executed, and is not a query. */
+  /** Whether a statement other than a query was executed. */
   readonly hasRun?: boolean;
-  /** Covers the rows of a query so far. Undefined if a replay cannot verify them. */
+  /** The digest of a query's rows so far. Undefined if a replay cannot verify them. */
   readonly read?: ReadDigest | undefined;
   /** The statement is a failed write that a replay can skip (`settleFailedWrite`). */
   readonly hasNoEffect?: boolean;
   /** Set for `prepare` over HTTP. */
   readonly description?: StatementDescription | undefined;
-  /** `rows` is a chunk, and more follow. */
+  /** Whether more chunks follow the one in `rows`. */
   readonly hasMore?: boolean;
 }
 
@@ -165,7 +165,7 @@ export interface WriteSettings {
   /** Whether VACUUM and schema changes may exceed the time limit. */
   readonly exemptsMaintenance: boolean;
   readonly control: Int32Array;
-  /** The temporary files of all these threads together, and the place of this thread (`SharedBudget`). */
+  /** Shared memory with the size of each write runner's temporary files (`SharedBudget`). `slot` is this thread's index. */
   readonly tempUsed: Int32Array;
   readonly slot: number;
 }
@@ -184,7 +184,7 @@ export type FromWriteRunner = { readonly kind: 'done' } & StepResult;
 
 /** A transaction that stays open on one thread. It occupies that thread only during its steps. */
 export interface Guest {
-  /** The thread has ended, and the transaction with it. */
+  /** Called when the thread has exited, which loses the transaction. */
   lost(error: SqlError): void;
 }
 
@@ -195,10 +195,10 @@ export interface RemoteWrite {
   readonly guest?: Guest;
   /** The time limit, if it is not `maxStatementMs`. */
   readonly maxMs?: number;
-  /** Called when the write begins. */
+  /** Called when a runner takes the write. Returns the message to send to the runner. */
   start(): WriteStart | TransactionStep;
   done(result: StepResult): void;
-  /** The thread has ended. The write has changed nothing. */
+  /** Called when the thread has exited. The write has changed nothing. */
   failed(error: SqlError): void;
 }
 
@@ -210,7 +210,7 @@ export interface LongWrites {
   nextNumber(): number;
   /** Runs a write as soon as a thread is free. */
   start(write: RemoteWrite): void;
-  /** Interrupts a running write, and returns true. A queued write is dropped without a callback. */
+  /** Interrupts a running write and returns true, or drops a queued write without a callback and returns false. */
   stop(write: RemoteWrite): boolean;
   /** Must be called when a thread has closed a transaction. */
   leave(guest: Guest): void;

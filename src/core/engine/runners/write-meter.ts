@@ -7,7 +7,7 @@ import { statementName } from '../text/sql-text.ts';
 export interface WriteReport {
   /** The kind of the current statement, such as `CREATE INDEX`. A transaction has several. */
   readonly statement: string;
-  /** The totals of the statement, or of its transaction so far. */
+  /** The bytes that the statement, or its whole transaction, has read, written and put in temporary files so far. */
   readonly readBytes: number;
   readonly writtenBytes: number;
   readonly temporaryBytes: number;
@@ -15,7 +15,7 @@ export interface WriteReport {
   readonly fraction: number | undefined;
 }
 
-/** The slot after those of `TRAFFIC`: the offset of the current statement in the SQL string. */
+/** The meter slot, after the `TRAFFIC` slots, that holds the offset of the current statement in the SQL string. */
 const OFFSET = TRAFFIC.size;
 /** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
 const QUERYING = OFFSET + 1;
@@ -36,7 +36,7 @@ export function setQuerying(meter: Uint32Array, isOn: boolean): void {
 
 export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, QUERYING) === 1;
 
-/** `usedPages` is the size of the database without its free pages. */
+/** Returns the progress of a write. `usedPages` is the size of the database without its free pages. */
 export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
   const bytes = (slot: number): number => 1024 * Atomics.load(meter, slot);
   const statement = statementName(sql, Atomics.load(meter, OFFSET));

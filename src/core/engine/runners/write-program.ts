@@ -61,11 +61,11 @@ export const main: ThreadMain = (port, host) => {
 class WriteProgram {
   readonly #port: ThreadPort;
   readonly #host: ThreadHost;
-  /** The memory for changed pages, which the next write uses again. */
+  /** Memory for changed pages, reused from one write to the next. */
   readonly #spare: Uint8Array[] = [];
   /** The open interactive transactions, by number. */
   readonly #transactions = new Map<number, HostedTransaction>();
-  /** When the running write must end, in CPU time. */
+  /** The deadline of the running write, in CPU time. */
   #endMs = Infinity;
   readonly #settings: ToWriteRunner & { kind: 'begin' };
   readonly #clock: RunnerClock;
@@ -170,7 +170,8 @@ class WriteProgram {
       this.#endMs = Infinity;
       this.#clock.liftLimit();
     }
-    // A failed VACUUM publishes nothing, and the connection is closed afterwards. A journal would be one more copy.
+    // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection
+    // closes.
     if (kind === 'vacuum' && connection.autocommit) connection.dropJournal();
     const { result, error } = runRequest(
       statement,
@@ -190,7 +191,7 @@ class WriteProgram {
     progress.rows = result;
     progress.work = statement.takeWork();
     if (error !== undefined) throw error;
-    // In autocommit, SQLite has already rejected the commit. In a transaction, stop before the next statement.
+    // In autocommit mode, a timeout has already failed the commit. In a transaction, stop before the next statement.
     if (this.#sqlite.timedOut && !connection.autocommit) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     if (isTransaction && kind === 'pragma' && start.storedValues) {
       progress.wantsForeignKeysOff = wantsForeignKeysOff(sql, offset, tail, progress.wantsForeignKeysOff);

@@ -20,7 +20,7 @@ const PROGRAM = {
   isBackground: true,
   hasSmallHeap: true,
 };
-/** A write that has spilled and taken this long is *large*: starting a new thread costs little in comparison. */
+/** A write that has spilled to disk and run this long counts as large. Its thread is then stopped to free memory. */
 const LARGE_MS = 1000;
 
 /** The node's handle to a worker thread that runs long writes, one at a time. */
@@ -71,9 +71,9 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   }
 }
 
-/** Together, these threads may use as much memory as SQL on the main thread. */
+/** The maximum number of busy write runners. Together they may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
-/** Threads with idle transactions count only toward this limit. Beyond it, they run other writes too. */
+/** The maximum number of threads, including those with idle transactions. At this limit, those also run other writes. */
 const MAX_THREADS_WITH_GUESTS = 8;
 /** The size of `tempUsed`. */
 const THREAD_SLOTS = 16;
@@ -133,7 +133,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   }
 
   threadFree(thread: WriteRunner, isLarge: boolean): void {
-    // Its memory is needed to replicate the write.
+    // Stop the thread after a large write, because replication needs the memory.
     if (isLarge && isIdle(thread) && this.#waiting.length === 0) {
       this.runners.delete(thread);
       thread.stop();
@@ -144,7 +144,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
 
   threadEnded(thread: WriteRunner, error: Error | undefined): void {
     this.runners.delete(thread);
-    // The thread reports the loss to its transactions.
+    // Drop the queued steps of the thread's transactions. `WriteRunner.ended` notifies those transactions.
     this.#takeWaiting(({ guest }) => guest !== undefined && thread.guests.has(guest));
     if (this.isClosed) return this.#settleClose();
     if (!thread.hasReplied && error !== undefined) this.#giveUp(error);
@@ -180,7 +180,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
     return taken;
   }
 
-  /** Transactions that are open on another thread continue. */
+  /** Disables the pool and fails the waiting writes, except steps of transactions that are already open on a thread. */
   #giveUp(error: unknown): void {
     this.giveUp(
       error,
@@ -189,7 +189,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
     );
   }
 
-  /** A thread with open transactions is the last choice, because their next statements would have to wait. */
+  /** Returns a free thread, or starts one. Threads with open transactions are the last choice, because their next steps would wait. */
   #freeThread(): WriteRunner | undefined {
     const free = [...this.runners].filter(({ running }) => running === undefined);
     const [emptiest] = free.sort((one, other) => one.guests.size - other.guests.size);

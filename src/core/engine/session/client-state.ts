@@ -40,7 +40,7 @@ const CACHED_STATEMENTS = 64;
 /** Integrity checks cannot be cached, because they start during compilation (`SqlConnection.prepare`). */
 const CACHEABLE_FLAGS = (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES | HARMLESS_FLAGS) & ~STMT_CHECK;
 
-/** Replaced when a transaction ends. */
+/** The state of the client's open transaction. A fresh object replaces it when the transaction ends. */
 class TransactionState {
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
@@ -48,11 +48,11 @@ class TransactionState {
   wantsForeignKeysOff = false;
   /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
-  /** The default base of shipped pages: the index that READINDEX returned in the open transaction. */
+  /** The log index on which shipped pages are based by default: the index that READINDEX returned in this transaction. */
   assumedBase: number | undefined = undefined;
   /**
-   * The shipped pages change the schema. SQLite must discard its parsed schema, because some statements, such as ALTER
-   * TABLE, do not check whether it is current.
+   * Whether SQLite must discard its parsed schema when the transaction ends, as after shipped pages that change the schema. Some
+   * statements, such as ALTER TABLE, do not check whether the schema is current.
    */
   hasNewSchema = false;
   /** Why shipped pages were rejected. The client may already have sent COMMIT. */
@@ -76,16 +76,13 @@ export class ClientState implements ClientCounters {
   #cache = newCache();
   /** The open transaction may have changed the schema. */
   #schemaChanged = false;
-  /** The connection has state that a new one would lack. */
+  /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
   #isSticky = false;
   /** Some connection state cannot move to another thread: temporary objects, or settings outside `SqlConnection.flags`. */
   #isBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
-  /**
-   * `lastInsertId` and `changes` are sent in every RESULT, even after statements that do not set them (wire spec
-   * section 5.10).
-   */
+  /** Sent in every RESULT, as is `changes`, even after statements that do not set them (wire spec section 5.10). */
   lastInsertId = 0n;
   changes = 0;
   /** Rows changed by all statements of the client. */
@@ -95,21 +92,21 @@ export class ClientState implements ClientCounters {
   #proposedBeforeRequest = 0;
   /** Set from a transaction's first response under the write lock until the client gives up the lock. */
   #lockConfirmation: LockConfirmation | undefined = undefined;
-  /** Started while the latest request waited for the lock. */
+  /** The leadership confirmation that was started while the latest request waited for the lock. */
   #queuedConfirmation: LockConfirmation | undefined = undefined;
   #earlyResponses: EarlyResponses | undefined = undefined;
   transaction: TransactionState = new TransactionState();
   /** The open optimistic transaction, until it takes the lock. */
   optimistic: OptimisticTransaction | undefined = undefined;
-  /** The statements of the open transaction, once it has some that a replay would need. */
+  /** The recorded statements of the open transaction, for a replay on a runner. Created with the first such statement. */
   record: TransactionRecord | undefined = undefined;
   /** Set while the open transaction is on a runner. */
   long: LongTransaction | undefined = undefined;
-  /** What the client may do with the database (LEVEL). */
+  /** The client's permission level on the database (`LEVEL`). */
   level: number;
   /** How long a write waits for the lock; undefined means the engine's default. */
   lockTimeoutMs: number | undefined = undefined;
-  /** An idle transaction is rolled back only when another writer wants the lock. */
+  /** If true, an idle transaction is rolled back only when another writer wants the lock. */
   keepsIdleLock = false;
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
@@ -167,7 +164,7 @@ export class ClientState implements ClientCounters {
     this.#queuedConfirmation.startInQueue();
   }
 
-  /** Defined while the transaction holds the lock on a version that is not committed. */
+  /** Decides which responses may be sent early. Defined only while the transaction holds the lock on an uncommitted version. */
   get earlyResponses(): EarlyResponses | undefined {
     const { newest, committed } = this.database.store;
     return newest !== committed && this.#isLocked ? (this.#earlyResponses ??= new EarlyResponses(this)) : undefined;
@@ -215,7 +212,7 @@ export class ClientState implements ClientCounters {
     return this.#isSticky;
   }
 
-  /** Whether the client's autocommit statements can only run on its own connection. */
+  /** Whether the client's statements can run only on its dedicated connection, and never on a runner. */
   get isBound(): boolean {
     return this.#isBound;
   }
@@ -249,10 +246,7 @@ export class ClientState implements ClientCounters {
     return this.#connection;
   }
 
-  /**
-   * Compiles the statement at `offset`, or takes it from the cache. Returns undefined if no statement follows. Throws
-   * SqlError.
-   */
+  /** Compiles the statement at `offset`, or takes it from the cache. Returns undefined if none remains. Throws SqlError. */
   compile(text: SqlSource, offset: number): CompiledSql | undefined {
     const { key } = text;
     const connection = this.connection();
@@ -267,8 +261,8 @@ export class ClientState implements ClientCounters {
       if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isBound = true;
     }
     const compiled = { statement, tail, cookie };
-    // Do not cache a statement with any other flag (STMT_*): it acts while SQLite compiles it, or means something else
-    // the next time.
+    // Do not cache a statement with any other STMT_* flag: it takes effect during compilation, or may compile
+    // differently next time.
     if (cacheable && (statement.sqlFlags & ~CACHEABLE_FLAGS) === 0) this.#cache.set(key, compiled);
     return compiled;
   }
@@ -350,9 +344,7 @@ export class ClientState implements ClientCounters {
     this.#earlyResponses = undefined;
   }
 
-  /**
-   * Ends the transaction and keeps the connection. Returns false if the connection is lost, or still in a transaction.
-   */
+  /** Rolls back the transaction and keeps the connection. Returns false if the connection is lost or still in a transaction. */
   rollBack(cause: string): boolean {
     const connection = this.#connection!;
     this.engine.guard(() => connection.rollBack());

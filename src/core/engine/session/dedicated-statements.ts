@@ -39,8 +39,8 @@ export class DedicatedStatements implements LockedWork {
   readonly #request: ExecutionRequest;
   readonly #response: PendingResponse;
   /**
-   * Restarts the request from the current statement. Used when the connection was closed, or when the statement may
-   * need a table that is not committed yet.
+   * Restarts the request from the current statement. Used when the connection was closed, or when the statement may need a table
+   * that is not committed yet.
    */
   readonly #restart: () => void;
   readonly #position: SqlPosition;
@@ -98,10 +98,7 @@ export class DedicatedStatements implements LockedWork {
     }
   }
 
-  /**
-   * Stops a write that is waiting for the lock or running on another thread. The caller must then complete or fail the
-   * request.
-   */
+  /** Stops a write that waits for the lock or runs on another thread. The caller must then complete or fail the request. */
   stop(): void {
     this.#moved.cancel();
     this.#lock.stop();
@@ -325,7 +322,7 @@ export class DedicatedStatements implements LockedWork {
 
   // --- Statements that SQLite does not run ----------------------------------------------------------------------
 
-  /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect with the COMMIT. */
+  /** Handles `PRAGMA delete_database` (wire spec section 5.12), which takes effect at COMMIT. */
   #deleteDatabase(connection: SqlConnection, tail: number): NextAction {
     const refusal = deletionRefusal(this.#client, connection.isWriting);
     if (refusal !== undefined) throw refusal;
@@ -356,7 +353,10 @@ export class DedicatedStatements implements LockedWork {
   }
 }
 
-/** A retry cannot succeed on a frozen database, so the error names the freeze. */
+/**
+ * Returns the error for a statement in an aborted transaction. On a frozen database it reports the freeze, since a retry cannot
+ * succeed.
+ */
 function abortedError({ database: { key }, engine: { permissions } }: ClientState, cause: string): SqlError {
   return permissions.isFrozen(key) ? permissions.denial(key, 'write') : transactionAborted(cause);
 }

@@ -1,6 +1,6 @@
 /**
- * Lets a lock holder's response leave before the previous holders are committed, if a committed version has the same
- * response (design rules, "Early responses"). Every statement still runs on the newest version. This file only decides
+ * Sends a lock holder's response before the previous holders' writes are committed, if the statement has the same result on the
+ * committed version (design rules, "Early responses"). Every statement still runs on the newest version. This file only decides
  * whether its response waits.
  */
 
@@ -14,13 +14,13 @@ import { countersOf } from '../rows/run-statement.ts';
 
 /** A statement with any other flag can depend on page 1 or on the connection, or can take a long time. */
 const PLAIN_FLAGS = STMT_RANDOM | STMT_KEY_ACTION;
-/** Limits the writes that the row test repeats, and the size of each one. */
+/** Limits on the number and size of the writes that are repeated on the shadow connection to compare results. */
 const MAX_WRITES = 16;
 const MAX_WRITE_BYTES = 64 * 1024;
-/** A larger gap would reveal a rowid that an uncommitted transaction has chosen itself. */
+/** The maximum gap between the real and the shadow rowid. A larger gap would reveal an explicit rowid from an uncommitted transaction. */
 const MAX_SKIPPED_ROWIDS = 256;
 
-/** The lock holder. */
+/** The client that holds the write lock. */
 interface Client extends ShadowClient {
   readonly engine: ShadowClient['engine'] & { guard(work: () => void): void };
   readonly database: ReplicatedDatabase;
@@ -28,17 +28,17 @@ interface Client extends ShadowClient {
   readonly transaction: { readonly mayHaveWritten: boolean; readonly writes: number };
 }
 
-/** Lasts as long as one transaction holds the lock. */
+/** Decides which responses of a transaction may be sent early. One instance exists for as long as it holds the lock. */
 export class EarlyResponses {
   readonly #client: Client;
   /** The client's counters before the first of `#writes`. */
   readonly #before: ClientCounters;
-  /** The transaction wrote before it got the lock, so `#writes` is incomplete. */
+  /** Whether the transaction wrote before it got the lock. If so, `#writes` is incomplete. */
   readonly #hadWritten: boolean;
   readonly #writes: ExecutionRequest[] = [];
   /** How many of `#writes` the shadow transaction has run. Undefined until it begins. */
   #repeated: number | undefined = undefined;
-  /** A new row has another rowid in the shadow transaction, so the two transactions have different rows. */
+  /** Whether an inserted row got a different rowid in the shadow transaction, so that the two transactions' rows differ. */
   #hasDiverged = false;
 
   /** Must be created before the first statement that may be answered early. */
@@ -72,10 +72,12 @@ export class EarlyResponses {
     const other = this.#repeatNext();
     if (other === undefined || other.changes !== client.changes || !sameRows(rows, other.rows)) return false;
     if (other.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
-    // SQLite has skipped rowids that are unused in the committed version too, as a sequence would.
+    // The rowids differ. That is acceptable if SQLite only skipped rowids that are also unused in the committed
+    // version, as a sequence may.
     this.#hasDiverged = true;
     const skipped = client.lastInsertId - other.lastInsertId;
-    // Only then has SQLite chosen the rowid for certain. Among several rows, a conflict could decide which is the last.
+    // Only for a single-row INSERT has SQLite certainly chosen the rowid. With several rows, a conflict could decide
+    // which is last.
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
   }
 
@@ -89,7 +91,7 @@ export class EarlyResponses {
     this.#writes.push(executionRequest({ sql: sql.slice(), key, strictNames }, mode, parameters?.copy(), request));
   }
 
-  /** Makes the shadow transaction run the first `count` writes. Returns false if it cannot follow the client. */
+  /** Runs the first `count` writes in the shadow transaction. Returns false if it cannot reproduce the client's transaction. */
   #catchUp(count: number): boolean {
     const client = this.#client;
     // The shadow connection has neither the client's settings nor its temporary triggers.

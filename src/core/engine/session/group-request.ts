@@ -58,12 +58,12 @@ export class GroupWrite extends GroupRequest {
   /** Runs the statement in the open group, or begins one. Returns false if it must run alone. Throws SqlError. */
   join(): boolean {
     const { engine, level } = this.client;
-    // A statement without permission runs alone, where it is rejected with the reason.
+    // A statement that will be rejected runs alone, because that path reports the reason.
     if (level < LEVEL.write || engine.writeRefusal() !== undefined || this.#isLong) return false;
     return this.joinGroup();
   }
 
-  /** Whether the statement took long the last time, so that it need not be tried here. */
+  /** Whether the statement is known to be slow, so that it should skip the group and start on a runner. */
   get #isLong(): boolean {
     const { database, engine } = this.client;
     const { writeRunners, options } = engine;

@@ -12,7 +12,7 @@ export interface LockedWrite {
   /** Undefined if another thread compiles the write, or it is recompiled later. */
   readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
-  /** The transaction is optimistic and must first be converted to a locked one. */
+  /** Whether the transaction is optimistic and must first be converted to one that holds the lock. */
   readonly isTakeover?: boolean;
 }
 
@@ -35,7 +35,7 @@ export class LockWait implements LockWaiter {
   #waiting: LockedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
   #clientDeadlineMs = 0;
-  /** The time and the lock's `grants` when the write joined the queue. */
+  /** The monotonic time and the lock's grant count when the write joined the queue. */
   #sinceMs = 0;
   #grants = 0;
   #timer: { cancel(): void } | undefined = undefined;
@@ -48,11 +48,11 @@ export class LockWait implements LockWaiter {
     this.#work = work;
   }
 
-  /** Returns whether the client has the lock now. If not, `LockedWork` is called once it does. */
+  /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockedWork.lockGranted`. */
   take(write: LockedWrite): boolean {
     const { database, engine, isLeaving, lockTimeoutMs } = this.#client;
     database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
-    // A group may have begun between two statements of a script, when other clients had their turn.
+    // A write group may have opened while a script yielded to other clients between two statements.
     database.closeGroup();
     if (database.lock.request(this)) return true;
     this.#waiting = write;

@@ -26,8 +26,8 @@ import { hasEffect, type TransactionRecord } from './transaction-record.ts';
 const REPLAY_BATCH = 500;
 
 /**
- * Receives the runner's reply. An error means that the transaction has been aborted. `return` means that the statement
- * has not run, and that the transaction must return to the client's connection.
+ * Receives the runner's reply. An SqlError means that the transaction was aborted. `return` means that the statement has not run,
+ * and that the transaction must move back to the client's connection.
  */
 export type StepCallback = (reply: StepResult | SqlError | 'return') => void;
 
@@ -45,19 +45,19 @@ export class LongTransaction implements Guest {
   readonly #number: number;
   readonly #steps = new Queue<RunnerStep>();
   #current: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
-  /** All earlier versions are committed, so the runner may read them. */
+  /** Whether all earlier versions are committed, so that the runner may read them. */
   #mayStart = false;
   /** A runner has the transaction open, or is about to open it. */
   #isHosted = false;
-  /** The request whose text the runner has. */
+  /** The last request sent to the runner, which still has its SQL. */
   #job: ReadJob | undefined = undefined;
   #computedMs = 0;
-  /** A statement has taken longer than the main thread allows. */
+  /** Whether a statement has run longer than the main thread's time limit. */
   #hasSlowStatement = false;
   /** Why the transaction was lost. */
   #error: SqlError | undefined = undefined;
   #isClosed = false;
-  /** The replay on the runner has returned a different result. */
+  /** Whether the replay on the runner has returned a different result than the original run. */
   hasDiverged = false;
 
   constructor(client: RunnerClient & { readonly holder: LockOwner }, record: TransactionRecord) {
@@ -73,7 +73,7 @@ export class LongTransaction implements Guest {
     }
   }
 
-  /** Starts the replay when everything before the transaction is committed, because that cannot be undone. */
+  /** Starts the replay once all earlier versions are committed, so that no undo can remove pages that the runner reads. */
   begin(): void {
     const { database, engine } = this.#client;
     database.whenAllCommitted(error => {
@@ -92,7 +92,7 @@ export class LongTransaction implements Guest {
     return this.#job && this.pages.report(this.#job.sql);
   }
 
-  /** Calls back once and asynchronously, unless the step is canceled. */
+  /** Queues a step for the runner. Calls back once and asynchronously, unless the step is canceled. */
   send(action: RunAction | { readonly kind: 'more' }, callback: StepCallback): RunnerStep {
     const step = { action, callback };
     if (this.#isClosed) this.#failLater(step);
@@ -106,14 +106,14 @@ export class LongTransaction implements Guest {
     return this.#current?.step === step && this.pages.isQuerying;
   }
 
-  /** Stops a step. That aborts the transaction, unless the step turns out to have had no effect. */
+  /** Cancels a step. This aborts the transaction, unless the step turns out to have had no effect. */
   cancel(step: RunnerStep): void {
     step.callback = undefined;
     this.#steps.remove(step);
     if (this.#current?.step === step) this.#stopCurrent();
   }
 
-  /** Must be called when the transaction has ended on the node, or has returned to it. */
+  /** Closes the runner's transaction. Must be called when the transaction has ended, or has moved back to the main thread. */
   close(cause = 'it has ended'): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
@@ -134,7 +134,7 @@ export class LongTransaction implements Guest {
     this.#abort(error);
   }
 
-  /** Lets the waiting statement run on the main thread, if the transaction can return there. That closes this object. */
+  /** Moves the transaction back to the main thread to run the waiting statement, if possible. The callback closes this object. */
   #tryReturn(step: RunnerStep | undefined = this.#steps.peekLast()): void {
     if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
   }
@@ -158,7 +158,7 @@ export class LongTransaction implements Guest {
 
   #stopCurrent(): void {
     if (this.#runners.stop(this.#current!.write)) return;
-    // No runner has seen the step.
+    // The step was still queued, so no reply will arrive.
     this.#current = undefined;
     this.#sendNext();
   }
@@ -178,7 +178,7 @@ export class LongTransaction implements Guest {
     const write: RemoteWrite = {
       number: this.#runners.nextNumber(),
       guest: this,
-      // A move must not lower the limit.
+      // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
       start: () => ({ transaction: this.#number, action: this.#start(step.action) }),
       done: result => this.#done(step, result),
@@ -216,11 +216,12 @@ export class LongTransaction implements Guest {
     this.#current = undefined;
     if (this.#isClosed) return this.#sendNext();
     if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
-    // The main thread has a larger heap, and the statistics that the statements were first planned with.
+    // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first
+    // planned with.
     if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryReturn(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
     if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
-    // A reply that ends the transaction has closed it by now.
+    // If the reply ended the transaction normally, this object is already closed and `#abort` does nothing.
     if (!isOpen || (hasChanged && !isAnswered)) {
       this.#abort(
         kind === 'run' || failure === undefined ? statementCanceled() : new SqlError(failure.code, failure.message),

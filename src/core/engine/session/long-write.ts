@@ -26,10 +26,7 @@ export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed
   readonly version: number;
 }
 
-/**
- * Whether an autocommit write can run on another thread. Temporary tables and some settings are on the client's
- * connection only.
- */
+/** Whether an autocommit write can move to a runner. Temporary tables and some settings exist only on the client's connection. */
 export function mayMove(
   { engine: { writeRunners }, isBound }: Pick<ClientState, 'engine' | 'isBound'>,
   { isReadOnly }: SqlStatement,
@@ -63,7 +60,7 @@ export function isKnownToBeSlow(
   return FULL_SCAN_STATEMENTS.has(name) && (name !== 'CREATE INDEX' || (sqlFlags & STMT_DEFINES) !== 0);
 }
 
-/** Returns what a thread needs to run the write, or transaction, at `offset`. */
+/** Builds the runner job for the write or transaction at `offset`. */
 export function writeJobOf(
   client: ClientState,
   request: ExecutionRequest,
@@ -107,7 +104,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
   /** Starts the write once all earlier writes are committed. This object must hold the write lock. */
   begin(): void {
     const { database, engine } = this.#client;
-    // The thread reads pages for a long time, so they must not be undone.
+    // Wait for the commit, because the runner reads these versions for a long time and an undo must not remove them.
     database.whenAllCommitted(error => {
       if (this.#isOver) return;
       if (error === undefined && database.lock.owner === this) engine.writeRunners!.start(this);
@@ -125,7 +122,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     return this.#pages.report(this.#job.sql);
   }
 
-  /** Ends the write, and does not call `ended`. It has changed nothing. */
+  /** Cancels the write without calling `ended`. The database stays unchanged. */
   cancel(): void {
     if (this.#isOver) return;
     this.#isOver = true;
@@ -134,7 +131,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     database.lock.release(this);
   }
 
-  /** Ends the write with an error. It has changed nothing. */
+  /** Cancels the write and passes `error` to `ended`. The database stays unchanged. */
   abort(error: SqlError): void {
     if (this.#isOver) return;
     this.cancel();
@@ -167,7 +164,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
       error = new SqlError(failure.code, failure.message, failure.offset);
       error.keptRows = version > 0;
     }
-    // SQLite counts in the same way when a commit fails.
+    // If the pages were rejected, reset the change counters, as SQLite does when a commit fails.
     const { totalChanges } = this.#job.counters;
     const { counters } = result;
     const after = refusal === undefined ? counters : { ...counters, changes: 0, totalChanges };

@@ -35,7 +35,7 @@ export class MovedTransaction {
   readonly #position: SqlPosition;
   /** Resumes the request at the current statement. */
   readonly #resume: () => void;
-  /** Stops what the request is waiting for. */
+  /** Cancels the operation that the request is waiting for. */
   #cancel: (() => void) | undefined = undefined;
   /** The step that the request is waiting for. */
   #step: RunnerStep | undefined = undefined;
@@ -73,7 +73,7 @@ export class MovedTransaction {
     long.begin();
   }
 
-  /** Replaces the transaction on the client's connection by an empty one. Throws SqlError. */
+  /** Replaces the transaction on the client's connection with an empty transaction. Throws SqlError. */
   #restart(connection: SqlConnection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
     try {
       connection.sqlite.limited({ maxStepMs: 0 }, () => {
@@ -92,7 +92,8 @@ export class MovedTransaction {
   run(kind: StatementKind): void {
     const { long, record } = this.#client;
     if (!long!.mayReturn) record!.drop();
-    // Without its record, the transaction could never return. So far the main thread was fast enough for it.
+    // Move back before the record overflows, because it is needed to move back and no statement has been too slow for
+    // the main thread.
     const isEnding = kind === 'commit' || kind === 'rollback';
     if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#return(long!, kind);
     else this.#send(long!, kind);
@@ -157,7 +158,7 @@ export class MovedTransaction {
     });
   }
 
-  /** The caller must end the request or fail it. */
+  /** Cancels the pending step. The caller must then end or fail the request. */
   cancel(): void {
     const cancel = this.#cancel;
     this.#stopWaiting();
@@ -224,7 +225,8 @@ export class MovedTransaction {
     const { traits, tail, counters, changed, isOpen, hasRun } = result;
     let error = result.failure && errorOf(result.failure);
     if (traits !== undefined && (traits.sqlFlags & STMT_SETTING) !== 0) {
-      // Compiling a setting applies it, and marks the connection as one that must be kept.
+      // Compile the PRAGMA on the client's connection too. That applies the setting and keeps the connection from being
+      // closed.
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
     const record = client.record!;
@@ -253,7 +255,8 @@ export class MovedTransaction {
           client.transaction.wantsForeignKeysOff,
         );
       }
-      // The runner cannot undo this statement alone any more.
+      // If the rows exceed the memory limit, roll back the whole transaction: the runner can no longer undo just this
+      // statement.
       const refusal = isOpen ? admissionRefusal(client, result.rows) : undefined;
       error = refusal ?? error;
       if (refusal !== undefined) connection.rollBack();
@@ -293,7 +296,7 @@ export class MovedTransaction {
     return read;
   }
 
-  // --- The way back ---------------------------------------------------------------------------------------------
+  // --- Moving back to the main thread ---------------------------------------------------------------------------
 
   /** Replays the transaction on the client's connection, and then runs the current statement there. */
   #return(long: LongTransaction, kind: StatementKind): void {
@@ -305,7 +308,8 @@ export class MovedTransaction {
     client.long = undefined;
     long.close();
     record!.drop();
-    // Plan with the statistics that produced the recorded results. Old ones are reloaded after the transaction.
+    // Replay with the ANALYZE statistics that produced the recorded results. Outdated statistics are reloaded after the
+    // transaction.
     client.transaction.hasNewSchema ||= long.hasDiverged;
     this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {

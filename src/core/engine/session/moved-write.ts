@@ -1,7 +1,4 @@
-/**
- * Restarts a slow write on a runner (`long-write.ts`). If the same SQL string began its transaction, the whole
- * transaction restarts.
- */
+/** Restarts a slow write on a runner (`long-write.ts`), with its whole transaction if that began in the same SQL string. */
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
@@ -32,7 +29,7 @@ export class MovedWrite {
   /** The open transaction, if this request began it. */
   #transaction: ScriptTransaction | undefined = undefined;
   #interactive: MovedTransaction | undefined = undefined;
-  /** The request's transaction turned out to need the dedicated connection. It already holds the write lock. */
+  /** Whether the transaction must run on the dedicated connection after all. The client already holds the write lock. */
   staysLocal = false;
 
   constructor(
@@ -85,7 +82,7 @@ export class MovedWrite {
     this.#transaction = isBegun ? new ScriptTransaction(this.#client, sql, offset, usedParameters) : undefined;
   }
 
-  /** Restarts the current write on a runner. It must have changed nothing here. Throws SqlError. */
+  /** Restarts the current write on a runner. The write must have changed nothing on the main thread. Throws SqlError. */
   begin(kind: StatementKind): void {
     const client = this.#client;
     const position = this.#position;
@@ -108,7 +105,7 @@ export class MovedWrite {
     const long = new LongWrite(client, job, outcome => this.#ended(outcome, isTransaction));
     this.#long = long;
     client.passLock(long);
-    // First end the statement here: the write may fail before `begin` returns.
+    // End the statement on this thread first, because the write may fail before `begin` returns.
     ended();
     long.begin();
   }
@@ -152,7 +149,8 @@ export class MovedWrite {
     if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
     if (error === undefined) return this.#succeeded(outcome);
-    // The transaction was rolled back on the client's connection before it moved. An undo may have closed that since.
+    // The transaction was rolled back before it moved, and the connection may be closed by now. Still require a
+    // ROLLBACK.
     if (outcome.isOpen) client.refuseUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
@@ -180,7 +178,7 @@ export class MovedWrite {
 class ScriptTransaction {
   readonly #client: ClientState;
   readonly #sql: Uint8Array;
-  /** Position of its BEGIN in the text. */
+  /** The byte offset of the BEGIN in the SQL string. */
   readonly offset: number;
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;

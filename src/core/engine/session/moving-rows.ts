@@ -51,13 +51,12 @@ export class DedicatedRows {
     this.#engine.pause.whenOver(callback);
   }
 
-  /** Returns whether the statement is still open on this thread. */
+  /** Returns true, because the statement is still open on the main thread and the caller must reset it. */
   close(): boolean {
     return true;
   }
 }
 
-/** Throws SqlError. */
 function rejectIfClosed({ closed }: SqlConnection): void {
   if (closed) throw new SqlError(SQLITE_ERROR, 'the result is no longer available: its connection was closed');
 }
@@ -88,10 +87,7 @@ export class RemoteRows {
     return this.remote?.failure?.code === SQLITE_INTERRUPT;
   }
 
-  /**
-   * Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or
-   * InstanceBroken.
-   */
+  /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError or InstanceBroken. */
   fill(writer: Writer): boolean {
     this.#hadRows = this.remote!.isFilled;
     return this.remote!.fill(writer);
@@ -109,7 +105,7 @@ export class RemoteRows {
     else this.whenFilled(callback);
   }
 
-  /** Returns whether the statement is still open on this thread. */
+  /** Stops the read on the runner, if any. Returns whether the statement is still open on the main thread. */
   close(): boolean {
     this.remote?.close();
     return this.remote === undefined;
@@ -119,7 +115,7 @@ export class RemoteRows {
 export class MovingRows extends RemoteRows {
   readonly #cursor: RowCursor;
   readonly #move: ReadMove;
-  /** Resets the statement. */
+  /** Resets the statement on the main thread once the read has moved to a runner. */
   readonly #statementEnded: DoneCallback;
 
   constructor(engine: StreamEngine, cursor: RowCursor, move: ReadMove, statementEnded: DoneCallback) {

@@ -50,14 +50,12 @@ export class OptimisticStatements {
     return this.#commitInGroup(transaction, tail) ? 'stop' : 'needs lock';
   }
 
-  /** Must be called if the current statement could not be compiled. */
+  /** Records a compilation error of the current statement, which a replay must reproduce. */
   rejected(kind: StatementKind, error: SqlError): void {
     this.#running.client.optimistic?.refused(this.#part(kind), error);
   }
 
-  /**
-   * Converts the transaction to a locked one. The request then resumes at its current statement. Throws SqlError.
-   */
+  /** Converts the transaction to one that holds the lock. The request then resumes at its current statement. Throws SqlError. */
   takeOver(kind: StatementKind): NextAction {
     const { client, response } = this.#running;
     const { optimistic } = client;
@@ -86,7 +84,8 @@ export class OptimisticStatements {
     }
     response.newRowids = optimistic.newRowids;
     client.record = new TransactionRecord(client, true);
-    // A transaction rarely continues after its COMMIT has failed.
+    // Drop the record at COMMIT. It would be needed only if the COMMIT failed and the transaction continued, which is
+    // rare.
     if (kind === 'commit') client.record.drop();
     else optimistic.copyTo(client.record);
     client.endOptimistic();
@@ -167,7 +166,7 @@ class OptimisticCommit extends GroupRequest {
     this.#transaction = transaction;
   }
 
-  /** Runs the record in the open group, or begins one. Returns false if the transaction needs the lock for itself. */
+  /** Replays the transaction in the open group, or begins a group. Returns false if it needs the write lock for itself. */
   join(): boolean {
     return this.#transaction.mayJoin && commitRefusal(this.client) === undefined && this.joinGroup();
   }

@@ -41,7 +41,7 @@ interface Compiler {
   finish(key: string, compiled: CompiledSql): void;
 }
 
-/** The client as its transaction sees it. */
+/** The members of `ClientState` that an optimistic transaction uses. */
 interface Client extends ClientCounters, Compiler {
   readonly engine: SessionEngine;
   readonly database: { readonly store: PageStore };
@@ -53,7 +53,7 @@ interface Client extends ClientCounters, Compiler {
 /** One statement of a request. */
 export interface RequestStatement {
   readonly request: ExecutionRequest;
-  /** Its position in the text. */
+  /** The byte offset of the statement in the SQL string. */
   readonly offset: number;
   /** The number of parameters that earlier statements consumed. */
   readonly usedParameters: number;
@@ -61,7 +61,7 @@ export interface RequestStatement {
 }
 
 interface Recorded {
-  /** Holds a copy of the request, which outlives the message. */
+  /** The statement, with a copy of its request that outlives the received message. */
   readonly part: RequestStatement;
   /** The time and the random numbers that the statement saw. */
   readonly timeAndSeed: TimeAndSeed;
@@ -96,7 +96,7 @@ export class OptimisticTransaction {
   readonly #recorded: Recorded[] = [];
   /** For each request that was answered with RESULT, the length of the record at that point. */
   readonly #results: number[] = [];
-  /** How many of those results have a rowid that the application may have seen. */
+  /** The number of leading `#results` whose rowid the application may have seen. */
   #seenResults = Infinity;
   /** The memory for the record and the private pages. */
   #bytes = 0;
@@ -106,7 +106,7 @@ export class OptimisticTransaction {
   #lastCopy: ExecutionRequest | undefined = undefined;
   /** The total run time of the statements. */
   #computedMs = 0;
-  /** A statement uses connection state, such as `changes()` or a savepoint. */
+  /** Whether a statement uses connection state, such as `changes()` or a savepoint. */
   #needsConnection = false;
   /**
    * Set to the version that the transaction read if an interrupted statement has damaged or rolled back the private
@@ -304,13 +304,13 @@ export class OptimisticTransaction {
     return isSame && (hasFailed || recorded.replayedRowid === recorded.rowid || position >= this.#seenStatements);
   }
 
-  /** How many recorded statements must keep their rowids. */
+  /** The number of leading recorded statements whose rowids must not change in a replay. */
   get #seenStatements(): number {
     return this.#seenResults === 0 ? 0 : (this.#results[this.#seenResults - 1] ?? Infinity);
   }
 
   /**
-   * Returns undefined if the statement took longer than `grantedMs`, or failed for a reason unrelated to the data. With
+   * Runs a statement. Returns undefined if it took longer than `grantedMs`, or failed for a reason unrelated to the data. With
    * `isAtomic`, a failed write leaves no changes, as in a locked transaction.
    */
   #execute(

@@ -29,27 +29,24 @@ interface Running {
   readonly position: SqlPosition;
 }
 
-/** What a replay compares. */
+/** The recorded values that a replay of the statement must reproduce. */
 type ReplayCheck = Pick<RecordedStatement, 'resultDigest' | 'rowid' | 'maxRows'>;
 
-/**
- * Returns how long a statement may run on the main thread before its transaction moves to a runner. Returns undefined
- * if the transaction cannot move.
- */
+/** Returns how long a statement may run on the main thread before its transaction moves to a runner; undefined if it cannot move. */
 export function moveAfterMs({ client, request }: Running, kind: StatementKind): number | undefined {
-  // Until its first write, a transaction may still get shipped pages, which only the main thread can take.
+  // Until its first write, a transaction may still receive shipped pages, which only the main thread can apply.
   if (!client.transaction.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
   const { maxFastWriteMs, maxStepMs } = client.engine.options;
-  // Such a statement is slow because of its size, and a move would copy it twice.
+  // A statement with huge parameters gets the full time limit: it is slow because of its size, and a move would copy it
+  // twice.
   if ((request.parameters?.bytes.length ?? 0) > MAX_RECORD_BYTES / 2) return maxStepMs || undefined;
   return Math.min(TRANSACTION_TIME_FACTOR * maxFastWriteMs, maxStepMs || Infinity);
 }
 
 /**
- * Whether a transaction that may move must do so before this statement. A connection keeps the ANALYZE statistics that it
- * has read, even outdated ones, until a schema change is rolled back. After that, no thread could plan the earlier
- * statements the same way.
+ * Whether a movable transaction must move to a runner before this statement. A connection keeps its loaded ANALYZE statistics,
+ * even if outdated, until a schema change is rolled back. After that rollback, no thread could reproduce the earlier query plans.
  */
 export function mustMoveBefore({ connection, isReadOnly, sqlFlags }: SqlStatement, kind: StatementKind): boolean {
   const changesSchema = (kind === 'other' && !isReadOnly) || (sqlFlags & STMT_EDITS_SCHEMA) !== 0;
@@ -76,8 +73,8 @@ const isRecorded = ({ inTransaction, isBound, optimistic }: ClientState): boolea
   inTransaction && !isBound && optimistic === undefined;
 
 /**
- * Runs a statement through `run`, and records it if it is part of a transaction. With `mayMove`, the caller moves the
- * transaction if the statement is late.
+ * Runs a statement through `run`, and records it if it is part of a transaction. `mayMove` is true if the caller moves the
+ * transaction to a runner when the statement times out.
  */
 export function runRecorded(
   running: Running,
@@ -145,7 +142,8 @@ export function readRecorded(
   if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
-  // These rows cannot be verified, and only statistics could make the earlier writes turn out differently.
+  // These rows are too large to verify. A replay stays safe unless ANALYZE statistics could change the earlier writes'
+  // results.
   if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
     record.drop();
   position.goTo(position.offset, position.usedParameters);
@@ -159,7 +157,7 @@ function hasStatistics(connection: SqlConnection): boolean {
   return isFound;
 }
 
-/** `checkFor` returns undefined if a replay does not need the statement. */
+/** Runs a statement and adds it to the record, unless `checkFor` returns undefined because a replay does not need it. */
 function runAndRecord(
   { client, request, position: { offset, usedParameters } }: Running,
   record: TransactionRecord,

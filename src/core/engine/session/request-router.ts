@@ -135,10 +135,7 @@ export class RequestRouter {
 
   // --- From the session -----------------------------------------------------------------------------------------
 
-  /**
-   * Stops a request that is waiting for the lock or a retry, or is running on another thread. Returns `executed` if it
-   * is too late to stop it.
-   */
+  /** Stops a request that waits for the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
   interrupt(): 'stopped' | 'executed' {
     if (!this.cancelsNow()) return 'executed';
     if (this.#isStoppable) this.#dedicated!.stop();
@@ -148,7 +145,7 @@ export class RequestRouter {
     return 'stopped';
   }
 
-  /** Returns false if a moved transaction's write gets time to finish. It is canceled later if it does not. */
+  /** Whether the request can be canceled now. A write in a moved transaction first gets time to finish, and is canceled later. */
   cancelsNow(): boolean {
     return !this.isInLongWrite || this.#dedicated!.interrupt();
   }
@@ -158,7 +155,7 @@ export class RequestRouter {
    * runs to completion (design rules, "Clients that leave").
    */
   withdraw(): void {
-    // Most statements of a moved transaction are short. `Session.endResult` stops the others.
+    // Let a moved transaction's statement finish, since most are short. `Session.endResult` stops the long ones.
     if (!this.#isStoppable || (this.#client.long !== undefined && !this.#client.isGone)) return;
     const isWaiting = this.response.state === 'waitingForLock';
     this.#dedicated!.stop();
@@ -166,7 +163,7 @@ export class RequestRouter {
     else this.response.failNow(clientClosed());
   }
 
-  /** Fails a write that runs on another thread. It has changed nothing. */
+  /** Fails the request if it is a write on another thread. The database stays unchanged. */
   endLongWrite(error: SqlError): void {
     if (this.isInLongWrite) this.refuse(error);
   }

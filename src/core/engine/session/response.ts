@@ -38,22 +38,16 @@ export type RequestState =
   | 'streaming'
   | 'ended';
 
-/**
- * The states that may follow each state. Any state may follow `running`, and any state may be followed by the final
- * state, `ended`.
- */
+/** The allowed state transitions. In addition, `running` may go to any state, and any state may go to `ended`. */
 const TRANSITIONS: Readonly<Record<Exclude<RequestState, 'running'>, readonly RequestState[]>> = {
-  /**
-   * The request restarts after a pause, or after a commit: if it failed to compile and may refer to an uncommitted
-   * table, or if it waits at the lock barrier.
-   */
+  /** The request will restart: after a pause, after the lock barrier, or after a commit that may create a table that it needs. */
   waitingToRetry: ['running'],
-  /** Its statement is part of a write group. */
+  /** The request's statement is part of a write group. */
   inGroup: ['running', 'waitingForCommit'],
   waitingForLock: ['running', 'waitingForCommit'],
-  /** Another thread runs its statement. */
+  /** A runner is executing the request's statement. */
   inLongWrite: ['running'],
-  /** The response is known. */
+  /** The response is ready, and waits until it may be sent. */
   waitingForCommit: [],
   /** The client reads rows while they are produced. */
   streaming: [],
@@ -74,7 +68,7 @@ export class PendingResponse implements StreamResponse {
   #stream: RowProducer | undefined = undefined;
   /** The newest version that the response could depend on. */
   #version: number;
-  /** The last statement created that version, so its commit also confirms leadership. */
+  /** Whether the last statement created `#version`. If so, that version's commit also confirms leadership. */
   #createdVersion = false;
   /** A statement of the request has created a version. */
   #hasPublished = false;
@@ -83,7 +77,7 @@ export class PendingResponse implements StreamResponse {
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
-  /** The request waits only once, because lock holders that come later started after it. */
+  /** Whether the request has waited at the lock barrier. Once is enough, because later lock holders began after this request. */
   #hasPassedBarrier = false;
   /** The current statement's receipt. Set if the statement created a version and the client has a tag. */
   #receipt: PendingReceipt | undefined = undefined;
@@ -238,10 +232,7 @@ export class PendingResponse implements StreamResponse {
     });
   }
 
-  /**
-   * Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a
-   * runner.
-   */
+  /** Streams rows as the client reads them. `statementEnded` must reset the statement. `move` restarts a slow read on a runner. */
   stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: ReadMove): void {
     this.enter('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
@@ -258,7 +249,7 @@ export class PendingResponse implements StreamResponse {
   whenSendable(callback: DoneCallback): void {
     const { database, engine } = this.#client;
     if (this.#isUndone) {
-      // This happens to rows from a runner, which can arrive after an undo.
+      // Rows from a runner can arrive after their version was undone.
       this.meter.fail();
       callback(engine.writeRefusal() ?? leadershipLost());
       return;
@@ -287,7 +278,7 @@ export class PendingResponse implements StreamResponse {
 
   fail(error: SqlError): void {
     this.#receipt?.failed(error);
-    // The client sends a statement that a local replica cannot run to the leader, which counts it.
+    // Do not count a write that the local replica rejects: the client resends it to the leader, which counts it.
     if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();
     this.meter.fail();
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
@@ -299,8 +290,8 @@ export class PendingResponse implements StreamResponse {
   failNow(error: SqlError): void {
     this.meter.fail();
     this.end();
-    // Clients retry a request after "not leader", because it means that nothing was done. That does not hold here,
-    // because the next leader may still commit earlier statements of this script.
+    // Clients retry after "not leader", because it means that nothing was done. Report "leadership lost" instead if the
+    // next leader may still commit earlier statements of this script.
     const isUncertain = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
     this.#sink.failed(isUncertain ? leadershipLost() : error);
   }

@@ -20,19 +20,16 @@ export class RowProducer implements RowSource, OldReader {
   readonly #rows: DedicatedRows | RemoteRows;
   /** Resets the statement; not called if its connection is closed. */
   readonly #statementEnded: DoneCallback;
-  /**
-   * When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole
-   * result.
-   */
+  /** When the first and the latest chunk were produced, on the monotonic clock; 0 if the first chunk was the whole result. */
   #firstFillMs = 0;
   #lastFillMs = 0;
-  /** The first chunk waits for a commit, so the client cannot read yet. */
+  /** Whether the first chunk is waiting for a commit, so that the client cannot read it yet. */
   isHeldBack = false;
   #isFinished = false;
   #hasRows = false;
   /** False if the result consists only of the time limit error. */
   #revealsData = true;
-  /** Why the server has ended the result. */
+  /** The error with which the server terminated the result. */
   #terminated: SqlError | undefined = undefined;
 
   /** `move` is undefined if the statement cannot run on a runner. */
@@ -94,7 +91,7 @@ export class RowProducer implements RowSource, OldReader {
   }
 
   close(): void {
-    // A client that stops after some rows has got what it wanted. One that stops before has canceled the statement.
+    // Closing before the first row counts as a canceled statement. Closing after some rows counts as success.
     if (!this.#isFinished && !this.#hasRows) this.#response.meter.fail();
     this.#finish(undefined);
     this.#response.end();

@@ -1,4 +1,4 @@
-/** The version that a write runner starts from, and the way back for the pages that it changes. */
+/** Lends a database version to a write runner, and publishes the pages that the runner changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { freePages, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
@@ -50,7 +50,7 @@ export class RunnerPages {
     };
   }
 
-  /** Returns undefined until a runner has taken the write. */
+  /** Returns the progress of the write, or undefined until a runner has started it. */
   report(sql: Uint8Array): WriteReport | undefined {
     if (this.#meter === undefined) return undefined;
     const { store } = this.#client.database;
@@ -81,7 +81,7 @@ export class RunnerPages {
     return set;
   }
 
-  /** Conditions may have changed since the write began. */
+  /** Returns why the changes cannot be published, or undefined. Repeats the checks, because conditions can change during a write. */
   #refusal(size: number, rows: Uint8Array | undefined): SqlError | undefined {
     const { database, engine, level } = this.#client;
     const { store } = database;

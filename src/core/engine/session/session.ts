@@ -59,7 +59,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
   #execution: RequestRouter | undefined = undefined;
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
-  /** The running request, if it is observed. */
+  /** The running request. Set only if the engine has an `observer`. */
   #observed: { readonly sql: Uint8Array; readonly startMs: number; readonly changes: number } | undefined = undefined;
 
   constructor(
@@ -103,7 +103,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.client.ownsWriteLock;
   }
 
-  /** What the client would lose with this session. */
+  /** The most important client state that would be lost if this session ended. */
   get holds(): 'settings' | 'transaction' | 'none' {
     if (this.client.isSticky) return 'settings';
     return this.client.needsDedicated ? 'transaction' : 'none';
@@ -153,7 +153,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#prepared[id];
   }
 
-  /** Forgets a prepared statement. Throws SqlError if there is none with that id. */
+  /** Removes a prepared statement. Throws SqlError if the id is unknown. */
   finalize(id: number): void {
     const prepared = this.#prepared[id];
     if (prepared === undefined) throw noStatement();
@@ -179,7 +179,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     }
     this.client.requestStarts();
     this.#execution = new RequestRouter(this.client, request, sink);
-    // `keep` may end idle sessions. This one counts as busy now, because its execution is set.
+    // The heap limiter may end idle sessions. This session is safe, because setting `#execution` has marked it as busy.
     this.#engine.heapLimiter.keep();
     this.#execution.start();
   }
@@ -221,18 +221,12 @@ export class Session implements DatabaseUser, ConnectionHolder {
     }
   }
 
-  /**
-   * Handles INTERRUPT. Returns `stopped` if the running request gets no response, `executed` if it is too late to stop
-   * it.
-   */
+  /** Handles INTERRUPT. Returns `stopped` if the running request gets no response, or `executed` if it is too late to stop it. */
   interrupt(): 'stopped' | 'executed' {
     return this.#execution?.interrupt() ?? 'executed';
   }
 
-  /**
-   * Makes writes fail instead of waiting for the lock, because the client has closed its sending side or its
-   * connection.
-   */
+  /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
   withdraw(): void {
     this.client.isLeaving = true;
     this.#execution?.withdraw();
@@ -253,7 +247,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#execution?.response.endStream(resultCanceled());
   }
 
-  // --- What the server ends -------------------------------------------------------------------------------------
+  // --- Termination by the server --------------------------------------------------------------------------------
 
   /**
    * The monotonic time when this node began waiting for the client to send a request or read rows. Undefined while the
@@ -280,9 +274,9 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.#isReader ? Math.min(level, LEVEL.read) : level;
   }
 
-  // For operators (`activity.ts`).
+  // The following members serve the activity report for operators (`activity.ts`).
 
-  /** The running request, if it is observed. */
+  /** The running request. Defined only if the engine has an `observer`. */
   get running(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
     return this.#observed;
   }
@@ -326,13 +320,13 @@ export class Session implements DatabaseUser, ConnectionHolder {
   epochChanged(): void {
     const error = this.#engine.epochs.refusal(this.#epoch);
     if (error === undefined) return;
-    // Every write path checks the level, so no step of this client that is still scheduled can commit.
+    // Revoke all permissions. Every write path checks the level, so this client's scheduled work cannot commit.
     this.client.level = LEVEL.none;
     this.#execution?.response.endStream(error);
     this.forget(error);
   }
 
-  /** The deletion may still be undone, so the client must ask again with OPEN. The deleting session gets its response. */
+  /** Ends a `mustExist` session, except the one that deletes. The client must send OPEN again, because the deletion may be undone. */
   databaseDeleted(): void {
     if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.forget(noDatabase());
   }
@@ -395,8 +389,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   /**
-   * Drops the client's SQLite connection. If it had state that a new one would lack, ends the session: the client must
-   * open the database again.
+   * Drops the client's SQLite connection. If it held settings or temporary tables, ends the session, and the client must open the
+   * database again.
    */
   connectionLost(cause: SqlError): void {
     if (this.client.isSticky) this.forget(cause);
@@ -404,8 +398,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   /**
-   * Ends the session: rolls back, frees everything, releases the lock. A request that is still running fails. If it has
-   * already run, the client gets the response when its outcome is known.
+   * Ends the session: rolls back, frees all resources and releases the lock. A request that is still running fails. A request
+   * that has already run gets its response when its outcome is known.
    */
   forget(error: SqlError): void {
     if (this.isClosed) return;

@@ -69,7 +69,8 @@ export function readBeforeBarrier(
       rows = readForComparison(statement, request, client);
     }
   } catch (error) {
-    // The error may not occur on the other version.
+    // Ignore SQL errors here, because they may not occur on the barrier's version. The read is retried after the
+    // barrier.
     if (!(error instanceof SqlError)) throw error;
   }
   finish(read, response, rows === undefined);
@@ -93,8 +94,8 @@ function runRemotely(read: ReadStatement, request: ExecutionRequest, client: Cli
     client.meter,
   );
   read.isLong = true;
-  // Compare with half of the limits. Otherwise a statement near a limit would often run twice: here, and again on a
-  // runner.
+  // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on
+  // a runner.
   result.completed = () => {
     read.isLong =
       read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_READ_BYTES / 2;

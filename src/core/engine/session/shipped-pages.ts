@@ -52,7 +52,7 @@ export function shipPages(
   client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
 }
 
-/** Pages are valid only on the version that they were built on, and would corrupt any other. Throws SqlError. */
+/** Throws SqlError unless the pages were built on the database's current version. They would corrupt any other version. */
 function checkBase({ database }: ClientState, base: number | undefined, commitIndex: number): void {
   if (base !== undefined && base >= database.changedIndex && base <= commitIndex && !database.hasUncommitted) return;
   const reason = base === undefined ? 'may not have been' : 'was not';

@@ -32,7 +32,7 @@ export class SqlPosition {
     this.#parameters = undefined;
   }
 
-  /** Moves on to the next statement of a script. Returns whether there is one. */
+  /** Advances to the next statement of a script. Returns false if none remains. */
   advance(tail: number): boolean {
     const { mode, sql } = this.#request;
     if (mode !== 'script' || !hasStatement(sql, tail)) return false;

@@ -50,7 +50,7 @@ export interface RunningRequest {
   isSlowRead: boolean;
 }
 
-/** The client must have the write lock if the statement needs it. Throws SqlError. */
+/** Runs one statement. The client must already hold the write lock if the statement needs it. Throws SqlError. */
 export function stepStatement(running: RunningRequest, compiled: CompiledSql, kind: StatementKind): NextAction {
   const { client, request, response, position, moved } = running;
   const { statement } = compiled;
@@ -85,14 +85,15 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
   // of a script, because the earlier statements must commit first, and for the ROLLBACK of an optimistic transaction,
   // which confirms that transaction's reads.
   const revealsNothing = kind === 'begin' || kind === 'savepoint' || (kind === 'rollback' && !isOptimistic);
-  // A response under the lock raises the lock barrier, and other reads must not wait there for a large transaction.
+  // Do not respond at once behind a backlog: the response raises the lock barrier, where other reads would wait for a
+  // large transaction.
   const atOnce = position.offset === 0 && revealsNothing && !(client.database.hasBacklog && client.ownsWriteLock);
   if (outcome.result === undefined || request.mode !== 'query') response.succeed(atOnce);
   else response.deliverRows(outcome.result, atOnce, isQuery);
   return 'stop';
 }
 
-/** PRAGMAs do not count as reads, except for integrity checks that can move to a runner thread. */
+/** Whether a statement is a read. PRAGMAs are not, except for integrity checks that can move to a runner. */
 function onlyReads({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
   const { sqlFlags, isReadOnly } = statement;
   if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0) return false;
@@ -111,13 +112,13 @@ function earlyResponsesFor(
 }
 
 /**
- * An attempt that must keep its transaction cannot be stopped while it reads pages. That is acceptable only if it
- * replaces the same attempt of `moveOf`, or if there are no runners.
+ * Whether a read may be tried for an early response. That attempt cannot be stopped while it reads pages, which is acceptable
+ * only if `moveOf` would make the same attempt anyway, or if no runners exist.
  */
 const mayTryRead = ({ engine, isSticky, transaction }: ClientState): boolean =>
   engine.readRunners === undefined || (!isSticky && !transaction.mayHaveWritten);
 
-/** Buffers the rows, because they must be complete before they can be tested. Throws SqlError. */
+/** Runs a read and responds early if possible. Buffers the rows, because only a complete result can be compared. Throws SqlError. */
 function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyResponses): 'stop' {
   const { client, request, response } = running;
   const { statement } = compiled;
@@ -139,7 +140,7 @@ function readEarly(running: RunningRequest, compiled: CompiledSql, kind: Stateme
   return 'stop';
 }
 
-/** A long read waits before it runs, because only a committed version can move to a runner. */
+/** Retries a long read after the pending commit, because a runner can read only a committed version. */
 function readAfterCommit({ client, request, response, resume }: RunningRequest, compiled: CompiledSql): 'stop' {
   client.finish(request.key, compiled);
   response.retryWhenCommitted(() => response.guard(resume));
@@ -173,7 +174,7 @@ function stream(
   return 'stop';
 }
 
-/** Returns `long` if the statement has changed nothing and must restart on a runner. */
+/** Runs a statement on the main thread. Returns `long` if it has changed nothing and must restart on a runner. */
 function runUnlessLong(
   running: RunningRequest,
   statement: SqlStatement,
@@ -257,9 +258,8 @@ function applyEffects(
 }
 
 /**
- * Reads in a transaction of a client that has not written, although it may have the write lock. If one takes a long
- * time, it starts again on a runner, at the version that the transaction reads.
- * Returns how a slow read continues on a runner, or undefined if it can only run here. Throws SqlError.
+ * Returns how a slow read in a transaction restarts on a runner, at the transaction's version. Returns undefined if the read must
+ * stay on the main thread, for example because the transaction has written. Throws SqlError.
  */
 function moveOf(statement: SqlStatement, request: ExecutionRequest, client: ClientState): ReadMove | undefined {
   const { engine, database, inTransaction, isBound, storedValues } = client;

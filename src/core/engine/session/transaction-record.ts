@@ -22,7 +22,7 @@ export class TransactionRecord {
   readonly needsBegin: boolean;
   /** Undefined if the record is incomplete, and therefore useless. */
   statements: RecordedStatement[] | undefined = [];
-  /** The settings of the client's connection before its latest statement. A rollback changes them. */
+  /** The settings of the client's connection before its latest statement, saved because a rollback changes them. */
   flags = 0;
   #bytes = 0;
   /** The latest request, and the copy of it that outlives its message. */
@@ -37,7 +37,7 @@ export class TransactionRecord {
     this.#storedValues = storedValues;
   }
 
-  /** Returns a copy of a request. The statements of a script share one, and each has its own time. */
+  /** Returns a copy of a request, which all its statements share. The copy has no time, because each statement records its own. */
   jobOf(request: ExecutionRequest): ReadJob {
     if (this.#request !== request) this.#job = readJobOf(request, this.#storedValues, 0);
     this.#request = request;
@@ -53,18 +53,18 @@ export class TransactionRecord {
     return STATEMENT_BYTES + (job === this.#countedJob ? 0 : sizeOf(job));
   }
 
-  /** The request that moves a transaction does not count, because the transaction could not return without it. */
+  /** Excludes the request that moves the transaction from the memory limit, because the record is needed to move back. */
   exempt(job: ReadJob): void {
     this.#countedJob = job;
   }
 
-  /** Drops the record if it is full. */
+  /** Adds a statement, or drops the whole record if the statement would exceed the memory limit. */
   add(statement: RecordedStatement): void {
     if (this.hasRoomFor(statement.job)) this.addAdmitted(statement);
     else this.drop();
   }
 
-  /** Adds a statement that has run on a runner. Other transactions may have used up the memory limit meanwhile. */
+  /** Adds a statement without checking the memory limit, which other transactions may have reached while it ran on a runner. */
   addAdmitted(statement: RecordedStatement): void {
     if (this.statements === undefined) return;
     const bytes = this.#bytesOf(statement.job);
@@ -74,12 +74,12 @@ export class TransactionRecord {
     this.statements.push(statement);
   }
 
-  /** Extends the digest of the latest statement, a query, to further rows. */
+  /** Replaces the digest of the last recorded query with one that covers more rows. */
   amend(read: ReadDigest): void {
     this.statements?.push({ ...this.statements.pop()!, ...read });
   }
 
-  /** Frees the record. The transaction then stays where it is. */
+  /** Frees the record. The transaction can no longer move between threads. */
   drop(): void {
     this.#engine.recordedBytes -= this.#bytes;
     this.#bytes = 0;

@@ -1,9 +1,9 @@
 /**
  * Proposes indexes for a statement (design rules, "Index advice").
  *
- * SQLite's planner does the search, on an empty copy of the schema. It gets an index for every column that the
- * statement may use, and picks some. Each of those is extended while the plan improves. The planner assumes that every
- * index is selective, so a sample of the real rows then decides whether the index is worth proposing.
+ * SQLite's planner does the search, on an empty copy of the schema. It is offered an index for every column that the statement
+ * may use, and picks some. Each picked index is extended while the plan improves. The planner assumes that every index is
+ * selective, so a sample of the real rows then decides whether the index is worth proposing.
  */
 
 import { isPlainName } from '../../../base/sql/keywords.ts';
@@ -15,14 +15,14 @@ import { QueryPlanner } from './planner.ts';
 import { MORE } from './normalize.ts';
 
 const SAMPLE_ROWS = 20_000;
-/** Scanning a smaller table costs about as much as the request itself. */
+/** Smaller tables get no index advice, because scanning them costs about as much as the request itself. */
 const MIN_ROWS = 200;
 /** If a lookup matches a larger fraction of the table, a scan is about as fast. */
 const MAX_MATCHED = 0.05;
-/** The same limit for the most frequent value. */
+/** The largest fraction of the table that the most frequent value may match. */
 const MAX_MATCHED_ONCE = 0.2;
 const MAX_TERMS = 4;
-/** The average size of the values that may be added to make an index covering, in bytes. */
+/** The maximum average size of the columns that are added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
 /** The functions that are tried in expression indexes. */
 const FUNCTIONS = ['lower', 'upper', 'date'];
@@ -31,12 +31,12 @@ const TESTS = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
 
 interface Table {
   readonly name: string;
-  /** At most `SAMPLE_ROWS`. */
+  /** The table's row count, capped at `SAMPLE_ROWS`. */
   readonly rows: number;
   /** The columns that the statement may use, as SQL. */
   readonly columns: readonly string[];
   readonly columnCount: number;
-  /** Those columns, and expressions over them. */
+  /** The candidate index terms: `columns`, and expressions over them. */
   readonly terms: readonly string[];
 }
 
@@ -55,7 +55,7 @@ interface IndexUse {
   readonly hasRange: boolean;
 }
 
-/** `yielded`: the rows that the executions have returned or changed, for each scanned row. Throws SqlError. */
+/** Returns proposed indexes. `yielded` is the ratio of returned or changed rows to scanned rows. Throws SqlError. */
 export function adviseIndexes(database: QueryPlanner, sql: string, yielded: number | undefined): IndexAdvice[] {
   return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yielded).advise());
 }
@@ -69,7 +69,7 @@ class Advisor {
   readonly #before: PlanStep[];
   readonly #tables: Table[];
   readonly #writes: boolean;
-  /** The fraction of a single table that has passed the statement's conditions, if the results show that. */
+  /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
   readonly #passed: number | undefined;
 
   constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yielded: number | undefined) {
@@ -142,10 +142,7 @@ class Advisor {
     return this.#with(indexes, () => this.#copy.plan(this.#sql));
   }
 
-  /**
-   * Returns whether the compiled statement still tests rows that the indexes have found. The test of LIMIT follows
-   * MustBeInt.
-   */
+  /** Whether the compiled statement still filters the rows that the indexes find. Ignores the LIMIT test, which follows MustBeInt. */
   #filtersRows(indexes: readonly Candidate[]): boolean {
     const opcodes = this.#with(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
     return opcodes.some((opcode, i) => TESTS.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
@@ -169,7 +166,8 @@ class Advisor {
         if (longer.score > best.score) best = longer;
       }
     }
-    // With a selective term first, the planner does not use the index for other statements that it would slow down.
+    // Put a selective term first, so that the planner does not pick this index for other statements that it would slow
+    // down.
     const first =
       best.terms.length > 1 && best.terms.find(term => this.#isSelective({ ...candidate, terms: [term] }, 1));
     const reordered = first ? [first, ...best.terms.filter(term => term !== first)] : best.terms;
@@ -198,7 +196,7 @@ class Advisor {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
     const sample = `SELECT ${keys.map((key, i) => `${key} AS k${i}`).join()} FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
-    // Only IS finds NULL.
+    // Exclude NULL keys unless the statement uses IS, the only operator that matches NULL.
     const filter = this.#mentions('is', 'isnull') ? '' : `WHERE ${aliases.map(key => `${key} NOT NULL`).join(' AND ')}`;
     const groups = `SELECT count(*) AS n FROM (${sample}) ${filter} GROUP BY ${aliases.join()}`;
     const [mean, max] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)), max(n) FROM (${groups})`)[0]!;
@@ -281,7 +279,7 @@ function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse
 const tableSteps = (plan: readonly PlanStep[]): number =>
   plan.filter(({ detail }) => /^(?:SCAN|SEARCH) /.test(detail)).length;
 
-/** An index that provides the first terms of ORDER BY leaves a partial sort. */
+/** Counts the sorts in a plan. A partial sort, where an index provides the first ORDER BY terms, counts as half. */
 function sortsOf(plan: readonly PlanStep[]): number {
   const sorts = plan.filter(({ detail }) => /^USE TEMP B-TREE FOR .*ORDER BY$/.test(detail));
   return sorts.reduce((sum, { detail }) => sum + (detail.endsWith('FOR ORDER BY') ? 1 : 0.5), 0);
@@ -295,17 +293,17 @@ export function costOf(plan: readonly PlanStep[]): number {
   return plan.filter(({ detail }) => isScan(detail)).length + sortsOf(plan);
 }
 
-/** What the statistics show about the real executions. Their plan can differ, because it may depend on literals. */
+/** Statistics of a statement's real executions. Their plans can differ from the normalized statement's, which has no literals. */
 export interface ScanEvidence {
-  /** An execution has scanned or sorted rows, or was canceled before its counters were known. */
+  /** Whether any execution has scanned or sorted rows, or was canceled before its counters were known. */
   readonly mayScan: boolean;
-  /** The rows that were returned or changed, for each scanned row. Undefined if that is unknown. */
+  /** The ratio of returned or changed rows to scanned rows, or undefined if it is unknown. */
   readonly yielded: number | undefined;
 }
 
-/** The size in `CAST(a AS VARCHAR(?))` cannot be a parameter, and has no effect. */
+/** Matches the size in `CAST(a AS VARCHAR(?))`. It is removed, because it cannot be a parameter and has no effect. */
 const TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
-/** The time for one statement's plan and advice. */
+/** The time limit for finding one statement's plan and index advice. */
 export const EXPLAIN_MS = 3000;
 
 /** Finds the query plan of a normalized statement, and index advice. It never runs the statement. */

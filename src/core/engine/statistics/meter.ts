@@ -10,7 +10,7 @@ import { bytesKey, type SqlSource } from '../text/sql-text.ts';
 import { normalize, outline } from './normalize.ts';
 import { StatisticsEntry, type StatisticsStore } from './store.ts';
 
-/** The statements that a runner has completed within one transaction. Flat, because there can be a great many. */
+/** The statements that a runner has completed in one transaction. Stored in flat arrays, because they can be very numerous. */
 export interface ScriptWork {
   /** The distinct normalized texts. */
   readonly texts: string[];
@@ -21,11 +21,11 @@ export interface ScriptWork {
 type Callback = (error: SqlError | undefined) => void;
 
 const SAMPLE_SIZE = 8;
-/** Limits the statements of a script whose entries a meter remembers. */
+/** The maximum number of a script's statements for which a meter caches the statistics entry. */
 const MAX_REMEMBERED = 16;
 const MAX_REMEMBERED_BYTES = 4096;
 
-/** Runs on a write runner, so that the main thread does not have to normalize a long script at once. */
+/** Collects a script's statistics on a write runner, so that the main thread need not normalize a long script at once. */
 export class ScriptRecorder {
   readonly work: ScriptWork = { texts: [], samples: [] };
   readonly #indexes = new Map<string, number>();
@@ -44,15 +44,15 @@ export class StatementMeter {
   readonly #database: string;
   readonly #request: SqlSource;
   readonly #counters: Pick<ClientCounters, 'totalChanges'>;
-  /** The position of the current statement in the text. */
+  /** The byte offset of the current statement in the SQL string. */
   #offset = 0;
   #changesBefore: number;
   #executionMs = 0;
   #lockWaitMs = 0;
   #commitWaitMs = 0;
-  /** The last attempt. Undefined until the statement has compiled. */
+  /** The work counters of the last attempt. Undefined until the statement has compiled. */
   #work: StatementWork | undefined = undefined;
-  /** The first statement of the text, if it was compiled on this thread. It caches its entry. */
+  /** The request's first statement, if it was compiled on this thread. Its statistics entry is cached on it. */
   #statement: SqlStatement | undefined = undefined;
   /** The entries of earlier statements of a script, by their original text. */
   #remembered: Map<string, StatisticsEntry | undefined> | undefined = undefined;
@@ -61,7 +61,7 @@ export class StatementMeter {
   #waitsSinceMs = 0;
   #isSendable = true;
   #hasEnded = false;
-  /** Set when the request has ended. The response to a pipelined read can still be waiting then. */
+  /** The statement's statistics entry, set when the request ends. A pipelined read may add its commit wait to it later. */
   #entry: StatisticsEntry | undefined = undefined;
 
   /** `database` is the name as a byte string. */
@@ -80,11 +80,11 @@ export class StatementMeter {
 
   // --- Execution ------------------------------------------------------------------------------------------------
 
-  /** Must be called before a statement of this thread is reset or freed. `key` is that of the statement's text. */
+  /** Collects the counters of a statement on this thread. Must be called before it is reset or freed. `key` is its SQL's cache key. */
   ran(statement: SqlStatement, key: string): void {
     const work = statement.takeWork();
     this.#executionMs += work.computedMs;
-    // An optimistic transaction replays other requests, which only cost this one time.
+    // Statements that an optimistic transaction replays from earlier requests add only their time to this request.
     if (key !== this.#request.key) return;
     this.#work = work;
     if (this.#offset === 0) this.#statement = statement;
@@ -98,12 +98,12 @@ export class StatementMeter {
     return result;
   }
 
-  /** If the runner never reports its work, because the statement is canceled, the elapsed time counts instead. */
+  /** Starts timing a runner. If the statement is canceled and the runner never reports its work, the elapsed time counts instead. */
   runnerStarted(): void {
     if (!this.#hasEnded) this.wait('runner');
   }
 
-  /** `work` is undefined if the runner has not compiled the statement. */
+  /** Records the work that a runner reports. `work` is undefined if the runner has not compiled the statement. */
   runnerReplied(work: StatementWork | undefined): void {
     if (this.#waitsFor === 'runner') this.#waitsFor = undefined;
     if (work === undefined) return;
@@ -111,7 +111,7 @@ export class StatementMeter {
     this.#work = work;
   }
 
-  /** Counts the statements that a runner has completed. It has also repeated the earlier ones of their transaction. */
+  /** Counts the statements that a runner has completed, except those that it only repeated and that are already counted. */
   scriptRan({ texts, samples }: ScriptWork): void {
     for (let at = 0; at < samples.length; at += SAMPLE_SIZE) {
       const sample = (field: number): number => samples[at + field]!;
@@ -124,7 +124,7 @@ export class StatementMeter {
 
   // --- Waiting --------------------------------------------------------------------------------------------------
 
-  /** A caller that knows the current time can pass it, which saves a clock read. */
+  /** Starts timing a wait. Passing `nowMs` saves a clock read. */
   wait(reason: 'lock' | 'commit' | 'runner', nowMs?: number): void {
     if (this.#waitsFor === reason) return;
     this.resume();
@@ -154,7 +154,7 @@ export class StatementMeter {
     };
   }
 
-  /** A response that leaves at once costs no clock reads. A runner may work while the first rows wait. */
+  /** Starts timing a commit wait, unless the response was already sent (which saves clock reads) or a runner is still working. */
   waitUnlessSendable(): void {
     if (!this.#isSendable && this.#waitsFor !== 'runner') this.wait('commit');
   }
@@ -169,7 +169,7 @@ export class StatementMeter {
 
   /** Counts the current statement of a script, which has succeeded. The next one begins at `tail`. */
   advance(tail: number): void {
-    // A transaction that a runner has sent back repeats statements that are already counted.
+    // A transaction that moves back from a runner repeats statements that are already counted.
     if (tail <= this.#offset || this.#hasEnded) return;
     // A batch usually repeats a few statements, with different parameters.
     const text =
@@ -188,7 +188,7 @@ export class StatementMeter {
     this.#hasEnded = true;
   }
 
-  /** Counts the last statement. A request that only compiles its statement counts only if it fails. */
+  /** Counts the request's last statement. A request that only compiles is counted only if it fails. */
   end(onlyCompiles = false): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;

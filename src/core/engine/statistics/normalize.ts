@@ -6,9 +6,9 @@
 import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
 import { bytesKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
-/** Ends a text that is incomplete. */
+/** The suffix of a normalized statement that was cut short. */
 export const TRUNCATED = ' [truncated]';
-/** Ends the outline of a statement that did not compile. */
+/** The suffix of the outline of a statement that did not compile. */
 export const NOT_COMPILED = ' [not compiled]';
 /** Replaces all but the first element of a list. */
 export const MORE = ', ...';
@@ -25,13 +25,13 @@ const AFTER_POSITION = /^(?:[,);]|asc|desc|nulls|collate|limit|having|order|wind
 const ENDS_ORDERING = /^(?:limit|having|window|select|rows|range|groups)$/i;
 const VERB = /^(?:select|with|values|insert|replace|update|delete|create|alter|drop|pragma|begin|commit|rollback)\b/i;
 const DEFAULT_KEYWORD = /^(?:null|true|false|values|current_(?:date|time|timestamp)|on|not|deferrable)$/i;
-/** Drivers generate savepoint names. */
+/** Matches savepoint statements. The name is removed, because drivers generate unique names. */
 const SAVEPOINT = /^((?:explain (?:query plan )?)?(?:savepoint|release|rollback(?: transaction)? to))\b.*/is;
-/** File names and keys need no single quotes here: SQLite reads a bare or quoted name as a string. */
+/** Matches statements with file names or keys. All arguments are removed, because SQLite accepts these without single quotes. */
 const FILE_ARGUMENTS = /^((?:explain (?:query plan )?)?(?:attach|detach|vacuum\b.*?\binto))\b.*/is;
 /** SQLite stores these definitions without resolving their names, so a double-quoted token can be a string. */
 const UNRESOLVED = /^(?:explain (?:query plan )?)?create (?:temp(?:orary)? )?(?:view|trigger|virtual)\b/i;
-/** A pragma's argument can be a value without quotes. */
+/** Matches a pragma's argument. It is always removed, because it can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
 
 /** Returns the normalized statement at `offset` as a byte string. It may share memory with the original text. */
@@ -49,8 +49,8 @@ export function normalize(
 }
 
 /**
- * Reduces a normalized text to its verb and its first table. In a statement that did not compile, a missing quote can
- * make any value look like SQL.
+ * Reduces a normalized text to its verb and first table. Used for statements that did not compile, where a missing quote can make
+ * any value look like SQL.
  */
 export function outline(text: string): string {
   const [, target] = /^[^?]*?\b((?:from|into|update) ["`]?\w{1,64}["`]?)(?:[ (]|$)/i.exec(text) ?? [];
@@ -64,7 +64,7 @@ class Normalizer {
   /** If false, SQLite reads a double-quoted token as a string when it matches no column. */
   readonly #strictNames: boolean;
   #position = 0;
-  /** The result up to `#copied`. The input from there to `#position` belongs to it unchanged. */
+  /** The normalized form of the input up to `#copied`. The input from `#copied` to `#position` is appended unchanged later. */
   #output = '';
   #copied = 0;
   #depth = 0;
@@ -151,7 +151,7 @@ class Normalizer {
     else if (this.#depth === this.#orderingDepth && ENDS_ORDERING.test(this.#textOf(token))) this.#orderingDepth = -1;
   }
 
-  /** SQLite reads `DEFAULT word` as a string. */
+  /** Whether `word` is the unquoted value in `DEFAULT word`, which SQLite reads as a string. */
   #isBareDefault(word: Token): boolean {
     const previous = this.#previous;
     if (previous === undefined || previous.end - previous.start !== 7) return false;
@@ -169,7 +169,7 @@ class Normalizer {
     return kind === 'string' || kind === 'variable';
   }
 
-  /** The 2 in `ORDER BY 2` is not a value, and the plan depends on it. */
+  /** Whether a number is a column position, as in `ORDER BY 2`. It is kept, because the plan depends on it. */
   #isColumnPosition(number: Token): boolean {
     if (this.#depth !== this.#orderingDepth || !/^\d{1,3}$/.test(this.#textOf(number))) return false;
     return this.#follows(/^(?:by|,)$/i) && AFTER_POSITION.test(this.#textOf(this.#tokenFrom(number.end)));

@@ -57,7 +57,8 @@ export class QueryPlanner {
         try {
           copy.rows(sql!);
         } catch (error) {
-          // A virtual table has created its own tables already. If a needed object is missing, planning fails later.
+          // Skip objects that fail, such as shadow tables that a virtual table has already created. If one is needed,
+          // planning fails later.
           if (!(error instanceof SqlError) || error.code === SQLITE_INTERRUPT) throw error;
         }
       }

@@ -20,10 +20,10 @@ import { NOT_COMPILED, TRUNCATED } from './normalize.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
 const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
-/** A request explains no further statement after this time. */
+/** The time budget of one report. After it, the remaining statements are not explained. */
 const REQUEST_MS = 10_000;
 
-/** `node` is this node's address. Rejects with SqlError if the client may not read `filter.database`. */
+/** Builds the statistics report. `node` is this node's address. Rejects with SqlError if the client may not read `filter.database`. */
 export async function reportStatistics(
   engine: Engine,
   user: string,
@@ -90,7 +90,7 @@ function describe(entry: StatisticsEntry): StatementStatistics {
   return Object.assign(names, new Totals().add(entry), { p99Ms, maxMs });
 }
 
-/** Planning and sampling can take seconds, so they run on a runner. */
+/** Finds a statement's query plan and index advice on a runner, because planning and sampling can take seconds. */
 async function explanationOf(
   engine: Engine,
   user: string,

@@ -5,7 +5,7 @@ import type { StatementTotals } from '../../../base/lib/statement-statistics.ts'
 import { bytesKey, keyBytes } from '../text/sql-text.ts';
 
 export const MAX_ENTRIES = 20_000;
-/** The limit for all distinct texts. Databases that run the same statement share its text. */
+/** The total size limit for all distinct statement texts. Databases that run the same statement share its text. */
 export const MAX_TEXT_BYTES: number = 4 * 1024 * 1024;
 /** The fraction of the entries that one eviction removes. */
 const EVICTED_FRACTION = 0.1;
@@ -42,20 +42,20 @@ export class Totals implements StatementTotals {
 }
 
 interface SharedText {
-  /** A byte string. */
+  /** The normalized statement, as a byte string. */
   readonly text: string;
   users: number;
-  /** Computed when a report first needs it. */
+  /** The hash of `text`, computed when a report first needs it. */
   digest?: string;
 }
 
 /** One statement in one database. */
 export class StatisticsEntry extends Totals {
   readonly database: DatabaseEntries;
-  /** Undefined once the entry is evicted. Compiled statements may still refer to the entry. */
+  /** The statement's text, or undefined once the entry is evicted. Compiled statements may still refer to an evicted entry. */
   shared: SharedText | undefined;
   maxMs = 0;
-  /** The weighted execution time at the last eviction, and the `executionMs` that it includes. */
+  /** The decayed execution time as of the last eviction. `weighedMs` is the value of `executionMs` at that time. */
   weight = 0;
   weighedMs = 0;
   /** A logarithmic histogram of the execution times, from the lowest to the highest bucket in use. */
@@ -99,7 +99,7 @@ export class StatisticsEntry extends Totals {
 export interface DatabaseEntries {
   /** The name of the database, as a byte string. */
   readonly key: string;
-  /** By normalized text. */
+  /** The database's statistics entries, by normalized statement. */
   readonly entries: Map<string, StatisticsEntry>;
   /** The sum of the evicted entries. */
   evictedTotals: Totals | undefined;
@@ -159,7 +159,7 @@ export class StatisticsStore {
     return entry;
   }
 
-  /** Evicts the entries with the least recent execution time. Their totals stay in those of their databases. */
+  /** Evicts the entries with the lowest decayed execution time, and adds their totals to their database's `evictedTotals`. */
   #evict(): void {
     const nowMs = this.clock.monotonicMs();
     const decay = 0.5 ** ((nowMs - this.#weighedAtMs) / HALF_LIFE_MS);
@@ -182,7 +182,7 @@ export class StatisticsStore {
       (database.evictedTotals ??= new Totals()).add(entry);
       database.evictedCount++;
       this.#remove(entry);
-      // A client can run statements under any number of names without creating a database.
+      // Remove names without a database, because a client can run statements under any number of such names.
       if (database.entries.size === 0 && !this.#exists(database.key)) this.#databases.delete(database.key);
     }
   }
@@ -197,7 +197,7 @@ export class StatisticsStore {
     this.#textBytes -= shared.text.length;
   }
 
-  /** Must be called when a database is deleted, because another one may get its name. */
+  /** Removes a database's statistics. Must be called when it is deleted, because a new database may reuse the name. */
   drop(key: string): void {
     for (const entry of this.#databases.get(key)?.entries.values() ?? []) this.#remove(entry);
     this.#databases.delete(key);

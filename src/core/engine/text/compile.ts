@@ -15,7 +15,7 @@ export interface CompiledSql {
   readonly cookie: number;
 }
 
-/** How SQLite's message ends if the name in double quotes could have been a string. */
+/** The end of SQLite's error message for an unknown double-quoted name that may be meant as a string. */
 const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
 
 /** The definitions of SQLite's internal tables (AUTOINCREMENT counters, ANALYZE statistics) in a sqlite3 dump. */
@@ -25,7 +25,7 @@ const INTERNAL_TABLES: ReadonlySet<string> = new Set([
   'sqlite_stat4 ( tbl , idx , neq , nlt , ndlt , sample )',
 ]);
 
-/** How SQLite's message begins if a statement creates one of them. */
+/** The start of SQLite's error message for an attempt to create an internal table. */
 const IS_RESERVED = 'object name reserved for internal use: sqlite_';
 
 const IS_PROTECTED = 'table sqlite_master may not be modified';
@@ -34,13 +34,12 @@ const IS_PROTECTED = 'table sqlite_master may not be modified';
 const IS_CONCURRENT = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
 
-/** Longer than any statement that sqlite3 writes for such a table. */
+/** An upper bound on the length of the CREATE TABLE statements that sqlite3 dumps for internal tables. */
 const MAX_INTERNAL_TABLE_BYTES = 500;
 
 /**
- * Compiles the first statement of an SQL string from `offset` on, as `SqlConnection.prepare` does. With strict names, a
- * name in double quotes in the client's text must exist. Existing views and triggers may use double quotes for strings:
- * these stay strings. Throws SqlError.
+ * Compiles the statement at `offset`, like `SqlConnection.prepare`. With `strictNames`, a double-quoted name in the client's SQL
+ * must exist. Double-quoted strings in existing views and triggers are still accepted. Throws SqlError.
  */
 export function compile(
   connection: SqlConnection,
@@ -70,8 +69,8 @@ export function compile(
 }
 
 /**
- * Dumps from sqlite3 create SQLite's internal tables. Compiles such a statement as CREATE TABLE IF NOT EXISTS. Returns
- * undefined for any other statement.
+ * Compiles the CREATE TABLE of an internal SQLite table, as found in sqlite3 dumps, with IF NOT EXISTS. Returns undefined for any
+ * other statement.
  */
 function compileInternalTable(
   connection: SqlConnection,

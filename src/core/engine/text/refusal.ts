@@ -59,7 +59,7 @@ function spillObstacle({ engine, isBound }: ClientState): string | undefined {
   return isBound ? 'this connection has temporary objects or settings that a worker thread cannot use' : undefined;
 }
 
-/** A runner has no `engine`. */
+/** The client whose permissions are checked. `engine` is undefined on a runner. */
 interface Writer extends Partial<Pick<ClientState, 'engine'>> {
   readonly database: { readonly key: string };
   readonly level: number;

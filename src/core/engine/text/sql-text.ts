@@ -1,6 +1,6 @@
 /**
- * What the engine must know about an SQL string before SQLite compiles it: whether there is a statement, and how it
- * begins. Works on the bytes of the message, because making a string first would cost more.
+ * Inspects an SQL string before SQLite compiles it: whether it contains a statement, and how that begins. Works on the raw bytes,
+ * which is cheaper than decoding them to a string.
  */
 
 import { kindOfVerb, type StatementKind } from '../../../base/sql/statements.ts';
@@ -9,12 +9,9 @@ import { firstWords } from '../../../base/sql/words.ts';
 /** An SQL string from a client. */
 export interface SqlSource {
   readonly sql: Uint8Array;
-  /**
-   * The key for caches. It differs if the same text means different things to two clients. `NO_KEY` if the text is too
-   * long to be cached.
-   */
+  /** The key for statement caches, which includes `strictNames`. `NO_KEY` if the SQL is too long to be cached. */
   readonly key: string;
-  /** A name in double quotes must exist. False if the text has no double quotes. */
+  /** Whether double-quoted names must exist, instead of falling back to strings. Always false if the SQL has no double quotes. */
   readonly strictNames: boolean;
 }
 
@@ -22,7 +19,7 @@ const DOUBLE_QUOTE = 0x22;
 const DASH = 0x2d;
 const SLASH = 0x2f;
 const SEMICOLON = 0x3b;
-/** The byte that ends what each of the opening quotes begins: ' " ` [ */
+/** Maps each opening quote (' " ` [) to its closing quote. */
 const CLOSING_QUOTES: Readonly<Record<number, number>> = { 0x27: 0x27, 0x22: 0x22, 0x60: 0x60, 0x5b: 0x5d };
 /** First character of the keys of SQL strings with strict names. Characters of other keys are below 256. */
 const STRICT_PREFIX = '\u0100';
@@ -41,7 +38,7 @@ export function sqlText(sql: Uint8Array, strictNames: boolean): SqlSource {
 const isSpace = (byte: number): boolean => byte === 0x20 || (byte >= 0x09 && byte <= 0x0d);
 const isLetter = (byte: number): boolean => (byte | 0x20) >= 0x61 && (byte | 0x20) <= 0x7a;
 
-/** Returns the position of the first byte from `offset` on that is neither blank nor in a comment, or the length. */
+/** Skips whitespace and comments, and optionally semicolons. Returns the next offset, or `sql.length` if nothing else follows. */
 export function skipBlank(sql: Uint8Array, offset: number, semicolons = false): number {
   let position = offset;
   while (position < sql.length) {
@@ -67,7 +64,7 @@ export function skipBlank(sql: Uint8Array, offset: number, semicolons = false): 
   return position;
 }
 
-/** Whether there is a statement from `offset` on. */
+/** Whether the SQL contains a statement at or after `offset`. */
 export function hasStatement(sql: Uint8Array, offset: number): boolean {
   return skipBlank(sql, offset, true) < sql.length;
 }
@@ -90,7 +87,7 @@ export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
   return isPartial ? 'rollbackTo' : 'rollback';
 }
 
-/** Whether the statement at `offset` is a PRAGMA or an EXPLAIN, which may explain one. SQLite runs many pragmas while it compiles them. */
+/** Whether the statement at `offset` is a PRAGMA, or an EXPLAIN that may contain one. Many pragmas take effect during compilation. */
 export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
   const { text } = word(sql, skipBlank(sql, offset, true));
   return text === 'PRAGMA' || text === 'EXPLAIN';
@@ -117,10 +114,7 @@ export function concurrentBegin(sql: Uint8Array, offset: number): number | undef
 /** A longer INSERT, UPDATE or DELETE takes more time to compile than a write may use on the main thread. */
 const LONG_CHANGE_SIZE = 128 * 1024;
 
-/**
- * Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE that takes a long time to compile. Only
- * such a statement is read here, up to that size.
- */
+/** Whether the statement at `offset` is an INSERT, REPLACE, UPDATE or DELETE longer than `size` bytes, and so slow to compile. */
 export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
   if (sql.length - offset <= size) return false;
   const start = skipBlank(sql, offset, true);
@@ -133,7 +127,7 @@ export function isLongChange(sql: Uint8Array, offset: number, size: number = LON
     if (byte === SEMICOLON) return false;
     const close = CLOSING_QUOTES[byte];
     if (close !== undefined) {
-      // A doubled quote inside begins another string, which makes no difference here.
+      // An escaped (doubled) quote is scanned as two adjacent strings, which gives the same result.
       const end = sql.indexOf(close, position + 1);
       position = end === -1 ? sql.length : end + 1;
     } else if (byte === DASH || byte === SLASH) {
@@ -145,10 +139,7 @@ export function isLongChange(sql: Uint8Array, offset: number, size: number = LON
   return sql.length > limit;
 }
 
-/**
- * Returns the position of the next COMMIT or END from `offset` on, or the length. An END can also belong to a trigger or to
- * CASE.
- */
+/** Returns the offset of the next COMMIT or END keyword, or `sql.length`. The END may also belong to a trigger or a CASE. */
 export function findEnd(sql: Uint8Array, offset: number): number {
   for (let position = offset; position < sql.length; position++) {
     const letter = sql[position]! | 0x20;
@@ -159,10 +150,10 @@ export function findEnd(sql: Uint8Array, offset: number): number {
   return sql.length;
 }
 
-/** Words between CREATE and what is created. */
+/** Keywords that can stand between CREATE and the object type. */
 const ADJECTIVES: ReadonlySet<string> = new Set(['UNIQUE', 'VIRTUAL']);
 
-/** Returns what kind of statement is at `offset`, for messages: UPDATE, or CREATE INDEX. */
+/** Returns the leading keywords of the statement at `offset`, such as UPDATE or CREATE INDEX. */
 export function statementName(sql: Uint8Array, offset: number): string {
   const verb = word(sql, skipBlank(sql, offset, true));
   if (!['ALTER', 'CREATE', 'DROP'].includes(verb.text)) return verb.text;
@@ -171,7 +162,7 @@ export function statementName(sql: Uint8Array, offset: number): string {
   return `${verb.text} ${next.text}`;
 }
 
-/** Returns the letters at a position in upper case, at most 12: no word that matters here is longer. */
+/** Reads the word at `start` in upper case, up to 12 letters, which covers all keywords of interest. */
 function word(sql: Uint8Array, start: number): { text: string; end: number } {
   let text = '';
   let end = start;
@@ -179,7 +170,7 @@ function word(sql: Uint8Array, start: number): { text: string; end: number } {
   return { text: text.toUpperCase(), end };
 }
 
-/** Node's types do not have this method. A `String.fromCharCode` of all bytes takes thirty times as long. */
+/** `latin1Slice` is missing from Node's type definitions, but is thirty times faster than `String.fromCharCode`. */
 const { latin1Slice } = Buffer.prototype as unknown as {
   latin1Slice(this: Uint8Array, start: number, end: number): string;
 };
@@ -189,7 +180,7 @@ export function bytesKey(bytes: Uint8Array): string {
   return latin1Slice.call(bytes, 0, bytes.length);
 }
 
-/** Returns the bytes of a key. */
+/** Converts a string from `bytesKey` back to bytes. */
 export function keyBytes(key: string): Uint8Array {
   return new Uint8Array(Buffer.from(key, 'latin1'));
 }

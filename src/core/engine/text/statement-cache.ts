@@ -5,7 +5,7 @@
 
 import { NO_KEY } from './sql-text.ts';
 
-/** Entries of a cache that all clients share. */
+/** The capacity of a cache that all clients share. */
 const SHARED_ENTRIES = 200;
 
 export class StatementCache<T> {

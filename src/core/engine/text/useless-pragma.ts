@@ -1,18 +1,15 @@
 /**
- * `PRAGMA foreign_keys=OFF` inside a transaction has no effect in SQLite. Migrations that rely on it delete the rows of
- * child tables when they rebuild a table: DROP TABLE deletes its rows first. So afterwards, clients of this project and of
- * HTTP get an error for a statement that changes rows by actions of foreign keys. Others see what C dqlite does
- * (design rules, "Foreign keys that stay on").
+ * In SQLite, `PRAGMA foreign_keys=OFF` has no effect inside a transaction. A migration that relies on it loses the rows of child
+ * tables when it rebuilds a table, because DROP TABLE deletes rows first. After such a PRAGMA, dqlite-node and HTTP clients get
+ * an error for any statement whose foreign key actions change rows. Other clients get C dqlite's behavior (design rules, "Foreign
+ * keys that stay on").
  */
 
 import { foreignKeysSetting } from '../../../base/sql/pragma.ts';
 
 const decoder = new TextDecoder();
 
-/**
- * Returns whether the client thinks that foreign keys are off, after a PRAGMA in its transaction. `before`: what it thought
- * before.
- */
+/** Returns whether the client expects foreign keys to be off after this PRAGMA. `before` is its expectation until now. */
 export function wantsForeignKeysOff(sql: Uint8Array, offset: number, tail: number, before: boolean): boolean {
   return !(foreignKeysSetting(decoder.decode(sql.subarray(offset, tail))) ?? !before);
 }

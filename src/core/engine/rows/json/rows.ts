@@ -18,7 +18,7 @@ type Frame = readonly [before: Uint8Array, after: Uint8Array];
 /** The JSON for each type of value. */
 export interface ValueStyle {
   readonly integer: Frame;
-  /** For integers that a double cannot represent exactly. */
+  /** The text around integers that a double cannot represent exactly. */
   readonly largeInteger: Frame;
   readonly float: Frame;
   readonly text: Frame;
@@ -40,7 +40,7 @@ export interface ColumnList {
 /** The JSON around the rows of a result. It must be plain data, because it is sent to runners. */
 export interface RowStyle {
   readonly values: ValueStyle;
-  /** What comes before the first row, in order. */
+  /** The JSON fragments that precede the first row, in order. */
   readonly head: readonly (string | ColumnList)[];
   readonly beforeRow: Uint8Array;
   readonly afterRow: Uint8Array;
