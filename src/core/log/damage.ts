@@ -1,6 +1,6 @@
 /**
- * Errors for a damaged data directory: the file, the place in it, the log entries affected, and what to do. The node
- * never repairs data by guessing (design rules, "Damage").
+ * Errors for a damaged data directory. Each names the file, the offset, the affected log entries and the remedy. The node never
+ * repairs data by guessing (design rules, "Damage").
  */
 
 import { DqliteError } from '../../base/lib/errors.ts';

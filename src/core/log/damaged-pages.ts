@@ -1,4 +1,4 @@
-/** Reads the content of a root file past damaged slots, for tools that examine or salvage a directory. */
+/** Reads the databases of a root file while skipping damaged slots, for tools that inspect or salvage a directory. */
 
 import { FileError, type File } from '../../base/host/types.ts';
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -17,7 +17,7 @@ export interface DamagedPages {
   readonly last: number;
 }
 
-/** Adds a page that follows all pages of its database in the list. */
+/** Appends a page to `list`, extending the last range if it is adjacent. Pages must be added in ascending order. */
 export function addDamagedPage(list: DamagedPages[], database: string, page: number): void {
   const previous = list.at(-1);
   if (previous?.database === database && previous.last === page - 1) list.splice(-1, 1, { ...previous, last: page });
@@ -37,8 +37,8 @@ export async function rootsOf(files: FrozenFiles, snapshot: SnapshotFileName): P
 }
 
 /**
- * Passes the databases of a root file to a sink, with zeros for the damaged pages, and returns those. Rejects with
- * DqliteError LOCKED, with DecodeError if the page file is missing, or with `FileError`.
+ * Passes the databases of a root file to a sink, with zeros in place of damaged pages, and returns the damaged ranges. Rejects
+ * with DqliteError LOCKED, with DecodeError if the page file is missing, or with `FileError`.
  */
 export async function readPastDamage(
   files: FrozenFiles,
@@ -79,7 +79,7 @@ async function readablePages(file: File, stored: StoredVersion, table: number): 
   return pages;
 }
 
-/** A bad sector causes EIO. */
+/** Resolves with undefined if the read fails with a wrong checksum, or with EIO, which indicates a bad sector. */
 async function unlessDamaged<T>(reading: Promise<T>): Promise<T | undefined> {
   try {
     return await reading;

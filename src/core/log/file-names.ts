@@ -6,10 +6,10 @@ export const METADATA: ReadonlySet<string> = new Set(['metadata1', 'metadata2'])
 
 /** The page file (raft and disk spec section 5.11). */
 export const PAGES = 'pages';
-/** An empty file that makes the next start verify all pages, because a running node has found a damaged one. */
+/** An empty marker file, created when a running node finds a damaged page. It makes the next startup verify all pages. */
 export const PAGES_SUSPECT = 'pages-suspect';
 
-/** Whether a start reads the file. `info.yaml`, locks and other files do not belong to the log. */
+/** Returns whether the log reads this file at startup. `info.yaml`, locks and other files do not belong to the log. */
 export function isDirectoryFile(name: string): boolean {
   return METADATA.has(name) || name === PAGES || name === PAGES_SUSPECT || parseFileName(name) !== undefined;
 }
@@ -19,7 +19,7 @@ export function isLogFile(name: string): boolean {
   return METADATA.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';
 }
 
-/** A start ignores files that the node has renamed with these prefixes. */
+/** The node renames damaged and unexpected files with these prefixes, so that startup ignores them. */
 export const DAMAGED_PREFIX = 'damaged-';
 export const UNEXPECTED_PREFIX = 'unexpected-';
 
@@ -33,10 +33,10 @@ export function isSetAside(name: string): boolean {
   );
 }
 
-/** Whether the node may have created the file. Any other name can be a broken link, or a mount that hangs. */
+/** Returns whether the node may have created the file. Other names are never touched: they may be broken links or hung mounts. */
 export function isNodeFile(name: string): boolean {
   return isDirectoryFile(name) || isSetAside(name) || name.startsWith('dqlite-node-');
 }
 
-/** Exists while a directory is being restored, because a partly written one looks like an empty cluster. */
+/** A marker file that exists during a restore. Without it, a partly restored directory would look like an empty cluster. */
 export const UNFINISHED = 'dqlite-node-unfinished';

@@ -1,7 +1,7 @@
 /**
- * Read-only access to a data directory as it is at one moment, while a node may be writing to it. All files are opened
- * together and stay open. So a segment can be read to its end while the node renames it, and a snapshot while the node
- * removes it. The page file is the exception: the node reuses the slots of a root file once it has removed that.
+ * A consistent read-only view of a data directory that a running node may be writing to. All files are opened together and stay
+ * open, so a segment or snapshot stays readable even if the node renames or removes it. The page file is the exception: once the
+ * node has removed a root file, it reuses that root file's slots.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -10,10 +10,10 @@ import type { SnapshotFileName } from '../disk-format/index.ts';
 import { dataFileOf } from './snapshot-inventory.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../../base/host/types.ts';
 
-/** A node renames or removes a file every few milliseconds at most, so one of this many attempts succeeds. */
+/** Maximum attempts to open a consistent set of files. Enough, because a node renames or removes one only every few ms. */
 const ATTEMPTS = 100;
 
-/** Whether a read has failed because a running node removed a root file and reused its slots. That is no damage. */
+/** Returns whether a read failed because a running node removed a root file and reused its slots. This is not damage. */
 export const isSnapshotReplaced = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
 
 export class FrozenFiles implements Files {
@@ -33,7 +33,7 @@ export class FrozenFiles implements Files {
       const names = (await files.list(directory)).filter(isWanted);
       const opened = await frozen.#openAll(names);
       const after = (await files.list(directory)).filter(isWanted);
-      // A file that is renamed during a listing can be missing from it. Two equal listings show that none was.
+      // A directory listing can miss a file that is renamed meanwhile. Two equal listings rule that out.
       if (opened === undefined && sameNames(names, after)) return frozen;
       await frozen.release();
       if (attempt < ATTEMPTS) continue;
@@ -55,7 +55,7 @@ export class FrozenFiles implements Files {
     return undefined;
   }
 
-  /** Must be called after a page had a wrong checksum. Rejects with DqliteError LOCKED if that is no damage. */
+  /** Call after a checksum mismatch. Rejects with DqliteError LOCKED if the cause is a replaced snapshot rather than damage. */
   async checkSnapshot(snapshot: SnapshotFileName): Promise<void> {
     const names = await this.#files.list(this.directory);
     if (names.includes(dataFileOf(snapshot))) return;
@@ -109,7 +109,7 @@ export class FrozenFiles implements Files {
   }
 }
 
-/** One user's view of a shared file: `close` leaves the file open. */
+/** A read-only handle to a shared file. Its `close` leaves the underlying file open. */
 class SharedFile implements File {
   readonly path: string;
   readonly #file: File;

@@ -1,4 +1,4 @@
-/** Reads and checks a whole data directory, as a start does, without changing it. */
+/** Reads and checks a whole data directory for startup, without changing it. */
 
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -25,13 +25,13 @@ export interface LoadOptions {
   readonly logger: Logger;
   /** Receives the content of the newest readable snapshot. Without this option the content is not read yet. */
   readonly restore?: Restore | undefined;
-  /** Opens the page file for writing. A large whole snapshot is then restored into it. */
+  /** If set, opens the page file for writing. A large full snapshot is then restored into the page file. */
   readonly pages?: PageStorageOptions | undefined;
-  /** Rejects a page file without a snapshot or log. Otherwise it counts as the remains of an interrupted transfer. */
+  /** If true, a page file without a snapshot or log is an error. Otherwise it counts as the remains of an interrupted transfer. */
   readonly mustHaveData?: boolean | undefined;
 }
 
-/** Called once, when the directory has proved readable and is still unchanged. Rejecting aborts the start. */
+/** Called once, after the directory has been checked and before it is changed. A rejection aborts the startup. */
 type Approve = (loaded: LoadedDirectory) => Promise<void>;
 
 /** Rejects with DqliteError DAMAGED or IO, or with `FileError`. */
@@ -56,8 +56,8 @@ export async function loadDirectory(options: LoadOptions, approve?: Approve): Pr
 }
 
 /**
- * A page file without a root file is about to be emptied. Its root file may only have been moved away, so the directory
- * must first prove to be complete without it. Returns undefined if the file is empty already.
+ * Checks that the directory is complete without its page file, before a page file that has no root file is emptied. The root file
+ * may only have been moved away. Returns undefined if the page file is already empty.
  */
 async function checkWithoutPages(
   options: LoadOptions,
@@ -88,12 +88,12 @@ async function loadContent(
     await segments.load(names, latest.snapshot?.index ?? 0, neededIndex);
     checkTerm(directory, metadata, latest.snapshot, segments);
   } catch (error) {
-    // The log may lack entries because the damaged snapshot covers them. So report the snapshot.
+    // Report the damaged snapshot instead, because it may cover the entries that the log is missing.
     const [newest] = latest.damaged;
     throw newest !== undefined && error instanceof DqliteError ? unrecoverableError(newest) : error;
   }
-  // The log replaces a damaged snapshot only if it has the entry at which the snapshot ends, with the same term. Then
-  // the snapshot was made from the same entries as the log has.
+  // The log can replace a damaged snapshot only if it has the snapshot's last entry with the same term. That proves
+  // that the snapshot was built from the entries in this log.
   const lost = latest.damaged.find(({ index, term }) => segments.termAt(index) !== term);
   if (lost !== undefined) throw unrecoverableError(lost);
   return { ...latest, names, metadata, snapshots, segments };

@@ -1,10 +1,10 @@
 /**
- * Reads the segments of a data directory at start (raft and disk spec sections 5.6 and 5.7). Where C dqlite would drop
- * entries, this node refuses to start (design rules, "One write at a time" and "Damage"). Only a torn write is cut off.
- * A batch is written only after the one before it was synced. So an invalid batch is a torn write only if no valid
- * batch follows. A damaged last write looks the same, so the bytes are kept in a separate file.
+ * Reads the segments of a data directory at startup (raft and disk spec sections 5.6 and 5.7). Where C dqlite would drop entries,
+ * this node refuses to start (design rules, "One write at a time" and "Damage"). Only a torn write is cut off. A batch is written
+ * only after the previous batch is synced, so an invalid batch is a torn write only if no valid batch follows it. A damaged last
+ * write looks the same, so the removed bytes are saved in a separate file.
  *
- * `load` checks all segments first, then `settle` changes files. So a refusal changes nothing.
+ * `load` checks all segments before `settle` changes any file, so a refused startup changes nothing.
  */
 
 import {
@@ -28,7 +28,7 @@ import { removeFromEnd } from './truncation.ts';
 const TORN_PREFIX = 'torn-';
 const COPY_SIZE = 256 * 1024;
 
-/** The name of a closed segment, and the entries that it has according to its name. */
+/** The file name of a closed segment, and the index range that the name states. */
 export interface ClosedName {
   readonly name: string;
   readonly first: Index;
@@ -49,7 +49,7 @@ export class SegmentLoader {
   readonly #open: OpenSegment[] = [];
   /** The segments that are kept and have entries, in order. */
   readonly segments: SegmentIndex[] = [];
-  /** The first open segment that does not begin where the files before it end: a segment between them is missing. */
+  /** The first open segment that does not start where the previous files end, which means that a segment is missing. */
   #misplaced: SegmentIndex | undefined = undefined;
   /** Closed segments that an interrupted truncation has not removed yet, in order. */
   #stale: readonly ClosedName[] = [];
@@ -57,9 +57,9 @@ export class SegmentLoader {
   readonly superseded: ClosedName[] = [];
   /** Damaged closed segments whose entries the snapshot covers. `settle` moves them aside. */
   readonly #unusable: { readonly name: string; readonly error: string }[] = [];
-  /** Closed segments with zeros after their last entry. `settle` cuts them off, because C dqlite rejects them. */
+  /** The end offset of each closed segment that has trailing zeros. `settle` cuts the zeros off, because C dqlite rejects them. */
   readonly #padded = new Map<string, number>();
-  /** The index of the first entry of the log, or of the next one if the log is empty. */
+  /** The index of the log's first entry, or of the next entry to append if the log is empty. */
   firstIndex: Index = 1;
 
   constructor(files: Files, directory: string, logger: Logger) {
@@ -69,8 +69,8 @@ export class SegmentLoader {
   }
 
   /**
-   * Reads and checks all segments. `snapshotIndex` is that of the snapshot to start from, 0 without one. `neededIndex`
-   * is the highest index of an unfinished or damaged snapshot.
+   * Reads and checks all segments. `snapshotIndex` is the index of the snapshot to start from, or 0 if there is none.
+   * `neededIndex` is the highest index of an unfinished or damaged snapshot.
    */
   async load(names: readonly string[], snapshotIndex: Index, neededIndex: Index): Promise<void> {
     const found: ClosedName[] = [];
@@ -131,8 +131,8 @@ export class SegmentLoader {
   }
 
   /**
-   * Returns the closed segments without those that an interrupted truncation had to remove. Two segments that begin at
-   * the same entry are the sign of one (`truncation.ts`): the shorter one counts, and no segment after it.
+   * Returns the closed segments, except those that an interrupted truncation failed to remove. Two segments that begin at the
+   * same entry indicate such a truncation (`truncation.ts`): the shorter segment is valid, and all later segments are stale.
    */
   async #withoutStale(closed: readonly ClosedName[]): Promise<readonly ClosedName[]> {
     const at = closed.findIndex(({ first }, position) => first === closed[position + 1]?.first);
@@ -148,19 +148,20 @@ export class SegmentLoader {
   }
 
   /**
-   * Returns whether an open segment was put back after it was closed, for example by a second `rsync` without `--delete`.
-   * Its entries would be applied twice. The segment before a genuine one had begun when that one got its number.
+   * Returns whether an open segment is a stale copy of a closed segment, as left by a second `rsync` without `--delete`. Its
+   * entries would be applied twice. For a genuine open segment, the previous segment starts no later than the index in the open
+   * segment's number.
    */
   async #isOldCopy(open: SegmentIndex, counter: number): Promise<boolean> {
     const previous = this.segments.at(-1);
     const lowest = lowestFirstIndex(counter);
-    // C dqlite counts its segments, so its numbers do not exceed the index by much.
+    // Skip segments written by C dqlite: it numbers them from 1, so their numbers do not exceed the index by much.
     if (previous === undefined || lowest === 0 || counter <= open.firstIndex) return false;
     if (previous.firstIndex !== lowest) return previous.firstIndex > lowest;
     return this.#isPrefix(open, previous);
   }
 
-  /** Returns whether a segment has the first entries of another one. */
+  /** Returns whether the entries of `short` equal the first entries of `long`. */
   async #isPrefix(short: SegmentIndex, long: SegmentIndex): Promise<boolean> {
     const count = short.lastIndex - short.firstIndex + 1;
     if (long.firstIndex + count - 1 > long.lastIndex) return false;
@@ -185,8 +186,8 @@ export class SegmentLoader {
   }
 
   /**
-   * Finishes an interrupted truncation, and closes the open segments. Keeps the bytes of a torn write in a separate
-   * file, which the next start without a torn write removes.
+   * Finishes an interrupted truncation and closes the open segments. Saves the bytes of a torn write in a separate file, which is
+   * removed at the next startup that finds no torn write.
    */
   async settle(names: readonly string[]): Promise<void> {
     if (this.#stale.length > 0) {
@@ -203,7 +204,10 @@ export class SegmentLoader {
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
   }
 
-  /** Must run after the open segments are closed, because a start numbers their entries from the last closed one. */
+  /**
+   * Moves damaged segments aside and trims padded ones. Call only after closing the open segments, whose indexes follow the last
+   * closed one.
+   */
   async #settleDamaged(): Promise<void> {
     for (const { name, error } of this.#unusable) {
       await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));
@@ -248,9 +252,9 @@ export class SegmentLoader {
   }
 
   /**
-   * Refuses to start if the indexes of the entries in open segments are uncertain: such a segment does not name them. A
-   * segment is closed before a snapshot of its entries is written. So an open segment follows a closed one that ends at
-   * the snapshot or later, or it follows the snapshot directly and there is no closed one.
+   * Refuses to start if the entry indexes in open segments are uncertain, since an open segment does not record them. A segment
+   * is closed before a snapshot of its entries is written. So an open segment must either follow a closed segment that ends at or
+   * after the snapshot, or follow the snapshot directly when there is no closed segment.
    */
   #checkNumbers(lastClosed: Index, snapshotIndex: Index, neededIndex: Index): void {
     const firstOpen = this.#open.find(({ segment }) => !segment.isEmpty)?.segment;
@@ -311,7 +315,7 @@ export class SegmentLoader {
     return segment;
   }
 
-  /** Refuses if a valid batch follows the invalid one. */
+  /** Throws if a valid batch follows the invalid batch, because the invalid batch is then damage and not a torn write. */
   async #checkTorn({ name, end, lastIndex }: SegmentIndex, resumeOffset: number): Promise<void> {
     const found = await this.#withFile(name, async file =>
       runScan(file, findLaterBatch(await file.size(), resumeOffset)),
@@ -351,8 +355,8 @@ export class SegmentLoader {
     } else {
       const file = await this.#files.open(path, { mode: 'write' });
       try {
-        // Write the last batch again: it may never have been synced, because the process ended before, or the sync
-        // failed.
+        // Rewrite the last batch, which may never have been synced: the process may have exited first, or the sync may
+        // have failed.
         const { offset, end } = segment.batchOf(segment.lastIndex);
         for (let start = offset; start < end; start += COPY_SIZE) {
           await file.write([await readExactly(file, start, Math.min(COPY_SIZE, end - start))], start);
@@ -365,7 +369,7 @@ export class SegmentLoader {
       segment.name = formatFileName({ kind: 'closed', first: segment.firstIndex, last: segment.lastIndex });
       await this.#files.rename(path, this.#path(segment.name));
     }
-    // Sync before the next rename: a later segment must not have its final name when this one has not.
+    // Sync before the next rename, so that a later segment never gets its final name before this segment does.
     await this.#files.syncDirectory(this.#directory);
   }
 
@@ -393,14 +397,15 @@ export class SegmentLoader {
   }
 }
 
-/** Returns the earliest offset where a valid batch could follow a torn write; undefined if this is no torn write. */
+/** Returns the earliest offset where a valid batch could follow a torn write; undefined if the verdict is not a torn write. */
 function tornWriteEnd(verdict: SegmentVerdict): number | undefined {
   switch (verdict.kind) {
     case 'truncated':
     case 'invalid':
       return verdict.resumeOffset;
     case 'wrongFormat':
-      // The first write to a segment also writes the format. Its sector may be the one that is missing.
+      // The first write to a segment includes the format header, so a zero format may be the missing sector of a torn
+      // write.
       return verdict.format === 0n ? SEGMENT_HEADER_SIZE : undefined;
     case 'unused':
     case 'malformed':
@@ -440,7 +445,7 @@ async function scanInto(segment: SegmentIndex, file: File): Promise<SegmentVerdi
   );
 }
 
-/** Returns whether a start would read these entries from a closed segment. Rejects with `FileError`. */
+/** Returns whether a startup would read the entries of `known` from this closed segment file. Rejects with `FileError`. */
 export async function isReadableAs(known: SegmentIndex, file: File): Promise<boolean> {
   const found = new SegmentIndex(known.name, known.firstIndex);
   const verdict = await scanInto(found, file);

@@ -32,7 +32,7 @@ interface IndexedConfiguration {
 
 export async function loadState(content: StoredLogState): Promise<LoadedState> {
   const { firstIndex, segments, snapshot, term, vote } = content;
-  // Without a snapshot right before the first entry, the term there is unknown. No entry has term 0.
+  // The term before the first entry is known only if a snapshot ends there. 0 means unknown, since no entry has term 0.
   const termBefore = snapshot?.index === firstIndex - 1 ? snapshot.term : 0;
   const log = new RaftLog(firstIndex - 1, termBefore);
   const configurations: IndexedConfiguration[] = [];
@@ -43,8 +43,8 @@ export async function loadState(content: StoredLogState): Promise<LoadedState> {
       if (type === 'change') configurations.push(await readConfiguration(content, segment, index));
     }
   }
-  // The configuration of the snapshot is committed. Of those in the log, only the last can be uncommitted, and never
-  // the one at index 1 (raft and disk spec section 5.6, step 10).
+  // The snapshot's configuration is committed. In the log, only the last configuration can be uncommitted, unless it is
+  // at index 1 (raft and disk spec section 5.6, step 10).
   const after = configurations.filter(({ index }) => index > (snapshot?.configurationIndex ?? 0));
   const last = after.pop();
   const lastIsCommitted = last?.index === 1;

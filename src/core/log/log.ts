@@ -1,15 +1,15 @@
 /**
- * The durable log: a node's data directory, with the same files as C dqlite (raft and disk spec section 5). An append
- * is one batch, one write and one sync. The caller has at most one append outstanding (design rules, "One write at a
- * time"), so a crash can tear at most one batch.
+ * The durable log: a node's data directory, with the same files as C dqlite (raft and disk spec section 5). An append is one
+ * batch, one write and one sync. The caller has at most one append outstanding (design rules, "One write at a time"), so a crash
+ * can tear at most one batch.
  *
- * Entries go to one `open-N` segment after the other. A full segment is closed in the background (`segment-closer.ts`).
- * The next one was prepared beforehand.
+ * Entries are appended to successive `open-N` segments. A full segment is closed in the background (`segment-closer.ts`), and the
+ * next segment is prepared in advance.
  *
- * All of it is in one class, because appends, truncations and snapshots change the same segments and must exclude each other.
+ * Appends, truncations and snapshots share one class, because they change the same segments and must exclude each other.
  *
- * Condition: no other process writes to the directory (`Files.lock`). Guarantee: after any crash, `open` finds all
- * entries whose `append` has resolved.
+ * Precondition: no other process writes to the directory (`Files.lock`). Guarantee: after any crash, `open` finds all entries
+ * whose `append` has resolved.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -54,7 +54,7 @@ import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { WatchedFiles } from './watched-files.ts';
 
-/** The next segment is prepared when this part of the current one is full. */
+/** The next segment is prepared when this fraction of the current segment is full. */
 const PREPARE_AT = 0.25;
 
 export interface LogOptions {
@@ -64,7 +64,7 @@ export interface LogOptions {
   readonly logger: Logger;
   /** Size of a full segment. Only tests change it. */
   readonly segmentSize?: number | undefined;
-  /** Receives the content of the newest snapshot. Without this option call `readSnapshot` later. */
+  /** Receives the content of the newest snapshot. Without this option, the caller must call `readSnapshot` later. */
   readonly restore?: Restore | undefined;
   /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
   readonly pages?: PageStorageOptions | undefined;
@@ -76,7 +76,7 @@ export interface LogOptions {
 
 /** What a readable directory contains. */
 export interface ExistingLog {
-  /** See `Log.protect`. */
+  /** Access to the directory's files. A file passed to `Log.protect` must be written through this object. */
   readonly files: Files;
   readonly isNew: boolean;
   readonly state: LoadedState;
@@ -98,7 +98,7 @@ export class Log {
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
   readonly #watched: WatchedFiles;
-  /** How to write each file again that a snapshot cannot replace. */
+  /** By file name, the function that rewrites a lost file. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
   #loggedFiles = '';
   readonly #segmentSize: number;
@@ -107,7 +107,7 @@ export class Log {
   readonly #metadata: MetadataStore;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
-  /** All segments that the log needs, in order. The active one is the last, and may be empty. */
+  /** All segments that the log needs, in order. The active segment comes last and may be empty. */
   #segments: SegmentIndex[];
   readonly #obsolete: ObsoleteSegments;
   readonly #closer: SegmentCloser;
@@ -120,7 +120,7 @@ export class Log {
   #appended: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
   #retireWanted = false;
-  /** A step that was begun and has failed. `recover` finishes it. */
+  /** The step that is in progress or has failed. After a failure, `recover` runs it again. */
   #unfinished: (() => Promise<void>) | undefined = undefined;
   #bytesWritten = 0;
   #snapshot: Snapshot | undefined;
@@ -246,8 +246,8 @@ export class Log {
   }
 
   /**
-   * Replaces the root files by a snapshot in C dqlite's format, and removes the page file. Returns whether there were
-   * any. `onProgress` is called with 0 before anything is written, and may reject to cancel the conversion.
+   * Replaces the root files with a snapshot in C dqlite's format and removes the page file. Returns whether there were any root
+   * files. `onProgress` is called with 0 before anything is written, and may reject to cancel the conversion.
    */
   async convertSnapshot(onProgress: (done: number, total: number) => void | Promise<void>): Promise<boolean> {
     assert(this.pages === undefined, 'a snapshot is converted offline');
@@ -307,7 +307,7 @@ export class Log {
     return this.#metadata.term;
   }
 
-  /** Makes this new directory that of the first member of a cluster (raft and disk spec section 5.5). */
+  /** Initializes this empty directory as the first member of a new cluster (raft and disk spec section 5.5). */
   async bootstrap(configuration: Configuration): Promise<void> {
     assert(this.isNew, 'only a new directory can be bootstrapped');
     if (this.#metadata.term < 1) await this.#metadata.store(1, undefined);
@@ -356,7 +356,7 @@ export class Log {
   }
 
   /**
-   * Looks for files that another process has removed, replaced or added, and repairs what needs no new snapshot. Only
+   * Looks for files that another process has removed, replaced or added, and makes the repairs that need no new snapshot. Only
    * one call may run at a time. Rejects with `FileError`, or like `checkDirectory`.
    */
   async checkFiles(): Promise<void> {
@@ -375,7 +375,7 @@ export class Log {
     await this.#next.discardIfListed(lost);
     if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
     if (lost.length === 0) return;
-    // Closing a segment copies it back from its descriptor.
+    // Closing a lost segment restores it from its still-open file descriptor.
     if (this.#active === undefined || !this.#watched.isLost(this.#active.writer.name)) this.#closer.tryAgain();
     else if (this.#state === 'idle') this.#retire();
     else this.#retireWanted = true;
@@ -384,7 +384,7 @@ export class Log {
     for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
   }
 
-  /** The repair of a closed segment drops entries that a member or the archive may need, so `touch` must not cause one. */
+  /** Returns whether a closed segment's content is intact, so that a mere `touch` causes no repair, which would drop needed entries. */
   async #isUnchanged(name: string): Promise<boolean> {
     const segment = this.#segments.find(other => other.name === name);
     if (segment === undefined || parseFileName(name)?.kind !== 'closed') return false;
@@ -392,7 +392,7 @@ export class Log {
     return isReadableAs(segment, file).finally(() => file.close());
   }
 
-  /** The timestamps of files that the node keeps writing cannot show that another process wrote to them too. */
+  /** Checks the content of files that the node keeps writing, because their timestamps cannot reveal another process's writes. */
   async #checkOpenFiles(): Promise<void> {
     const { pages } = this;
     if (pages !== undefined && this.#watched.wasWritten(PAGES)) pages.isEndCheckDue = true;
@@ -403,7 +403,7 @@ export class Log {
     this.#watched.giveUp(active.index.name);
   }
 
-  /** The files because of which a restart may fail or miss data, as of the last `checkFiles`. */
+  /** The lost or unexpected files that could make a restart fail or miss data, as of the last `checkFiles`. */
   get misplacedFiles(): string[] {
     const { lost, unexpected } = this.#watched;
     return [...(this.#arePagesLost ? [PAGES] : []), ...lost, ...unexpected];
@@ -414,7 +414,7 @@ export class Log {
     return this.#watched.names.filter(isSetAside);
   }
 
-  /** Whether a start could not read the newest snapshot. A new snapshot repairs that. */
+  /** Whether a restart would be unable to read the newest snapshot. Taking a new snapshot repairs this. */
   get isSnapshotLost(): boolean {
     const snapshot = this.#snapshot;
     if (snapshot === undefined) return false;
@@ -427,7 +427,7 @@ export class Log {
     return this.pages?.isDetached === true && this.storedDatabases !== undefined;
   }
 
-  /** The last entry of the newest closed segment that is lost, or 0. Removing the log up to there repairs that. */
+  /** The last index of the newest lost closed segment, or 0. Removing the log up to this index repairs the loss. */
   get lostIndex(): Index {
     const { lost } = this.#watched;
     const closed = lost.map(parseFileName).filter(name => name?.kind === 'closed');
@@ -443,10 +443,10 @@ export class Log {
   }
 
   /**
-   * Appends entries as one batch; durable when it resolves. If it rejects, none of the entries is in the log, and
-   * nothing can be appended until `recover` has resolved. Unless `isRepaired` is true then, the next start may find the
-   * entries all the same. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced.
-   * `mayBlock` is called just before the write (see `blocking` of `File`).
+   * Appends entries as one batch, which is durable when the promise resolves. On rejection, none of the entries is in the log,
+   * and nothing can be appended until `recover` has resolved. The next startup may still find the entries, unless `isRepaired` is
+   * true. Rejects with `FileError`, or with DqliteError IO if the directory was deleted or replaced. `mayBlock` is called just
+   * before the write (see `blocking` of `File`).
    */
   append(entries: readonly RaftEntry[], mayBlock = (): boolean => false): Promise<void> {
     assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
@@ -489,7 +489,8 @@ export class Log {
 
   async #truncate(from: Index): Promise<void> {
     await this.#closeAll();
-    // The name of the prepared segment indicates that it follows the entries that are removed now (`next-segment.ts`).
+    // Discard the prepared segment, because its name says that it follows the entries being removed
+    // (`next-segment.ts`).
     await this.#next.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
@@ -559,7 +560,7 @@ export class Log {
   async removeEntries({ after = 0, ...retention }: LogRetention): Promise<void> {
     if (this.#snapshot !== undefined && !(await this.#isIntact(this.#snapshot))) return;
     const sizeOf = (index: Index): number => this.#segmentOf(index).locate(index).size;
-    // Entries go in whole segments.
+    // Entries are removed in whole segments, so round `after` up to the end of its segment.
     const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
     const kept = { ...retention, after: end };
     const snapshotIndex = this.#snapshot?.index ?? 0;
@@ -590,8 +591,8 @@ export class Log {
   async installSnapshot(received: ReceivedSnapshot): Promise<void> {
     const { index } = received.snapshot;
     assert(this.#state === 'idle' && index > (this.#snapshot?.index ?? 0), 'an installed snapshot is newer');
-    // Entries from `index` on differ from the leader's, so they are not committed. The snapshot covers those before. So
-    // a crash after this step loses nothing.
+    // Entries from `index` on conflict with the leader's log, so they are uncommitted, and the snapshot covers all
+    // earlier entries. A crash after this truncation therefore loses nothing.
     if (this.#lastIndex >= index) await this.truncate(Math.max(index, this.#firstIndex));
     await this.#finishing(() => this.#closeAll());
     try {
@@ -638,7 +639,7 @@ export class Log {
     }
   }
 
-  /** This is one function because each further promise adds to the latency of every commit. */
+  /** Writes one batch. Kept as a single function, because each extra promise adds latency to every commit. */
   async #append(entries: readonly RaftEntry[], mayBlock: () => boolean): Promise<void> {
     // Let the caller finish its turn first: it sends the entries to followers, which then write them at the same time.
     await Promise.resolve();
@@ -678,9 +679,7 @@ export class Log {
     if (this.#retireWanted) this.#retire();
   }
 
-  /**
-   * Removes a failed batch, which may be complete if only the zeros after it did not fit. Returns whether it succeeded.
-   */
+  /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
   async #repair(): Promise<boolean> {
     try {
       await this.#active?.writer.repair();
@@ -704,8 +703,9 @@ export class Log {
 
   /** Makes the prepared segment the active one. Creates it if there is none. */
   async #activate(): Promise<WrittenSegment> {
-    // An open segment does not name its entries: the next start numbers them from the end of the last closed segment.
-    // If all closed segments end before the snapshot, the numbers would be wrong, so remove these segments first.
+    // An open segment does not record its indexes: startup numbers its entries from the end of the last closed segment.
+    // If all closed segments end before the snapshot, those indexes would be wrong, so remove the closed segments
+    // first.
     const { lastIndex } = this.#obsolete;
     const isAlone = this.#segments.length === 0 && lastIndex > 0;
     if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsolete.remove();
@@ -725,8 +725,8 @@ export class Log {
   }
 
   /**
-   * Closes the active segment, so that all entries so far are in closed segments. An open segment does not name its
-   * entries: once there is a snapshot, the next start assumes that they follow it.
+   * Closes the active segment, so that all entries so far are in closed segments. This must precede a snapshot: an open segment
+   * does not record its indexes, and startup assumes that its entries follow the snapshot.
    */
   async #closeActive(): Promise<void> {
     if (this.#active?.index.isEmpty === true) {

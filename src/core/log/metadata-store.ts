@@ -65,7 +65,7 @@ export class MetadataStore {
     }
   }
 
-  /** Writes the loaded version again, because the process that wrote it may have ended before its sync succeeded. */
+  /** Rewrites the loaded version, because the process that wrote it may have exited before its sync succeeded. */
   async settle(): Promise<void> {
     if (this.isNew) return;
     await this.#write(this.#current);
@@ -110,7 +110,8 @@ export class MetadataStore {
       if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
       return this.#restore(next);
     }
-    // A vote in a file that the next start does not read could be cast twice.
+    // Rewrite both files if this file was removed or replaced. Otherwise a restart would miss the vote and could vote
+    // twice.
     if (await this.#open.get(metadataFile(next.version))!.isInPlace()) await this.#complete();
     else await this.#restore();
   }
@@ -133,7 +134,7 @@ export class MetadataStore {
     try {
       await this.#write({ ...this.#current, version: this.#current.version + 1 });
     } catch (error) {
-      // Term and vote are durable in the first file. The next change tries again.
+      // A full disk is tolerable here: term and vote are durable in the first file, and the next change retries.
       if (!isOutOfResources(error)) throw error;
     }
   }

@@ -1,4 +1,4 @@
-/** The segment that comes after the active one: made in advance, so that appends need not wait for it (design rules, "Segments"). */
+/** Creates the next segment in advance, so that appends need not wait for it (design rules, "Segments"). */
 
 import { messageOf } from '../../base/lib/errors.ts';
 import type { Index } from '../raft/index.ts';
@@ -17,9 +17,9 @@ export interface NextSegmentOptions {
 }
 
 /**
- * An open segment does not name its entries. So its number shows which entries were written before it was created: it
- * is the index of the next entry then, times 1000, plus a counter. If the segment before it is lost, a start notices.
- * The numbers of C dqlite count from 1, and carry no such information.
+ * An open segment does not record its indexes, so its number encodes the next log index at its creation: that index times
+ * `COUNTER_RANGE`, plus a counter. This lets startup detect that the previous segment is lost. C dqlite numbers its segments from
+ * 1, so its numbers carry no such information.
  */
 const COUNTER_RANGE = 1000;
 
@@ -39,7 +39,7 @@ export class NextSegment {
     this.#options = options;
   }
 
-  /** Creates the segment. `isAhead`: then fills it with zeros, in the background and until `take` is called. */
+  /** Creates the segment. With `isAhead`, also fills it with zeros in the background until `take` is called. */
   prepare(isAhead = false): void {
     if (this.#prepared !== undefined) return;
     this.#counter = (this.#counter + 1) % COUNTER_RANGE;
@@ -92,7 +92,7 @@ export class NextSegment {
     return this.take();
   }
 
-  /** Removes the prepared segment if it is one of these files. `take` checks for itself. */
+  /** Removes the prepared segment if its name is in `names`, unless `take` is running, which does its own check. */
   async discardIfListed(names: readonly string[]): Promise<void> {
     if (!this.#isAwaited && names.some(name => name === this.#name)) await this.discard();
   }

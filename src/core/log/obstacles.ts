@@ -30,7 +30,7 @@ export class DatabaseSizes {
     this.#sizes.set(name, pages);
   }
 
-  /** Applies the next log entry. Returns what makes it an obstacle, or undefined. */
+  /** Updates the sizes with the next log entry. Returns a description if the entry is an obstacle, otherwise undefined. */
   apply({ type, data }: Pick<RaftEntry, 'type' | 'data'>): ObstacleEntry | undefined {
     const command = type === 'command' ? framesOf(data) : undefined;
     if (command === undefined) return undefined;
@@ -54,7 +54,7 @@ function framesOf(data: Uint8Array): FramesCommand | undefined {
   }
 }
 
-/** Returns the size in the last image of page 1. Undefined without one: then the database does not get smaller. */
+/** Returns the database size in the command's last image of page 1. Undefined if it has no page 1, and so cannot shrink. */
 function statedSize(command: FramesCommand): number | undefined {
   for (let page = command.count - 1; page >= 0; page--) {
     if (command.pageNumber(page) !== 1) continue;
@@ -64,7 +64,7 @@ function statedSize(command: FramesCommand): number | undefined {
   return undefined;
 }
 
-/** Returns the last of these entries that some versions cannot apply, 0 if there is none. */
+/** Returns the index of the last obstacle from `first` to `last`; 0 if there is none. */
 export async function findObstacle(log: LogContent, first: Index, last: Index): Promise<Index> {
   const sizes = new DatabaseSizes();
   let found = 0;

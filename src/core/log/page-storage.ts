@@ -24,7 +24,7 @@ export class PageStorage {
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
-  /** Whether free slots that only a sweep can find might make room for a snapshot. */
+  /** Whether a sweep is requested, because the slots that it frees might make room for a snapshot. */
   isSweepWanted = false;
   /** Whether the file has changed since `checkEnd`, possibly because another process truncated or overwrote it. */
   isEndCheckDue = false;
@@ -33,7 +33,7 @@ export class PageStorage {
   /** Set after a failed sync. The system may have dropped pages that are no longer in memory, so the node must stop. */
   failure: DqliteError | undefined = undefined;
 
-  /** `content`: whether the file is missing, has no slots that any snapshot refers to, or must be kept. */
+  /** Opens the page file. `content` says whether it is missing, unused by any snapshot (it is then emptied), or in use. */
   static async open(
     files: Files,
     directory: string,
@@ -62,8 +62,8 @@ export class PageStorage {
   }
 
   /**
-   * Removes the pages that a failed start has converted from a full snapshot. Before the first sweep, the file only
-   * grows.
+   * Truncates the file to its original size, removing the pages that a failed startup converted from a full snapshot. This works
+   * because the file only grows before the first sweep.
    */
   async revert(): Promise<void> {
     if ((await this.#file.size()) > this.#openedBytes) await this.#file.truncate(this.#openedBytes);
@@ -84,7 +84,7 @@ export class PageStorage {
     return this.#synced;
   }
 
-  /** Returns whether the next start would find this file. Rejects with `FileError`. */
+  /** Returns whether the open file is still at its path, where the next startup looks for it. Rejects with `FileError`. */
   async isAtPath(): Promise<boolean> {
     this.isDetached = !(await this.#file.isInPlace());
     return !this.isDetached;
@@ -135,8 +135,8 @@ export class PageStorage {
   }
 
   /**
-   * A quick check that the file belongs to a snapshot and is complete: reads the table that is nearest to its end. If
-   * that one is damaged, the next one must be intact.
+   * Quickly checks that the file is complete and belongs to a snapshot, by reading the page table nearest to its end. If that
+   * table is damaged, the second nearest table must be intact.
    */
   async checkEnd(databases: readonly StoredDatabase[]): Promise<void> {
     const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
@@ -166,8 +166,8 @@ export class PageStorage {
   }
 
   /**
-   * Adds a slot to `PageFile.lostTables` if it is a table of these versions, and has a wrong checksum in two more reads.
-   * Returns whether it did. May run at any time.
+   * Adds a slot to `PageFile.lostTables` if it holds a page table of these versions and fails its checksum in two more reads.
+   * Returns whether the slot was added. May run at any time.
    */
   async markTableLost(slot: number, versions: readonly StoredVersion[]): Promise<boolean> {
     const checksum = tablesOf(versions).get(slot);
@@ -182,7 +182,7 @@ export class PageStorage {
     return true;
   }
 
-  /** No other thread may write to the file any more. */
+  /** Closes the file. All other threads must have stopped writing to it. */
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#synced.catch(() => {});

@@ -1,6 +1,6 @@
 /**
- * The log of a data directory, read as a start reads it, but without locking or changing any file. This works while a
- * node uses the directory. The result is the log's state at one recent moment.
+ * The log of a data directory, read as at startup but without locking or changing any file. This works while a node uses the
+ * directory, and yields a consistent recent state of the log.
  */
 
 import type { SnapshotSink } from '../disk-format/index.ts';
@@ -26,8 +26,8 @@ export interface LogContent {
 }
 
 /**
- * Limit of attempts to read the directory. While a node writes, an undamaged directory can look damaged. So an error
- * counts only if it occurs twice in a row.
+ * Maximum attempts to read the directory. An intact directory can look damaged while a node writes to it, so an error is reported
+ * only if it occurs twice in a row.
  */
 const ATTEMPTS = 20;
 
@@ -82,7 +82,7 @@ export class ReadOnlyLog implements LogContent {
     return this.#segments;
   }
 
-  /** The error of a damaged snapshot that a start could replace by the log; undefined if there is none. */
+  /** The error message of a damaged snapshot that startup could rebuild from the log; undefined if there is none. */
   get damagedSnapshot(): string | undefined {
     return this.#loaded.damaged[0]?.error.message;
   }

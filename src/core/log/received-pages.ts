@@ -3,12 +3,12 @@
 import { sortedPages, VersionWriter, type PageFile, type StoredDatabase } from '../pages/index.ts';
 import type { SnapshotSink } from '../disk-format/index.ts';
 
-/** Pages are collected, so that one system call writes many. */
+/** The number of pages to buffer, so that one system call writes many. */
 const BUFFERED_PAGES = 256;
 
 /** Methods throw like those of `PageFile`. */
 export class ReceivedPages implements SnapshotSink {
-  /** The complete databases. Their slots are protected until `close`. */
+  /** The databases received completely so far. Their slots are protected from reuse until `close`. */
   readonly databases: StoredDatabase[] = [];
   readonly #file: PageFile;
   readonly #buffered = new Map<number, Uint8Array>();
@@ -30,7 +30,7 @@ export class ReceivedPages implements SnapshotSink {
   }
 
   sharedPage(page: number, database: number): void {
-    // Only a write limits the tables in memory.
+    // Write periodically even if no page is buffered, because only a write evicts changed page tables from memory.
     if (page % BUFFERED_PAGES === 0) this.#write();
     this.#current!.writer.link(page, this.databases[database]!.stored);
   }

@@ -5,13 +5,13 @@ import type { Index } from '../raft/index.ts';
 import type { ClosedName } from './load-segments.ts';
 import { removeIfExists } from './remove.ts';
 
-/** As many entries stay as fit both limits, in whole segments. */
+/** Limits on the entries retained before a snapshot. The log keeps as many as fit both limits, rounded to whole segments. */
 export interface LogRetention {
   readonly entries: number;
   readonly bytes: number;
-  /** Only entries after this one may stay, unless `from` keeps more. */
+  /** Only entries after this index are retained, unless `from` requires more. */
   readonly after?: Index | undefined;
-  /** All entries from this one on stay, whatever the limits are. */
+  /** All entries from this index on are retained, regardless of the limits. */
   readonly from?: Index | undefined;
 }
 
@@ -69,8 +69,8 @@ export class ObsoleteSegments {
 
   async #remove(): Promise<void> {
     for (let oldest = this.#names[0]; oldest !== undefined; oldest = this.#names[0]) {
-      // Remove the newest only after the removal of the others is durable: a start numbers the entries of an open
-      // segment from the end of the last closed one.
+      // Remove the newest segment only after the other removals are durable, because startup numbers the entries of an
+      // open segment from the end of the last closed segment.
       const isNewest = this.#names.length === 1;
       if (isNewest) await this.#files.syncDirectory(this.#directory);
       await removeIfExists(this.#files, this.#files.join(this.#directory, oldest.name));

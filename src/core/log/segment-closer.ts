@@ -1,8 +1,8 @@
 /**
- * Closes segments in the background: cuts off the zeros after the last batch, and renames the file to the first and
- * last index of its entries. This happens strictly in order: an open segment does not name its entries, so the next
- * start numbers them from the end of the last closed one. Entries in a segment that cannot be closed are safe: the next
- * start finds them in an open segment.
+ * Closes segments in the background: cuts off the zeros after the last batch, and renames the file to its first and last index.
+ * Segments are closed strictly in order, because an open segment does not record its indexes, and startup numbers its entries
+ * from the end of the last closed segment. If a segment cannot be closed, nothing is lost: the next startup reads it as an open
+ * segment.
  */
 
 import { formatFileName } from '../disk-format/index.ts';
@@ -32,7 +32,7 @@ export class SegmentCloser {
   /** Segments to close, oldest first. */
   readonly #waiting: WrittenSegment[] = [];
   #idle: Promise<void> = Promise.resolve();
-  /** Whether a failure must not be retried. Then segments stay open until the next start. */
+  /** Whether closing has failed permanently. Segments then stay open until the next startup. */
   #failed = false;
   #error: unknown = undefined;
 
@@ -56,13 +56,13 @@ export class SegmentCloser {
     return this.#failed ? undefined : this.#error;
   }
 
-  /** Closes a segment after the waiting ones, or removes it if it is empty. */
+  /** Queues a segment to be closed, or to be removed if it is empty. */
   add(segment: WrittenSegment): void {
     this.#waiting.push(segment);
     this.tryAgain();
   }
 
-  /** Tries again to close the waiting segments, for instance after a full disk may have space again. */
+  /** Retries closing the queued segments, for example when a full disk may have space again. */
   tryAgain(): void {
     this.#idle = this.#idle.then(() => this.#closeAll());
   }

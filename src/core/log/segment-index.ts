@@ -76,7 +76,7 @@ export class SegmentIndex {
     };
   }
 
-  /** Returns the position of the batch that has an entry. */
+  /** Returns the file position of the batch that contains an entry. */
   batchOf(index: Index): BatchLocation {
     const position = this.#positionOf(index);
     let low = 0;

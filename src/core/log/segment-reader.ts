@@ -119,9 +119,8 @@ export class SegmentReader {
 const WINDOW_SIZE = 512 * 1024;
 
 /**
- * Reads a file in large chunks for a caller that reads it in order in small ones. Each read of a file goes to another
- * thread and back, which takes longer than reading the data. Use it for one run of reads only: it does not see later
- * writes.
+ * Buffers a file in large chunks for a caller that makes small sequential reads. Each file read is a round trip to another
+ * thread, which takes longer than reading the data. The buffer does not see later writes, so use it for one run of reads only.
  */
 class BufferedReader implements Readable {
   readonly path: string;

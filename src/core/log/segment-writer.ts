@@ -1,8 +1,8 @@
 /**
- * Writes one segment. A batch is one vectored write to a file that was opened as durable: header, data, and zeros up to
- * the next preallocation step if the batch reaches beyond the allocated part. While writing is busy, the next segment
- * is filled with zeros before it is needed. So most writes do not change the file size, which makes their sync cheaper.
- * The bytes after the last batch are always zeros, because C dqlite rejects a segment that ends inside a batch.
+ * Writes one segment. A batch is one vectored write to a file that was opened as durable: header, data and, if the batch reaches
+ * beyond the allocated part, zeros up to the next preallocation step. Under write load, the next segment is filled with zeros in
+ * advance, so most writes do not change the file size and sync faster. The bytes after the last batch are always zeros, because C
+ * dqlite rejects a segment that ends inside a batch.
  */
 
 import { readExactly, type File } from '../../base/host/index.ts';
@@ -13,7 +13,7 @@ import { crc32, encodeSegmentHeader, OPEN_SEGMENT_SIZE, SEGMENT_HEADER_SIZE } fr
 const PREALLOCATION_STEP = 256 * 1024;
 /** The size of the writes that fill a segment with zeros in advance. */
 const FILL_STEP = 1024 * 1024;
-/** C dqlite reads 16 bytes after the last batch, to see that none follows. */
+/** Zero bytes that must follow the last batch. C dqlite reads this many to detect that no further batch follows. */
 const SPARE_SIZE = 16;
 
 const zeros = new Uint8Array(FILL_STEP + SPARE_SIZE);
@@ -33,7 +33,7 @@ export class SegmentWriter {
   #filling: Promise<void> = Promise.resolve();
   #fillWanted = false;
   #lastBatch: Batch | undefined = undefined;
-  /** The batch that was the last one at the previous `hasBatches`. */
+  /** The last batch at the time of the previous `hasBatches` call. */
   #checkedBatch: Batch | undefined = undefined;
   #checking: Promise<unknown> = Promise.resolve();
   #finished = false;
@@ -70,7 +70,8 @@ export class SegmentWriter {
       try {
         await this.#file.write([zeros.subarray(0, next - this.#allocated)], this.#allocated);
       } catch {
-        // A partly written piece has only zeros too. If the error persists, the batch that needs the space reports it.
+        // Ignore the failure: a partial write leaves only zeros, and a persistent error is reported by the batch that
+        // needs the space.
         return;
       }
       this.#allocated = next;
@@ -137,9 +138,8 @@ export class SegmentWriter {
   }
 
   /**
-   * Returns false if another process has truncated the file, or overwritten it with an older copy. It reads the header
-   * of the last batch, and of the one that was the last at the previous call, because appends continue after such a
-   * gap.
+   * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the header of the last
+   * batch, and also of the last batch at the previous call, because appends continue after the resulting gap.
    */
   hasBatches(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);
@@ -157,7 +157,7 @@ export class SegmentWriter {
     return result;
   }
 
-  /** Copies all batches. The file stays readable after another process has removed or replaced it. */
+  /** Copies all batches to `target`. This works through the open descriptor even if the file was removed or replaced. */
   async copyTo(target: File): Promise<void> {
     for (let offset = 0; offset < this.used; offset += FILL_STEP) {
       await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.used - offset))], offset);
@@ -173,10 +173,10 @@ export class SegmentWriter {
   }
 }
 
-/** Bytes that are checksummed before other work may run. */
+/** The number of bytes to checksum before yielding to the event loop. */
 export const SLICE_SIZE: number = 4 * 1024 * 1024;
 
-/** The checksum of a batch's data. A large batch takes so long that other work must run in between. */
+/** Computes the checksum of a batch's data, yielding to the event loop after each `SLICE_SIZE` bytes. */
 export async function dataChecksum(data: readonly Uint8Array[], clock: Clock): Promise<number> {
   let crc = 0;
   let sinceYield = 0;

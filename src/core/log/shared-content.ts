@@ -1,6 +1,6 @@
 /**
- * Reads the databases of a root file for another node, and leaves out the pages that an earlier database has too (raft
- * and disk spec section 5.9). Functions reject with `DamagedSlot` or `FileError`.
+ * Reads the databases of a root file to send them to another node, omitting pages shared with an earlier database (raft and disk
+ * spec section 5.9). Functions reject with `DamagedSlot` or `FileError`.
  */
 
 import type { File } from '../../base/host/types.ts';
@@ -21,7 +21,7 @@ interface SharedContent {
   chunks(): AsyncGenerator<Uint8Array>;
 }
 
-/** Returns undefined if leaving out shared pages would save nothing. */
+/** Returns the snapshot content without duplicate shared pages; undefined if omitting them would save nothing. */
 export async function sharedContent(
   file: File,
   databases: readonly StoredDatabase[],
@@ -37,7 +37,7 @@ export async function sharedContent(
   return { size: contentSize(databases) + addedBytes, chunks: () => chunksOf(file, databases, sources) };
 }
 
-/** Forks have a shared page at the same page number, so only tables with the same number are compared. */
+/** Finds the shared pages. Forks share a page only at the same page number, so only tables with equal numbers are compared. */
 async function findSources(file: File, databases: readonly StoredDatabase[]): Promise<Sources> {
   const sources = databases.map(() => new Map<number, Int32Array>());
   let remaining = [...databases.entries()];

@@ -1,7 +1,7 @@
 /**
- * The data file of a snapshot, in either format. A *whole* snapshot has all pages, as C dqlite writes it (raft and disk
- * spec section 5.8). A *root file* only refers to slots of the page file (section 5.11). Both are read as the same
- * content. Functions reject with DecodeError, `DamagedSlot` or `FileError`.
+ * The data file of a snapshot, in either format. A *full* snapshot has all pages, as C dqlite writes it (raft and disk spec
+ * section 5.8). A *root file* only refers to slots of the page file (section 5.11). Both are read as the same content. Functions
+ * reject with DecodeError, `DamagedSlot` or `FileError`.
  */
 
 import { FileError, readExactly, type File, type Files } from '../../base/host/index.ts';
@@ -14,7 +14,7 @@ import { contentChunks, contentSize } from './stored-content.ts';
 
 /** Bytes that are read and decoded at once, which takes a few milliseconds. */
 const READ_SIZE = 1024 * 1024;
-/** The first bytes of a file: they show its format, and the size of an LZ4 frame's content. */
+/** The number of leading bytes needed to detect a file's format and the content size of an LZ4 frame. */
 const START_SIZE = 32;
 
 /** A snapshot that is read to be sent to another node. */

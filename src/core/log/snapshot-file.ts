@@ -6,7 +6,7 @@
 import { StoredFrameWriter } from '../disk-format/index.ts';
 import type { File } from '../../base/host/types.ts';
 
-/** Size of a write. Each one is synced, so that a snapshot does not delay the writes of the log. */
+/** The size of each write. Every write is synced, so that a snapshot never builds up a large sync that delays the log. */
 const WRITE_SIZE = 256 * 1024;
 /** The content is framed in chunks of this size. The buffer has room for one more framed chunk than a write needs. */
 const PIECE_SIZE = 16 * 1024;

@@ -1,4 +1,4 @@
-/** Sorts the snapshot files of a data directory by their names. */
+/** Classifies the snapshot files of a data directory by their names. */
 
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { formatFileName, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
@@ -8,7 +8,7 @@ import { damaged } from './damage.ts';
 export const META_SUFFIX = '.meta';
 
 export interface Leftovers {
-  /** Single files of incomplete snapshots, to be removed. */
+  /** The unpaired files of incomplete snapshots, to be removed. */
   readonly leftovers: readonly string[];
   /** The highest index of a snapshot that was not finished; 0 if there is none. */
   readonly unfinishedIndex: Index;
@@ -35,9 +35,8 @@ export function dataFileOf({ term, index, timestampMs }: SnapshotFileName): stri
 export const metaFileOf = (snapshot: SnapshotFileName): string => dataFileOf(snapshot) + META_SUFFIX;
 
 /**
- * Sorts the files into complete snapshots, leftovers and damaged ones. A `.meta` file alone is left from a snapshot
- * that was not finished. A data file alone is left from the removal of an old snapshot, if there is a newer complete
- * one; otherwise it is damage.
+ * Classifies the files as complete snapshots, leftovers or damaged snapshots. A lone `.meta` file is a leftover of an unfinished
+ * snapshot. A lone data file is a leftover of a removed snapshot if a newer complete snapshot exists; otherwise it is damage.
  */
 export function inventoryOf(directory: string, names: readonly string[]): Inventory {
   const all = new Set(names);

@@ -1,6 +1,6 @@
 /**
- * Keeps the slots of root files from being reused. A root file is protected from before it gets its final name until
- * its removal is durable, because any snapshot that a start can find must be intact.
+ * Keeps the slots of root files from being reused. Any snapshot that a startup can find must be intact, so a root file is
+ * protected from before it gets its final name until its removal is durable.
  */
 
 import type { StoredDatabase } from '../pages/index.ts';
@@ -8,9 +8,9 @@ import type { PageStorage } from './page-storage.ts';
 
 export class SnapshotRoots {
   readonly pages: PageStorage;
-  /** By the final name of the data file. */
+  /** The databases of each root file, by the file's final name. */
   readonly #roots = new Map<string, readonly StoredDatabase[]>();
-  /** The root files that are still to get their final names. */
+  /** The root files that have not been renamed to their final names yet. */
   readonly unpublished: Set<string> = new Set();
 
   constructor(pages: PageStorage) {

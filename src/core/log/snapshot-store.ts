@@ -35,7 +35,7 @@ import { SnapshotRoots } from './snapshot-roots.ts';
 export const KEPT_SNAPSHOTS = 2;
 /** A received snapshot is synced in steps of this size, so that it does not delay the writes of the log. */
 const SYNC_BYTES = 8 * 1024 * 1024;
-/** The page file needs this much more space than a full snapshot, for its tables and for the log after the start. */
+/** The disk space needed to convert a full snapshot, as a multiple of its size. The extra is for page tables and new log entries. */
 const CONVERSION_RATIO = 1.05;
 
 export interface Snapshot extends SnapshotFileName, SnapshotMeta {}
@@ -62,25 +62,25 @@ export interface ReceivedSnapshot {
 }
 
 export interface ReceiveOptions {
-  /** Whether the content leaves out shared pages. It then goes to the page file, whatever its size. */
+  /** Whether the content omits shared pages. Such a snapshot always goes to the page file, whatever its size. */
   readonly isShared?: boolean;
-  /** Rejects at once if the snapshot cannot fit. Otherwise it would fill the disk before it fails. */
+  /** Whether to reject immediately if the snapshot cannot fit, instead of filling the disk first. */
   readonly checksSpace?: boolean;
 }
 
 export interface Latest extends Leftovers {
   /** The newest snapshot that can be read. */
   readonly snapshot: Snapshot | undefined;
-  /** The damaged snapshots that are newer, the newest first. */
+  /** The damaged snapshots that are newer than `snapshot`, newest first. */
   readonly damaged: readonly DamagedSnapshot[];
 }
 
 export interface StoredSink extends SnapshotSink {
-  /** Receives a database that is in the page file already, instead of its pages. Throws like `PageFile`. */
+  /** Receives a reference to a database that is already in the page file, instead of its pages. Throws like `PageFile`. */
   adopt?(database: StoredDatabase): void;
 }
 
-/** Returns a new sink for the content of a snapshot. Data that an earlier sink received was damaged: forget it. */
+/** Returns a new sink for a snapshot's content. A repeated call means that the earlier content was damaged and must be discarded. */
 export type Restore = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
 
 /** A sink that ignores the content, to check a snapshot only. */
@@ -92,12 +92,12 @@ export class SnapshotStore {
   readonly #logger: Logger;
   readonly #clock: Clock;
   #lastTimestampMs = 0;
-  /** Whether the last whole snapshot from another node has filled the disk. */
+  /** Whether the last full snapshot from another node failed because the disk was full. */
   #wasFull = false;
-  /** Undefined unless the page file is open for writing. All new snapshots are whole then. */
+  /** The root files; undefined unless the page file is open for writing. Without it, all new snapshots are full snapshots. */
   #roots: SnapshotRoots | undefined = undefined;
 
-  /** Returns whether a start would find the files of a snapshot. Older ones are removed only then. */
+  /** Returns whether a startup would find a snapshot's files. Older snapshots are removed only if the newest passes this check. */
   isIntact: (snapshot: SnapshotFileName) => Promise<boolean> = () => Promise.resolve(true);
 
   constructor(files: Files, directory: string, clock: Clock, logger: Logger) {
@@ -146,7 +146,7 @@ export class SnapshotStore {
     return isUsed;
   }
 
-  /** Closes the page file. Unless it `isUsed`, removes it, which leaves a directory in C dqlite's format. */
+  /** Closes the page file. Removes it unless `isUsed`, which leaves the directory in C dqlite's format. */
   async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
     if (this.#roots === undefined) return;
     const isOurs = await this.#roots.pages.isAtPath().catch(() => false);
@@ -163,12 +163,12 @@ export class SnapshotStore {
    */
   async latest(names: readonly string[], restore: Restore | undefined): Promise<Latest> {
     const { complete, damaged: found, leftovers, unfinishedIndex } = inventoryOf(this.#directory, names);
-    // The name of a snapshot contains a time. A newer snapshot must have a later one, even if the clock was set back.
+    // Snapshot names contain a timestamp, which must keep increasing even if the clock was set back.
     this.#lastTimestampMs = Math.max(0, ...[...complete, ...found].map(({ timestampMs }) => timestampMs));
     for (const name of complete.toReversed()) {
       try {
         const meta = await this.#readMeta(name);
-        // A start does not read the pages of a root file, unless it has a reason for doubt.
+        // Startup reads the pages of a root file only if damage is suspected.
         const isDoubtful = found.length > 0 || names.includes(PAGES_SUSPECT);
         const isRead = restore !== undefined && this.storedIn(name) === undefined;
         if (isDoubtful && !isRead) await this.read(name, checkOnly());
@@ -179,7 +179,8 @@ export class SnapshotStore {
         found.push({ ...name, files: [metaFileOf(name), dataFileOf(name)], error });
       }
     }
-    // No snapshot is readable, so the log must have all entries. Forget what a damaged snapshot has restored.
+    // No snapshot is readable, so the log must have all entries. Call `restore` again to discard partly restored
+    // content.
     if (found.length > 0) await restore?.(this.pages);
     return { snapshot: undefined, damaged: found, leftovers, unfinishedIndex };
   }
@@ -202,7 +203,8 @@ export class SnapshotStore {
     for (const name of snapshots.flatMap(({ files }) => files)) {
       const aside = `${DAMAGED_PREFIX}${name}`;
       await this.#files.rename(this.#path(name), this.#path(aside));
-      // Rename the `.meta` file first, durably. Alone it would look like an unfinished snapshot.
+      // Make each rename durable before the next. The `.meta` file goes first, because alone it would look like an
+      // unfinished snapshot.
       await this.#files.syncDirectory(this.#directory);
       this.#roots?.delete(name);
       names.push(aside);
@@ -260,7 +262,7 @@ export class SnapshotStore {
     this.pages?.retain(stored ?? []);
     try {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
-      // `openPages` has created an empty file in place of the missing one.
+      // A page file without slots means that the real file is missing and `openPages` has created an empty one.
       if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPages();
       const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data, mayShare);
       return {
@@ -294,7 +296,7 @@ export class SnapshotStore {
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#named(meta);
     try {
-      // A full snapshot would need the damaged pages.
+      // Write a root file if pages are damaged too, because a full snapshot would have to read them.
       const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
       const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.store?.() : undefined;
       if (stored !== undefined) await this.#writeRoots(snapshot, stored);
@@ -454,7 +456,7 @@ export class SnapshotStore {
     await this.#removeOld();
   }
 
-  /** Adds a time that is later than that of every older snapshot. */
+  /** Returns the snapshot with a timestamp later than that of every older snapshot. */
   #named(snapshot: Omit<Snapshot, 'timestampMs'>): Snapshot {
     this.#lastTimestampMs = Math.max(this.#lastTimestampMs + 1, Math.floor(this.#clock.wallMs()));
     return { ...snapshot, timestampMs: this.#lastTimestampMs };
@@ -474,7 +476,7 @@ export class SnapshotStore {
       await this.#files.syncDirectory(this.#directory);
       await this.#files.rename(this.#temporaryPath(name), this.#path(name));
     } finally {
-      // A temporary file that is left after a failure must not keep its slots.
+      // Clear this even after a failure, so that a leftover temporary file does not keep its slots protected.
       this.#roots?.unpublished.delete(name);
     }
   }
@@ -496,7 +498,7 @@ export class SnapshotStore {
     }
   }
 
-  /** Removes the snapshots before `newest` that have lost one of these files, or their page file. */
+  /** Removes the snapshots older than `newest` that have a file in `lost` or whose page file is detached. */
   async removeBroken(newest: SnapshotFileName, lost: readonly string[]): Promise<void> {
     const names = [...lost, ...(this.pages?.isDetached === true ? this.#roots!.names : [])];
     const broken = names.map(parseFileName).filter(name => name?.kind === 'snapshot' || name?.kind === 'snapshotMeta');
@@ -506,7 +508,8 @@ export class SnapshotStore {
 
   async #remove(snapshots: readonly SnapshotFileName[]): Promise<void> {
     for (const snapshot of snapshots) {
-      // Without its `.meta` file, no later call would try the data file again, and it would keep its slots.
+      // Remove the data file first. Without the `.meta` file its removal would never be retried, and its slots would
+      // stay protected.
       const isRemoved = await this.#removeQuietly(this.#path(dataFileOf(snapshot)));
       if (isRemoved) await this.#removeQuietly(this.#path(metaFileOf(snapshot)));
     }

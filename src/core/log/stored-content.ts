@@ -15,7 +15,7 @@ export async function readSlots(file: File, locations: Int32Array): Promise<Uint
   for (let first = 0, end = 1; first < count; first = end++) {
     const slot = locations[2 * first]!;
     if (slot === 0) continue;
-    // Consecutive slots need only one read.
+    // Read consecutive slots in one call.
     while (locations[2 * end] === slot + end - first) end++;
     const run = bytes.subarray(first * PAGE_SIZE, end * PAGE_SIZE);
     for (let done = 0, size = -1; done < run.length && size !== 0; done += size) {

@@ -1,6 +1,6 @@
 /**
- * Records which files the node has left in its data directory, to notice when another process removes, replaces or adds
- * one (design rules, "Lost files"). All changes that the node makes must go through this class.
+ * Tracks the files that the node has written to its data directory, to detect when another process removes, replaces or adds a
+ * file (design rules, "Lost files"). The node must make all its changes through this class.
  */
 
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../../base/host/types.ts';
@@ -8,7 +8,7 @@ import type { OpenOptions } from '../../base/host/types.ts';
 import { isLogFile, isNodeFile, METADATA } from './file-names.ts';
 
 interface Expected {
-  /** Undefined if no file can match. */
+  /** The file's expected identity and version; undefined if the file counts as lost, whatever is on disk. */
   stamp: FileStamp | undefined;
   /** Whether the node is writing to the file, so that only its identity is known. */
   isGrowing: boolean;
@@ -20,19 +20,19 @@ export class WatchedFiles implements Files {
   readonly #directory: string;
   readonly #prefix: string;
   readonly #expected = new Map<string, Expected>();
-  /** Watched names besides those of the log. */
+  /** The names of watched files that do not belong to the log. */
   readonly #others = new Set<string>();
-  /** The names of the operations in progress. */
+  /** The file names involved in each operation in progress. */
   readonly #busy = new Set<readonly string[]>();
-  /** The names that the node has changed since the running inspection began. Their timestamps prove nothing. */
+  /** The files that the node has changed since the running inspection began. The inspection skips them. */
   #changed: Set<string> | undefined = undefined;
-  /** Files that a start would read, but that the node has not written, as of the last `inspect`. */
+  /** Files that a startup would read but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
-  /** The node's files in the directory at the last `inspect`, and at the one before. */
+  /** The stamps of the node's files at the last `inspect`, and at the `inspect` before it. */
   #found = new Map<string, FileStamp>();
   #foundBefore = new Map<string, FileStamp>();
 
-  /** Takes the files that exist now as the expected ones. */
+  /** Starts watching a directory, with its current files as the expected state. */
   static async of(files: Files, directory: string): Promise<WatchedFiles> {
     const watched = new WatchedFiles(files, directory);
     for (const [name, stamp] of (await files.stamps?.(directory, isNodeFile)) ?? []) {
@@ -66,7 +66,7 @@ export class WatchedFiles implements Files {
     return this.#found.get(name)?.version !== this.#foundBefore.get(name)?.version;
   }
 
-  /** Makes a file count as lost, also under a new name, until the node removes it. */
+  /** Marks a file as lost until the node removes it, even if the file is renamed. */
   giveUp(name: string): void {
     const expected = this.#expected.get(name);
     if (expected !== undefined) Object.assign(expected, { stamp: undefined, isLost: true });
@@ -77,7 +77,7 @@ export class WatchedFiles implements Files {
   }
 
   /**
-   * Compares the directory with the record. `isUnchanged` reads a file that may only have a new modification time. Only
+   * Compares the directory with the expected state. `isUnchanged` checks the content of a file whose timestamp has changed. Only
    * one call may run at a time. Rejects with `FileError`.
    */
   async inspect(isUnchanged: (name: string) => Promise<boolean>): Promise<void> {
@@ -121,7 +121,7 @@ export class WatchedFiles implements Files {
     });
   }
 
-  /** Renews the stamp when the file is closed. The metadata files stay open, so theirs is renewed after each write. */
+  /** Wraps a file so that its stamp is refreshed on close, or after each write for the metadata files, which stay open. */
   #tracked(file: File, name: string, expected: Expected): File {
     const stamped = (work: () => Promise<void>): Promise<void> =>
       this.#changing([name], () => work().finally(() => this.#renew(expected)));
@@ -149,7 +149,7 @@ export class WatchedFiles implements Files {
     expected.isGrowing = false;
   }
 
-  /** A file without a stamp counts as lost, so a failure here only causes a needless repair. */
+  /** Returns a file's stamp, or undefined on failure. The file then counts as lost, which only causes a needless repair. */
   async #stampOf(name: string): Promise<FileStamp | undefined> {
     return (await this.#files.stamps?.(this.#directory, [name]).catch(() => undefined))?.get(name);
   }

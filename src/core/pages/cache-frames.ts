@@ -1,12 +1,12 @@
 /**
- * Allocates the *frames* of the page cache, which hold one page each. The operating system provides a frame's memory
- * when it is first used, so released frames are taken before new ones.
+ * Allocates the *frames* of the page cache, which hold one page each. The operating system commits a frame's memory on first use,
+ * so released frames are reused before new frames are taken.
  *
- * Any thread may call these methods. They take no lock, because a runner can be terminated at any instruction. That
- * loses at most one frame.
+ * Any thread may call these methods. They are lock-free, because a runner thread can be terminated at any instruction. A
+ * termination leaks at most one frame.
  */
 
-/** Indexes in the shared words. One bit for each released frame follows them. */
+/** Indexes into the shared array: two counters, then a bitmap of the released frames. */
 const USED = 0;
 const RELEASED = 1;
 const FIRST_BITS = 2;
@@ -30,14 +30,14 @@ export class CacheFrames {
     return Atomics.load(this.#words, USED);
   }
 
-  /** Returns a frame, or -1 if there is none. It is a new one only while fewer than `limit` were ever taken. */
+  /** Returns a frame, or -1 if none is available. Allocates a new frame only while fewer than `limit` have been allocated. */
   take(limit: number = Infinity): number {
     if (this.#move(RELEASED, -1, 0) >= 0) return this.#takeReleased();
     return this.usedCount < limit ? this.#move(USED, 1, this.#count) : -1;
   }
 
   release(frame: number): void {
-    // The bit comes first, so that a thread that has decremented the counter always finds one.
+    // Set the bit before the counter, so that a thread that has decremented the counter always finds a set bit.
     Atomics.or(this.#words, FIRST_BITS + (frame >>> 5), 1 << (frame & 31));
     Atomics.add(this.#words, RELEASED, 1);
   }

@@ -16,7 +16,7 @@ export class Flush {
   /** The pages that are not written yet. */
   #pages: Int32Array;
 
-  /** The images must stay valid until `close`. `moved` are cold pages that should get new slots. */
+  /** The version's images must stay valid until `close`. `moved` lists cold pages to relocate to new slots. */
   constructor(pool: PagePool, version: PageMapping, moved: readonly number[] = []) {
     this.#pool = pool;
     this.#version = version;
@@ -49,12 +49,12 @@ export class Flush {
   }
 }
 
-/** Returns the pages of one table that must be written again, so that the table uses no slot from `limit` on. */
+/** Returns the pages of one page table that must be rewritten so that the table uses no slot at or above `limit`. */
 export function pagesBeyond(file: PageFile, { root }: StoredVersion, table: number, limit: number): number[] {
   const entries = new Int32Array(PAGE_SIZE / 4);
   file.readSlot(root[2 * table]!, root[2 * table + 1]!, new Uint8Array(entries.buffer), 0);
   const pages: number[] = [];
   for (let i = 0; i < TABLE_PAGES; i++) if (entries[2 * i]! >= limit) pages.push(table * TABLE_PAGES + i + 1);
-  // Writing any of its pages moves the table itself.
+  // If only the table's own slot is beyond the limit, rewrite its first page, which moves the table too.
   return pages.length === 0 && root[2 * table]! >= limit ? [table * TABLE_PAGES + 1] : pages;
 }

@@ -45,7 +45,7 @@ export function writeUint32(bytes: Uint8Array, offset: number, value: number): v
   bytes[offset + 3] = value;
 }
 
-/** Returns the size in pages from the header; undefined if it is 0 or outdated, which the two counters show. */
+/** Returns the size in pages from the header; undefined if it is 0 or stale (change counter and version-valid-for differ). */
 export function statedSize(bytes: Uint8Array, offset = 0): number | undefined {
   const size = readUint32(bytes, offset + SIZE_OFFSET);
   const valid = readUint32(bytes, offset + CHANGE_COUNTER_OFFSET) === readUint32(bytes, offset + VALID_FOR_OFFSET);
@@ -74,7 +74,7 @@ export function plainFirstPage(page: Uint8Array, pages: number): Uint8Array {
   return plain;
 }
 
-/** Returns page 1 of a database with `pages` pages, or a corrected copy. C dqlite reads the size from page 1. */
+/** Returns page 1, or a corrected copy if its size field is not `pages`. C dqlite reads the database size from that field. */
 export function withStatedSize(page: Uint8Array, pages: number): Uint8Array {
   if (statedSize(page) === pages) return page;
   const copy = page.slice();
@@ -82,7 +82,7 @@ export function withStatedSize(page: Uint8Array, pages: number): Uint8Array {
   return copy;
 }
 
-/** Writes where SQLite's list of free pages begins, and how many pages it names. */
+/** Writes the first trunk page and the page count of SQLite's freelist into the header. */
 export function setFreePages(bytes: Uint8Array, trunk: number, count: number): void {
   writeUint32(bytes, FREE_PAGES_OFFSET, trunk);
   writeUint32(bytes, FREE_PAGES_OFFSET + 4, count);
@@ -93,7 +93,7 @@ export function freePages(bytes: Uint8Array): number {
   return readUint32(bytes, FREE_PAGES_OFFSET + 4);
 }
 
-/** Writes a page of that list. `next`: the following one, or 0. */
+/** Writes a freelist trunk page. `next` is the next trunk page, or 0. */
 export function writeFreeTrunk(bytes: Uint8Array, next: number, free: readonly number[]): void {
   bytes.fill(0, 0, PAGE_SIZE);
   writeUint32(bytes, 0, next);
@@ -130,7 +130,7 @@ export function headerError(bytes: Uint8Array, offset = 0): string | undefined {
   return undefined;
 }
 
-/** Whether SQLite uses this file with a write-ahead log, in which its newest pages may be. */
+/** Returns whether the file is in WAL mode, so that its newest pages may be in a write-ahead log. */
 export function isWalMode(bytes: Uint8Array): boolean {
   return bytes[FORMAT_VERSIONS_OFFSET + 1] === STORED_FORMAT;
 }
@@ -142,8 +142,8 @@ export function toStored(bytes: Uint8Array, offset: number): void {
 }
 
 /**
- * Converts a part of page 1 to the presented form: `size` bytes from offset `from` of the page, which are at `target`
- * in `bytes`. If `version` is undefined, the counters stay, because a writer must read back its own.
+ * Converts part of page 1 to the presented form in place. The part is `size` bytes from page offset `from`, stored at `target` in
+ * `bytes`. If `version` is undefined, the counters are left unchanged, because a writer must read back the values it wrote.
  */
 export function present(
   bytes: Uint8Array,
@@ -203,9 +203,9 @@ export function writeTemplate(bytes: Uint8Array, offset: number): void {
 }
 
 /**
- * Writes the page 1 whose replication deletes a database (wire spec section 5.12). `cookie` is the schema cookie before
- * the deletion. SQLite keeps a parsed schema while the cookie stays the same. So the next schema must not start from 0
- * again, or connections would look for its tables in the old places.
+ * Writes the special page 1 that deletes a database when it is replicated (wire spec section 5.12). `cookie` is the schema cookie
+ * before the deletion. The cookie must not restart from 0: SQLite caches a parsed schema while the cookie is unchanged, so
+ * connections would look for the new tables at the old root pages.
  */
 export function writeDeletion(bytes: Uint8Array, offset: number, cookie: number): void {
   writeTemplate(bytes, offset);

@@ -11,10 +11,10 @@ import { ImageNodes, NONE, VersionPin } from './nodes.ts';
 import { COLD } from './page-pool.ts';
 import type { PageSlabs } from './slabs.ts';
 
-/** Images that are examined at once when a pin is released. `recycle` examines the rest. */
+/** The number of images examined immediately when a pin is released. `recycle` examines the rest. */
 const EXAMINE_AT_ONCE = 512;
 
-/** Returns a number between a version and the previous one. No reader has it. */
+/** Returns a fractional version between `version` and its predecessor, which no reader can have pinned. */
 const justBefore = (version: number): number => version - 0.5;
 
 export class ImageChains {
@@ -24,7 +24,7 @@ export class ImageChains {
   readonly #heads = new Map<number, number>();
   /** The pinned versions in ascending order. */
   readonly #pins: VersionPin[] = [];
-  /** All pins by their numbers, and the unused ones among them. */
+  /** All pin objects by number, and those that are free for reuse. */
   readonly #allPins: VersionPin[] = [];
   readonly #freePins: VersionPin[] = [];
   /** Released pins that still have images to examine. */
@@ -86,20 +86,20 @@ export class ImageChains {
     if (nodes.end[older] === Infinity) this.#end(older, version);
   }
 
-  /** Ends the current images of the selected pages at `version`, which is the newest one. */
+  /** Marks the current images of the selected pages as superseded at `version`, which must be the newest version. */
   endAll(version: number, isSelected: (page: number) => boolean): void {
     for (const [page, head] of this.#heads) {
       if (this.#nodes.end[head] === Infinity && isSelected(page)) this.#end(head, version);
     }
   }
 
-  /** Ends the images that are unchanged since `version` at that version, except page 1. Returns their pages. */
+  /** Retires the images unchanged since `version`, except page 1, so that only older readers keep them. Returns their pages. */
   evict(version: number): number[] {
     const nodes = this.#nodes;
     const pages: number[] = [];
     for (const [page, head] of this.#heads) {
       if (page === 1 || nodes.version[head]! > version || nodes.end[head] !== Infinity) continue;
-      // This lets the result of `pinBefore` retain the image.
+      // Backdate the image, so that a pin from `pinBefore` retains it.
       nodes.version[head] = Math.min(nodes.version[head]!, justBefore(version));
       this.#end(head, version);
       pages.push(page);
@@ -119,7 +119,7 @@ export class ImageChains {
         this.#remove(head);
         head = this.#heads.get(page) ?? NONE;
       }
-      // The pin has kept the image of that version, which is the current one again.
+      // The image that the pin retained for `version` becomes the current image again.
       if (head !== NONE && nodes.end[head]! > version && nodes.end[head] !== Infinity) {
         this.#unretain(head);
         nodes.end[head] = Infinity;
@@ -133,7 +133,7 @@ export class ImageChains {
       for (let node = head; node !== NONE; node = this.#nodes.older[node]!) this.#slabs.free(this.#nodes.image[node]!);
     }
     this.#heads.clear();
-    // `recycle` may still be called, and must not free them again: others have the memory now.
+    // Clear the pending pins, so that a later `recycle` does not free images whose memory has been reused.
     this.#pending.length = 0;
   }
 
@@ -179,7 +179,7 @@ export class ImageChains {
     return this.#pins[0]!.version;
   }
 
-  /** Returns whether a version from `from` to before `end` is pinned. */
+  /** Returns whether any version in the range [`from`, `end`) is pinned. */
   hasPinIn(from: number, end: number): boolean {
     return this.#pinsBefore(end) > this.#pinsBefore(from);
   }
@@ -215,12 +215,12 @@ export class ImageChains {
     return pin;
   }
 
-  /** Returns a pin that keeps the images that `evict(version)` ends. */
+  /** Returns a pin that retains the images that `evict(version)` retires. */
   pinBefore(version: number): VersionPin {
     return this.pin(justBefore(version));
   }
 
-  /** Returns whether this was the last reference to the pin. */
+  /** Releases one reference to a pin. Returns whether it was the last reference. */
   release(pin: VersionPin): boolean {
     assert(pin.references > 0, `version ${pin.version} released more often than pinned`);
     if (--pin.references > 0) return false;

@@ -10,7 +10,7 @@
  * 3. A node is in a retained list if and only if `end` is finite.
  */
 
-/** Stands for "no node". */
+/** The node number that means "no node". */
 export const NONE = -1;
 
 const INITIAL_CAPACITY = 8;
@@ -31,9 +31,9 @@ export class ImageNodes {
   /** The neighbours in the retained list. */
   retainedNext: Int32Array = new Int32Array(INITIAL_CAPACITY);
   retainedPrevious: Int32Array = new Int32Array(INITIAL_CAPACITY);
-  /** The number of the pin whose retained list has the node. */
+  /** The number of the pin whose retained list contains the node. */
   owner: Int32Array = new Int32Array(INITIAL_CAPACITY);
-  /** The first free node. The others follow through `older`. */
+  /** The head of the free list, which is linked through `older`. */
   #free = NONE;
   #untouched = 0;
 

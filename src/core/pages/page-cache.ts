@@ -59,7 +59,7 @@ export class PageCache {
     this.#words = memory.blocks.map(block => new Int32Array(block));
   }
 
-  /** The bytes that the system has provided for pages. */
+  /** The bytes of page memory that the operating system has committed for the cache. */
   get heldBytes(): number {
     return this.#frames.usedCount * PAGE_SIZE;
   }
@@ -94,8 +94,8 @@ export class PageCache {
   }
 
   /**
-   * Records that a scan has read a slot, and returns whether the last scan of its line read the same one. That is never
-   * so for data of twice the cache's size. The result is only a hint, so races are harmless.
+   * Records that a scan has read a slot, and returns whether the previous scan of that cache line read the same slot. For data of
+   * twice the cache's size or more, this is never true. The result is only a hint, so races are harmless.
    */
   isRescanned(slot: number): boolean {
     const { scanned } = this.memory;
@@ -105,7 +105,7 @@ export class PageCache {
     return previous === slot;
   }
 
-  /** The slot stays uncached if the cache would have to grow beyond `maxBytes` for it. */
+  /** Caches a slot's content, unless the cache would have to grow beyond `maxBytes`. */
   fill(slot: number, checksum: number, content: Uint8Array, maxBytes: number = Infinity): void {
     const line = slot % this.#count;
     const counter = this.#lock(line);
@@ -123,8 +123,8 @@ export class PageCache {
   }
 
   /**
-   * Removes a slot, so that its frame is used for another one. Must be called when a slot is reused, because its new
-   * content could have the same checksum as the old one.
+   * Removes a slot from the cache and frees its frame. Must be called when a slot is reused, because the new content could have
+   * the same checksum as the old content.
    */
   invalidate(slot: number): void {
     const line = slot % this.#count;
@@ -132,7 +132,7 @@ export class PageCache {
     const start = LINE_WORDS * line;
     const counter = slot !== 0 && lines[start + SLOT] === slot ? this.#lock(line) : -1;
     if (counter < 0) return;
-    // Another thread may have released the frame before this one got the lock.
+    // Check again: another thread may have released the frame before this thread got the lock.
     if (lines[start + SLOT] === slot) {
       lines[start + SLOT] = 0;
       this.#frames.release(lines[start + FRAME]!);

@@ -24,7 +24,7 @@ const SUSPECT = 2;
 
 /** The cache size if the process may not reserve the configured size. */
 const FALLBACK_CACHE_BYTES = 16 * 2 ** 20;
-/** Only reads grow the cache beyond this size. It never shrinks, and a bulk load may never be read. */
+/** Writes grow the cache only up to this size, because the cache never shrinks and bulk-loaded data may never be read. */
 const WRITTEN_CACHE_BYTES = 64 * 2 ** 20;
 /** Consecutive slots are written with one system call, up to this many. */
 const RUN_PAGES = 64;
@@ -42,9 +42,9 @@ export class PageFile {
   #cache: PageCache | undefined = undefined;
   /** The size of the cache, until it is allocated. Small databases never need it. */
   #cacheBytes = 0;
-  /** Pages of this thread only go to empty cache lines, so that a scan does not displace what others use. */
+  /** Whether this thread fills only empty cache lines, so that its scans do not evict pages that other threads use. */
   isScanner = false;
-  /** Tables whose damage was verified: their expected checksums, by slot. Writers replace them (`VersionWriter`). */
+  /** The expected checksums, by slot, of page tables confirmed to be damaged. `VersionWriter` replaces these tables. */
   readonly lostTables: Map<number, number> = new Map();
 
   /** Opens the file on the node's thread. `bytes` is its size. */
@@ -55,7 +55,7 @@ export class PageFile {
     return opened;
   }
 
-  /** Opens the file on another thread, which can write only if it has a claim. */
+  /** Opens the file on another thread. That thread can write only if it has a slot claim. */
   static attach(open: OpenBlocking, shared: SharedPageFile, claim?: SlotClaim): PageFile {
     const attached = new PageFile(open(shared.handle), new Slots(claim ?? 0), shared.counters);
     attached.#cache = shared.cache && new PageCache(shared.cache);
@@ -89,12 +89,12 @@ export class PageFile {
     return this.#cache?.heldBytes ?? 0;
   }
 
-  /** Removes an outdated slot from the cache, which then reuses its memory instead of growing. It stays readable. */
+  /** Removes an outdated slot from the cache, so that its frame is reused. The slot stays readable from disk. */
   uncache(slot: number): void {
     this.#cache?.invalidate(slot);
   }
 
-  /** Returns the page reads of all threads since the last call. The counts are approximate. */
+  /** Returns the approximate cache hits and misses of all threads since the last call. */
   takeReads(): { readonly hits: number; readonly misses: number } {
     return { hits: Atomics.exchange(this.#counters, HITS, 0), misses: Atomics.exchange(this.#counters, MISSES, 0) };
   }

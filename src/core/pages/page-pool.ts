@@ -1,20 +1,20 @@
-/** What all databases of a node share: the memory for changed pages, the page file for all others, and the limits. */
+/** The resources that all databases of a node share: memory for changed pages, the page file for the rest, and size limits. */
 
 import { schemaCookie } from './header.ts';
 import type { PageFile } from './page-file.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
 import { NOTHING_STORED, type StoredVersion } from './stored-version.ts';
 
-/** Takes the place of an image for a page that is only in the page file. */
+/** The image number of a cold page: a page that is only in the page file. */
 export const COLD = -1;
 
-/** Where the pages of one version are. */
+/** The locations of all pages of one database version. */
 export interface PageMapping {
-  /** In pages. */
+  /** The database size in pages. */
   readonly size: number;
-  /** The images of the pages that are in memory. Page 1 always is. */
+  /** The images of the in-memory pages, by page number. Page 1 is always in memory. */
   readonly images: ReadonlyMap<number, number>;
-  /** Has all other pages. */
+  /** The version in the page file that holds all other pages. */
   readonly stored: StoredVersion;
 }
 
@@ -22,24 +22,24 @@ export const NO_PAGES: PageMapping = { size: 0, images: new Map(), stored: NOTHI
 
 /** All limits are in pages. */
 export interface PageLimits {
-  /** For all databases together. */
+  /** The maximum size of all databases together. */
   maxDatabasePages: number;
-  /** For one transaction, while a member cannot apply parts of transactions. */
+  /** The maximum size of a transaction while any member cannot apply transaction parts. */
   maxWholePages: number;
-  /** For one transaction, while a member keeps its databases in memory. */
+  /** The maximum size of a transaction while any member keeps its databases in memory. */
   maxResidentPages: number;
   /** A transaction with more pages in memory spills them to the page file. */
   spillPages: number;
 }
 
-/** SQLite reads 16 bytes of the header at the start of each transaction. A loop copies so few faster than a view. */
+/** Reads up to this size are copied in a loop, which is faster than a view. SQLite reads 16 header bytes per transaction. */
 const SHORT_READ = 32;
 
 const scratch = new Uint8Array(PAGE_SIZE);
 
 export class PagePool {
   readonly slabs: PageSlabs;
-  /** Without a page file, all pages stay in memory. */
+  /** The page file; undefined if all pages stay in memory. */
   file: PageFile | undefined = undefined;
   limits: PageLimits = {
     maxDatabasePages: Infinity,
@@ -54,7 +54,7 @@ export class PagePool {
     this.slabs = slabs;
   }
 
-  /** Returns the free space next to the page file, or Infinity if that is unknown. */
+  /** Returns the free space on the page file's disk, or Infinity if it is unknown. */
   freeDiskBytes(): number {
     try {
       return this.file?.file.freeBytes() ?? Infinity;

@@ -38,7 +38,7 @@ import { packPages, type WrittenPages } from './written-pages.ts';
 export interface PageBatch {
   /** The version that the batch results in. */
   readonly version: number;
-  /** The size of the database at that version, in pages. */
+  /** The size of the database after the batch, in pages. */
   readonly size: number;
   /**
    * Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section
@@ -47,7 +47,7 @@ export interface PageBatch {
   readonly shrinks: boolean;
   /** The changed pages, without those beyond the size. */
   readonly pages: readonly number[] | Int32Array;
-  /** Whether the batch has a `StoredChange`, so that any page may have become cold. */
+  /** Whether the batch includes a `StoredChange`, in which case any page may have become cold. */
   readonly hasSpilled: boolean;
 }
 
@@ -55,8 +55,8 @@ export interface PageBatch {
 export interface VersionHold {
   readonly version: number;
   /**
-   * Returns the version for another thread, which may read it until `release`. With `changes`, a write set that began
-   * on this version, the other thread sees these too. Throws like `WriteSet.finish`.
+   * Returns the version in a form that another thread can read until `release`. If `changes` is given (a write set that began on
+   * this version), the other thread sees those changes too. Throws like `WriteSet.finish`.
    */
   share(changes?: WriteSet): SharedVersion;
   /** Returns the version's base, and keeps its slots intact until `release`. */
@@ -64,7 +64,7 @@ export interface VersionHold {
   release(): void;
 }
 
-/** A generation and a 32-bit schema cookie must fit into one safe integer. */
+/** Generation numbers wrap at this value, so that a generation and a 32-bit schema cookie fit into one safe integer. */
 const MAX_GENERATIONS = 2 ** 21;
 
 export class PageStore implements SqlitePages {
@@ -81,7 +81,7 @@ export class PageStore implements SqlitePages {
   /** The pages that the open batch has changed in memory, and in the page file. */
   #touched = new Set<number>();
   #spilled: PageSet | undefined = undefined;
-  /** The pins of each open hold. The first one is its version. */
+  /** The pins of each open hold. The first pin in each array is on the held version. */
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
 
@@ -125,7 +125,7 @@ export class PageStore implements SqlitePages {
     return this.pool.limits;
   }
 
-  /** The present size, and a smaller one, are allowed even if all databases together exceed their limit. */
+  /** Returns whether the database may have `size` pages. Keeping or reducing the size is allowed even above the total limit. */
   mayHave(size: number): boolean {
     return size <= this.size || this.pool.databasePages - this.size + size <= this.limits.maxDatabasePages;
   }
@@ -135,7 +135,7 @@ export class PageStore implements SqlitePages {
     return this.#images.retainedCount;
   }
 
-  /** Whether an older version needs slots in the page file that the newest one may not. */
+  /** Whether an older version still needs an older base in the page file. */
   get hasOldBases(): boolean {
     return this.#bases.count > 1;
   }
@@ -168,7 +168,8 @@ export class PageStore implements SqlitePages {
   }
 
   unchangedSince(page: number, version: number): number {
-    // A base that a spilled transaction has published may differ in any page.
+    // A cold page is known to be unchanged only since its base, because a spilled transaction's base may differ in any
+    // page.
     return this.#images.writerOf(page, version) ?? this.#bases.at(version).from;
   }
 
@@ -204,7 +205,7 @@ export class PageStore implements SqlitePages {
     return this.#images.at(page, version);
   }
 
-  /** Returns the stored version that has the cold pages of a version. */
+  /** Returns the stored version that holds the cold pages of `version`. */
   baseAt(version: number): StoredVersion {
     return this.#bases.at(version).stored;
   }
@@ -256,12 +257,12 @@ export class PageStore implements SqlitePages {
 
   // --- Writing ----------------------------------------------------------------------------------------------------
 
-  /** Returns an empty write set on top of a version, by default the newest one. Only the latter can be published. */
+  /** Returns an empty write set on top of `version`. Only a write set on the newest version, the default, can be published. */
   begin(version: number = this.#newest): WriteSet {
     return new WriteSet(this.pool, this.sizeAt(version), () => this.pagesAt(version));
   }
 
-  /** Returns a write set on top of the committed version, with these pages as they are in a later version. */
+  /** Returns a write set on top of the committed version, containing `pages` as they are in the later `version`. */
   beginWith(pages: Iterable<number>, version: number): WriteSet {
     const set = this.begin(this.committed);
     for (const page of pages) {
@@ -272,9 +273,9 @@ export class PageStore implements SqlitePages {
   }
 
   /**
-   * Publishes a transaction as the newest version. It must have begun on the version that was the newest until now. A
-   * write set is empty afterwards. If `writer` is the writer's pin, it is released, and a pin of the new version is
-   * returned. Throws like `WriteSet.finish`, and then changes nothing.
+   * Publishes a transaction as the newest version. The transaction must have begun on the previous newest version. A write set is
+   * empty afterwards. If the writer's pin is given, releases it and returns a pin of the new version. Throws like
+   * `WriteSet.finish`, in which case nothing has changed.
    */
   publish(change: WriteSet | StoredChange, writer?: Pin): Pin | undefined {
     const stored = change instanceof WriteSet ? change.finish() : change;
@@ -353,7 +354,7 @@ export class PageStore implements SqlitePages {
     return { stored, firstPage: this.firstPage(version).slice(), pages: pages as Int32Array };
   }
 
-  /** A quorum has stored the oldest batch in flight: its version becomes the committed one. Returns the batch. */
+  /** Commits the oldest batch in flight, which a quorum has stored, and returns it. */
   commit(): PageBatch {
     const oldest = this.#inFlight.shift();
     assert(oldest !== undefined, 'no batch is in flight');
@@ -373,7 +374,7 @@ export class PageStore implements SqlitePages {
     try {
       this.publish(change);
     } catch (error) {
-      // A committed transaction cannot be rejected, so it needs memory if the disk is full.
+      // A committed transaction cannot be rejected, so keep its pages in memory if spilling them has failed.
       if (!(change instanceof WriteSet) || this.hasOpenBatch) throw error;
       change.keepInMemory();
       this.publish(change);
@@ -390,7 +391,8 @@ export class PageStore implements SqlitePages {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
-    // The base is missing the images, so it must not count as a complete copy of the new version.
+    // Give the base its own version number: it lacks the in-memory pages, so it is not a complete copy of the new
+    // version.
     this.#bases.add(++this.#lastIssued, stored);
     const version = this.#issueVersion(size);
     this.#images.endAll(version, page => page !== 1);
@@ -421,7 +423,7 @@ export class PageStore implements SqlitePages {
   // --- Memory -----------------------------------------------------------------------------------------------------
 
   /**
-   * Makes `stored`, the result of a `Flush`, the base of a pinned, committed version. Its images end there, as if a
+   * Makes `stored`, the result of a `Flush`, the base of a pinned, committed version. That version's images are retired as if a
    * transaction had replaced them, so that only older readers keep them. Returns the pages that have become cold.
    */
   evict(version: number, stored: StoredVersion): number[] {

@@ -1,4 +1,4 @@
-/** The pages of one version that the node's thread holds for this thread, as SQLite sees them. */
+/** Read-only `SqlitePages` for a single version, which the node's thread keeps pinned for this thread. */
 
 import { COLD, type PageLimits, type PagePool } from './page-pool.ts';
 import type { SharedVersion } from './shared-version.ts';
@@ -25,7 +25,7 @@ export class PinnedPages implements SqlitePages {
 
   #imageOf(page: number): number {
     const { pages, images } = this.#version;
-    // A small database is completely in memory.
+    // Fast path: when all pages up to this one are in memory, as in a small database, the page number gives the index.
     if (pages[page - 1] === page) return images[page - 1]!;
     let low = 0;
     let high = pages.length;
@@ -62,7 +62,7 @@ export class PinnedPages implements SqlitePages {
     return true;
   }
 
-  /** SQLite never gets the lock for writes here. */
+  /** Always throws: SQLite never gets the write lock on a read thread. */
   begin(): never {
     throw new Error('a read thread does not hold the write lock');
   }

@@ -1,15 +1,15 @@
 /**
  * Detects scans among the cache misses of one thread, and reads their pages in runs (design rules, "The page file").
  *
- * A scan advances through *windows* of consecutive page numbers. Each window costs one read of the slots that follow
- * that of its first page. Its other pages are read singly, so a fragmented file is never read more than twice.
+ * A scan advances through *windows* of consecutive page numbers. Each window costs one read, which starts at the slot of its
+ * first page. Pages outside that read are read individually, so even a fragmented file is never read more than twice.
  */
 
 import type { BlockingFile } from '../../base/lib/blocking-file.ts';
 import { PAGE_SIZE } from './slabs.ts';
 import { checksumOf, tableOf, type StoredVersion } from './stored-version.ts';
 
-/** This many misses in a row on ascending pages are a scan. */
+/** This many consecutive cache misses on ascending pages count as a scan. */
 const SCAN_PAGES = 8;
 /** The pages of a table alternate with those of its indexes, so a scan may advance by this many pages at once. */
 const MAX_STEP = 4;
@@ -21,7 +21,7 @@ export class ReadAhead {
   readonly #slotOf: (version: StoredVersion, page: number) => number;
   #lastPage = 0;
   #streak = 0;
-  /** The buffer serves only this version. Slots are reused, and their new content can have the same checksum. */
+  /** The only version for which the buffer is valid. Slots are reused, and new content can have the same checksum. */
   #version: StoredVersion | undefined = undefined;
   #firstPage = 0;
   #endPage = 0;
@@ -44,7 +44,7 @@ export class ReadAhead {
     return isNext && this.#streak >= SCAN_PAGES;
   }
 
-  /** Starts a new window unless the current one covers the page. Returns whether it did, and so may have read the disk. */
+  /** Starts a new window unless the current window covers the page. Returns true if it did, which may have read the disk. */
   advance(version: StoredVersion, page: number, slot: number): boolean {
     const isOutside = version !== this.#version || page < this.#firstPage || page >= this.#endPage;
     if (isOutside) this.#open(version, page, slot);
@@ -80,7 +80,8 @@ export class ReadAhead {
       this.#file.read(this.#buffer.subarray(0, count * PAGE_SIZE), slot * PAGE_SIZE);
       this.#slotCount = count;
     } catch {
-      // The bad sector may belong to a page that the scan does not need. Single reads report those that it does need.
+      // Ignore the error: the bad sector may be in a page that the scan does not need. Single-page reads report needed
+      // pages.
     }
   }
 }

@@ -1,9 +1,9 @@
 /**
- * The newest committed version of a database that another thread has (`shared-table.ts`). A read takes no lock. It copies
- * pages, and its result counts only if `isIntact` returns true afterwards.
+ * Reads the newest committed version of a database that another thread owns (`shared-table.ts`). Reads are lock-free: they copy
+ * pages, and the result is valid only if `isIntact` returns true afterwards.
  *
- * A transaction of this thread reads a version that the node holds for it. It has the write lock, so that is the newest
- * version until its end. The pages that it writes stay here, and `endAccess` returns them.
+ * A transaction on this thread reads a version that the node holds for it. The transaction has the write lock, so that version
+ * stays the newest until it ends. The pages that it writes stay on this thread, and `endAccess` returns them.
  */
 
 import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
@@ -20,12 +20,12 @@ import { NOTHING_STORED } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
 import { packPages, type WrittenPages } from './written-pages.ts';
 
-/** How often to check whether the node has finished storing a version, which takes a few microseconds. */
+/** Maximum spins while waiting for the node to finish publishing a version, which takes a few microseconds. */
 const MAX_SPINS = 10_000;
 
 const INVALIDATED = new Error('concurrent commits invalidated this read');
 
-/** The cells of a table that has no database. */
+/** Returns the cells of an empty table, for use while no database is attached. */
 const noCells = (): Int32Array => new Int32Array(cellOf(SIZE) + 2);
 
 /**
@@ -46,41 +46,41 @@ export class SharedPages implements SqlitePages {
   #base = NOTHING_STORED;
   #remote: (RemotePages & { readonly lines: PageCache }) | undefined = undefined;
   #cells: Int32Array = noCells();
-  /** The number of notices of the table that were taken. */
+  /** The table's notice count when this thread last processed its notices. */
   #noticesTaken = -1;
-  /** The version that the read sees, as the table counts it, and the size of the database. */
+  /** The version that the read sees, relative to the table's first version, and the size of the database. */
   #version = 0;
   #size = 0;
   /**
-   * The version as SQLite sees it. SQLite keeps its page cache as long as this is the same, so there is a new one after a
-   * read that was not intact.
+   * The version number shown to SQLite. SQLite keeps its page cache while this number is unchanged, so it is also incremented
+   * after an invalidated read.
    */
   #label = 1;
-  /** A version that the table has begun to show. */
+  /** A version that the node has started to write into the table, and may not have finished. */
   #nextVersion = 0;
   /** The positions of the page versions that this read relies on, and their values. */
   #pageVersions = new Int32Array(64);
   #versionCount = 0;
   #isInvalidated = false;
   #isOpen = false;
-  /** Which one of the tables of the database this is. */
+  /** The sequence number of the database's current table. */
   #table = 0;
-  /** Of the schema when the latest transaction began. */
+  /** The schema cookie when the latest transaction began. */
   #cookie = -1;
   /** Whether a transaction of this thread is open. */
   #isHeld = false;
   /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
   #written: WriteSet | undefined = undefined;
   /**
-   * The pages that the last transaction changed, until the next read or transaction starts. A query whose user function
-   * has ended the transaction is still running then, and `isIntact` will not be called for it.
+   * The pages that the last transaction changed, kept until the next read or transaction starts. They are needed when a user
+   * function ends the transaction: its query keeps running, and `isIntact` will not be called for that query.
    */
   #outdated: ReadonlySet<number> | undefined = undefined;
   readonly #mark = { version: 0 };
   readonly #own = new Int32Array(new SharedArrayBuffer(4));
   /**
-   * Whether SQLite may have parsed a schema that never existed, or that another one has replaced under the same cookie.
-   * To be reset by the caller, when SQLite has forgotten it.
+   * Whether SQLite may have parsed a schema that never existed, or a schema that has been replaced under the same cookie. The
+   * caller resets this flag once SQLite has discarded its parsed schema.
    */
   isSchemaUncertain = false;
 
@@ -105,7 +105,8 @@ export class SharedPages implements SqlitePages {
   received(notice: TableNotice): void {
     switch (notice.kind) {
       case 'table':
-        // Others have committed, and the page versions of the new table would not show it to an open transaction.
+        // A new table means that another writer has committed, which an open transaction could not detect from its page
+        // versions.
         if (this.#isHeld) this.#isInvalidated = true;
         this.#cells = notice.cells;
         this.#table = notice.number;
@@ -135,7 +136,7 @@ export class SharedPages implements SqlitePages {
     return this.#isOpen;
   }
 
-  /** Drops all memory of the node. */
+  /** Drops all references to the node's memory. */
   close(): void {
     this.#isOpen = false;
     this.#attach({ memories: [], base: NOTHING_STORED, file: undefined });
@@ -152,7 +153,7 @@ export class SharedPages implements SqlitePages {
     let cells: Int32Array;
     do {
       cells = this.#cells;
-      // Count first: a notice that arrives meanwhile is handled by the next check.
+      // Read the count first, so that a notice that arrives meanwhile is handled by the next check.
       const count = Atomics.load(cells, NOTICES);
       for (let notice = this.#take(); notice !== undefined; notice = this.#take()) this.received(notice);
       this.#noticesTaken = count;
@@ -183,8 +184,8 @@ export class SharedPages implements SqlitePages {
   }
 
   /**
-   * Returns whether the read has seen one version: nothing that it has copied was replaced before. Otherwise its result
-   * means nothing, and neither does its error.
+   * Returns whether the read saw a consistent version, that is, no page that it copied was replaced meanwhile. If not, both its
+   * result and its error must be discarded.
    */
   isIntact(): boolean {
     // The copies must be complete before the page versions are checked.
@@ -201,12 +202,12 @@ export class SharedPages implements SqlitePages {
 
   // --- Transactions ---------------------------------------------------------------------------------------------
 
-  /** Begins a transaction. Returns false if the version is not the newest one here. */
+  /** Begins a transaction. Returns false if the held version is not the newest version in this thread's table. */
   hold({ table, version }: HeldVersion): boolean {
     if (!this.start() || this.#isInvalidated || this.#table !== table || this.#version !== version) return false;
     this.#isHeld = true;
-    // For some statements, such as ALTER TABLE, SQLite does not check whether the schema that it has parsed is the
-    // newest.
+    // Compare the schema cookie here, because for some statements, such as ALTER TABLE, SQLite does not check that its
+    // parsed schema is current.
     let cookie: number;
     try {
       cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
@@ -220,7 +221,7 @@ export class SharedPages implements SqlitePages {
     return true;
   }
 
-  /** Whether others have committed something since the transaction began: it has lost the lock. */
+  /** Whether the transaction has lost the write lock, because the database was closed or another writer has committed. */
   get hasLostLock(): boolean {
     return !this.#isOpen || this.#isInvalidated;
   }
@@ -230,7 +231,7 @@ export class SharedPages implements SqlitePages {
     return this.#written !== undefined;
   }
 
-  /** Ends the transaction. Returns what SQLite has committed; undefined if that is nothing. */
+  /** Ends the transaction. Returns the pages that SQLite has committed, or undefined if there are none. */
   endAccess(): WrittenPages | undefined {
     const written = this.#written && this.#pack(this.#written);
     this.#outdated = new Set(this.#written?.images.keys());
@@ -238,7 +239,7 @@ export class SharedPages implements SqlitePages {
     this.#written = undefined;
     this.#isHeld = false;
     this.#pool.slabs.clear();
-    // It is not known yet whether the next version will have what SQLite has in its cache.
+    // Invalidate SQLite's page cache, because it is not known yet whether the next version will include these writes.
     if (written !== undefined) this.#label++;
     return written;
   }
@@ -248,7 +249,7 @@ export class SharedPages implements SqlitePages {
     return { size, pages: packPages(numbers, page => this.#pool.slabs.view(images.get(page)!)) };
   }
 
-  /** The image stays as it is while the node holds the version, also when others have committed something. */
+  /** Returns a page's image in the held version. The image stays valid while the version is held, even after later commits. */
   #heldImageOf(page: number): number {
     while (!this.hasLostLock) {
       const cells = this.#cells;
@@ -319,7 +320,7 @@ export class SharedPages implements SqlitePages {
     const { lines, firstVersion, answers } = this.#remote!;
     const seen = Atomics.load(answers, 0);
     const pageVersion = Atomics.load(this.#cells, cellOf(page) + 1);
-    // The caller's next attempt deals with a change of the page or the table.
+    // If the page or the table has changed, return so that the caller's next attempt handles the change.
     if (!this.#isOld(pageVersion) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
     if (lines.read(page, keyOf(firstVersion, pageVersion), target, at)) return true;
     if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
@@ -327,7 +328,7 @@ export class SharedPages implements SqlitePages {
     throw INVALIDATED;
   }
 
-  /** In a partial mirror, the view is valid only until the next read. */
+  /** Returns a view of page 1. In a partial mirror, the view is valid only until the next read. */
   firstPage(): Uint8Array {
     if (this.#remote === undefined) return this.#pool.slabs.view(this.#imageOf(1));
     this.#copy(1, scratch, 0, 0, PAGE_SIZE);

@@ -1,25 +1,24 @@
 /**
- * Where the newest committed image of each page of a database is, in memory that threads share. The node's thread
- * writes this table; a thread that reads the database by itself has it as `SharedPages`. Readers take no lock and do
- * not notify the node, so the node may replace and overwrite what they are reading. They notice that at the end.
+ * A shared-memory table that locates the newest committed image of each page of a database. The node's thread writes the table,
+ * and other threads read it through `SharedPages`. Readers take no lock and do not notify the node, so the node may overwrite
+ * what they are reading. They detect this when the read ends.
  *
- * The table has two words for each page: its image plus one, and its *page version*, the version that wrote the image.
- * The first word of a cold page is 0, so that a table needs memory only where pages have changed. Page 0 stands for the
- * size of the database. Anything that does not fit into words is sent to each reader's port as a *notice*: a new table,
- * more slabs, or a new base for the cold pages. The table counts the notices.
+ * The table has two words for each page: its image plus one, and its *page version*, the version that wrote the image. The first
+ * word of a cold page is 0, so that a table needs memory only where pages have changed. Page 0 holds the size of the database.
+ * Anything that does not fit into words is sent to each reader's port as a *notice*: a new table, more slabs, or a new base for
+ * the cold pages. The table counts the notices.
  *
- * Orders that readers rely on. Atomic operations of one thread take effect in their order:
- * 1. The page version is stored before its image, and read after it. So a reader that sees a new image sees its page
- *    version.
- * 2. The version is stored after all page versions and images of that version. So if a page version is not above the
- *    table's version, the page's image belongs to the table's version.
- * 3. A notice is posted, then counted, and then the table is changed that needs it. So a reader that sees an image in an
- *    unknown slab also sees that there are notices to take.
- * 4. Page versions are stored before the images that they replace are free (`core/engine/database/changes.ts`). So if a
- *    reader has copied bytes of a later use of an image, its final check finds another page version.
+ * Ordering rules that readers rely on (the atomic operations of one thread take effect in program order):
+ * 1. A page version is stored before its image and read after it, so a reader that sees a new image sees its page version.
+ * 2. The table's version is stored after all page versions and images of that version. So if a page version is not above
+ *    the table's version, the page's image belongs to the table's version.
+ * 3. A notice is posted, then counted, and only then is the table changed. So a reader that sees an image in an unknown
+ *    slab also sees that there are notices to process.
+ * 4. Page versions are stored before the images that they replace are freed (`core/engine/database/changes.ts`). So if a
+ *    reader has copied bytes from a reused image, its final check finds a different page version.
  *
- * In 4, ordinary writes of bytes follow atomic ones. x86 keeps them in order. ARM may let them overtake an atomic store,
- * but not an atomic load behind that store: hence `settle`, here and at the end of a read.
+ * In rule 4, plain writes follow atomic stores. x86 keeps them in order. ARM may let them overtake an atomic store, but not an
+ * atomic load that follows the store. Hence the calls to `memoryBarrier`, here and at the end of a read.
  */
 
 import type { CacheMemory } from './page-cache.ts';
@@ -32,10 +31,10 @@ export const VERSION = 0;
 export const NOTICES = 1;
 /** The position of the image of a page. Its page version follows. */
 export const cellOf = (page: number): number => 2 * page + 2;
-/** The "page" whose image is the size of the database. */
+/** The pseudo page number whose image cell holds the size of the database. */
 export const SIZE = 0;
 
-/** Page versions count from the version at which the table was made, because versions do not fit into words. */
+/** Page versions are relative to the table's first version, because absolute versions do not fit into 32 bits. */
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
 const MIN_PAGES = 512;
 
@@ -52,12 +51,12 @@ export interface RemotePages {
   readonly cache: CacheMemory;
   /** The version from which the table's page versions count. */
   readonly firstVersion: number;
-  /** Counts the responses to requests for pages. */
+  /** A shared counter of the responses to page requests. */
   readonly answers: Int32Array;
 }
 
 export type TableNotice =
-  /** `number` counts the tables of the database. */
+  /** Announces a new table. `number` is its sequence number within the database. */
   | { readonly kind: 'table'; readonly number: number; readonly cells: Int32Array; readonly places: PageLocations }
   | { readonly kind: 'places'; readonly places: PageLocations }
   /** The node has closed the database. */
@@ -66,7 +65,7 @@ export type TableNotice =
 /** A version in a table, which the node keeps readable for a transaction of another thread. */
 export interface HeldVersion {
   readonly table: number;
-  /** As the table counts it. */
+  /** The version, relative to the table's first version. */
   readonly version: number;
 }
 
@@ -95,7 +94,7 @@ export class SharedTable {
     this.#renew();
   }
 
-  /** What a new reader needs first. */
+  /** The first notice for a new reader. */
   get notice(): TableNotice {
     return { kind: 'table', number: this.#number, cells: this.#cells, places: this.#places };
   }
@@ -105,12 +104,12 @@ export class SharedTable {
     return { table: this.#number, version: this.#cells[VERSION]! };
   }
 
-  /** The next version has a new schema, possibly with the cookie of the old one. Readers then forget what they know. */
+  /** Makes readers discard their parsed schema at the next version, whose new schema may reuse the old schema cookie. */
   forgetSchema(): void {
     this.#isOutdated = true;
   }
 
-  /** Enters the newest committed version. The images that it replaces must not be free yet. */
+  /** Publishes the newest committed version in the table. The images that it replaces must not have been freed yet. */
   committed({ version, size, pages, hasSpilled }: PageBatch): void {
     const cells = this.#cells;
     const pageVersion = version - this.#firstVersion;
@@ -131,12 +130,12 @@ export class SharedTable {
     Atomics.store(this.#cells, place, image);
   }
 
-  /** These pages have become cold, and the base has changed. Their images must not be reused before this returns. */
+  /** Publishes the new base after `pages` have become cold. Their images must not be reused before this returns. */
   evicted(pages: readonly number[]): void {
     const cells = this.#cells;
     this.#notify();
     for (const page of pages) Atomics.store(cells, cellOf(page), 0);
-    // A reader may have taken the notice, and then an image that was still in the table.
+    // Count the notice again: a reader may have processed it and then read an image that was still in the table.
     Atomics.add(cells, NOTICES, 1);
     settle(cells);
   }
@@ -147,7 +146,7 @@ export class SharedTable {
     this.abandon();
   }
 
-  /** Makes readers take their notices. One of those must replace or close this table. */
+  /** Forces readers to process their notices. The caller must have posted a notice that replaces or closes this table. */
   abandon(): void {
     Atomics.add(this.#cells, NOTICES, 1);
   }
@@ -163,7 +162,7 @@ export class SharedTable {
     Atomics.add(this.#cells, NOTICES, 1);
   }
 
-  /** Makes a new table of the committed version. The old one is never changed again, so its readers must leave it. */
+  /** Builds a new table for the committed version. The old table is never updated again, so its readers must switch. */
   #renew(): void {
     const { committed, pool } = this.#store;
     const size = this.#store.sizeAt(committed);

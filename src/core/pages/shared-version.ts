@@ -10,18 +10,18 @@ import { sortedPages } from './write-set.ts';
 
 export interface SharedVersion {
   readonly version: number;
-  /** In pages. */
+  /** The database size in pages. */
   readonly size: number;
   /** The pages that are in memory, in ascending order, and their images. */
   readonly pages: Int32Array;
   readonly images: Int32Array;
   readonly memories: readonly SharedArrayBuffer[];
-  /** Has all other pages. */
+  /** The version in the page file that holds all other pages. */
   readonly stored: StoredVersion;
   readonly file: SharedPageFile | undefined;
 }
 
-/** The images and the stored version must stay valid for as long as the other thread reads them. */
+/** Describes a version for another thread. Its images and stored version must stay valid while that thread reads them. */
 export function shareVersion(pool: PagePool, version: number, { size, images, stored }: PageMapping): SharedVersion {
   const pages = sortedPages(images.keys());
   const places = { pages, images: pages.map(page => images.get(page)!), stored };

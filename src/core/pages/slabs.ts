@@ -13,7 +13,7 @@ import { PAGE_SIZE } from '../../base/lib/bytes.ts';
 export { PAGE_SIZE };
 /** The number of images in a slab. */
 export const SLAB_IMAGES = 8192;
-/** Threads that read the node's slabs number their own ones from here: no node has 256 GiB of them. */
+/** Other threads number their private slabs from here, above any slab of the node's thread (that would take 256 GiB). */
 const FIRST_PRIVATE_SLAB = 8192;
 
 export class PageSlabs {
@@ -28,7 +28,7 @@ export class PageSlabs {
   #touched = 0;
   readonly #spare: Uint8Array[];
 
-  /** A thread that reads the node's slabs passes `spare`, where its transactions leave a slab for the next one. */
+  /** `spare` is given on a thread that reads the node's slabs. It keeps one slab for reuse between transactions. */
   constructor(spare?: Uint8Array[]) {
     this.#spare = spare ?? [];
     this.#firstImage = spare === undefined ? 0 : FIRST_PRIVATE_SLAB * SLAB_IMAGES;
@@ -53,7 +53,7 @@ export class PageSlabs {
     return this.#touched - this.#free.length;
   }
 
-  /** Bytes that the system has provided, including those of free images. */
+  /** The bytes that the operating system has committed, including free images. */
   get heldBytes(): number {
     return this.#touched * PAGE_SIZE;
   }
@@ -81,7 +81,7 @@ export class PageSlabs {
     this.#touched = 0;
   }
 
-  /** Returns the slab that has the image. */
+  /** Returns the slab that contains the image. */
   bytesOf(image: number): Uint8Array {
     const own = image - this.#firstImage;
     return own >= 0 ? this.#own[Math.floor(own / SLAB_IMAGES)]! : this.#foreign[Math.floor(image / SLAB_IMAGES)]!;

@@ -1,13 +1,12 @@
 /**
- * Allocates the slots of the page file, and finds unused ones by mark and sweep (design rules, "The page file").
- * Nothing about free space is stored on disk.
+ * Allocates the slots of the page file, and finds unused slots by mark and sweep (design rules, "The page file"). Nothing about
+ * free space is stored on disk.
  *
- * A slot is in use if a *retained* version refers to it, if a writer on this thread has it in its *reservation*, or if
- * an open *claim* may have taken it. A claim lets another thread take slots: from the free list that was current when
- * the claim was opened, and then in batches from the end of the file. Both are atomic counters. A sweep leaves out the
- * free lists and batches of open claims. It therefore never waits for a writer, and an old free list never overlaps with
- * a newer one.
- * A reservation protects only its own slots, because a stalled upload can keep it for any length of time.
+ * A slot is in use if a *retained* version refers to it, if it is in the *reservation* of a writer on this thread, or if an open
+ * *claim* may have taken it. A claim lets another thread take slots through atomic counters: first from the free list that was
+ * current when the claim was opened, then in batches from the end of the file. A sweep excludes the free lists and batches of
+ * open claims, so it never waits for a writer, and an old free list never overlaps with a newer free list. A reservation protects
+ * only its own slots, because a stalled upload can keep it open indefinitely.
  */
 
 import { PageSet } from './page-set.ts';
@@ -19,12 +18,12 @@ export interface FreeList {
   readonly next: Int32Array;
 }
 
-/** What a thread needs to take slots. */
+/** The shared state that lets another thread allocate slots. */
 export interface SlotClaim {
   readonly free: FreeList;
   /** `end[0]` is the number of slots in the file. */
   readonly end: Int32Array;
-  /** The values of both counters when the claim was opened. */
+  /** The values of `free.next[0]` and `end[0]` when the claim was opened. */
   readonly firstFree: number;
   readonly firstNew: number;
   /**
@@ -35,7 +34,7 @@ export interface SlotClaim {
 }
 
 const TAKING = -1;
-/** Each batch adds an eighth to a claim's new slots, so this many are enough for the largest file. */
+/** Each batch grows a claim's new slots by an eighth, so this many batches are enough for the largest file. */
 const MAX_BATCHES = 256;
 
 /** The slots that a writer has taken: for each group of 32 slots, one bit per slot. */
@@ -46,7 +45,7 @@ const sharedWords = (count: number): Int32Array => new Int32Array(new SharedArra
 export class Slots {
   #free: FreeList;
   readonly #end: Int32Array;
-  /** Set on a thread that has a claim. `next` and `end` are the unused rest of the last batch. */
+  /** The current batch, on a thread that has a claim. The slots from `next` to `end` are still unused. */
   readonly #batch: { readonly all: Int32Array; next: number; end: number } | undefined;
   readonly #claims = new Set<SlotClaim>();
   readonly #reservations = new Set<Reservation>();
@@ -56,7 +55,7 @@ export class Slots {
   #unreadable = new Map<number, number>();
   /** The number of slots in use after the last sweep. */
   #sweptSlots = 0;
-  /** Whether a version or claim was released since the last sweep began, so that another one may find more. */
+  /** Whether a version or claim was released since the last sweep began, so that another sweep may free more slots. */
   hasGarbage = true;
 
   /** `source` is the number of slots in the file, or the claim that the node's thread has opened for this thread. */
@@ -93,7 +92,7 @@ export class Slots {
     return Math.max(0, slots.findLastIndex(slot => slot < limit) + 1 - Atomics.load(next, 0));
   }
 
-  /** Protects the slots of a version until `release`. Something else must have protected them until now. */
+  /** Protects the slots of a version from reuse until `release`. The slots must still be protected when this is called. */
   retain(version: StoredVersion): void {
     this.#retained.set(version, (this.#retained.get(version) ?? 0) + 1);
   }
@@ -141,7 +140,7 @@ export class Slots {
     return batch.next++;
   }
 
-  /** The slots become garbage, unless a retained version refers to them. */
+  /** Closes a reservation. Its slots become garbage, unless a retained version refers to them. */
   closeReservation(reservation: Reservation): void {
     this.#reservations.delete(reservation);
     if (reservation.size > 0) this.hasGarbage = true;
@@ -186,7 +185,7 @@ export class Slots {
         else for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
       }
     }
-    // Not earlier: a reserved slot can be a table, which must not count as already read.
+    // Mark reserved slots only after the tables: a reserved slot can be a table, which the loop above must not skip.
     for (const reservation of reservations) {
       for (const [group, bits] of reservation) {
         for (let bit = 0; bit < 32; bit++) if ((bits & (1 << bit)) !== 0) used.add(32 * group + bit);
@@ -196,7 +195,7 @@ export class Slots {
     this.#finishSweep(used, claims, own.firstNew);
   }
 
-  /** The pages of an unreadable table can be in any slot that existed at the time, and the next read may succeed. */
+  /** Marks all slots that existed when a table first became unreadable: any may hold its pages, and a later read may succeed. */
   #protectUnreadable(used: PageSet, unreadable: Map<number, number>): void {
     let end = 0;
     for (const [table, count] of unreadable) {

@@ -42,7 +42,7 @@ export class SparseTable {
     return { table: this.#number, version: this.#cells[VERSION]! };
   }
 
-  /** Enters the next version, if anything has changed. The first call must pass 'all'. */
+  /** Publishes the next version in the table, if anything has changed. The first call must pass 'all'. */
   changed(pages: readonly number[] | 'all', size: number): void {
     const cells = this.#cells;
     const sizeBefore = cells[cellOf(SIZE)]!;

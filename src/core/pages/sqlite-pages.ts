@@ -24,12 +24,12 @@ export interface SqlitePages {
    * the version. Returns whether it had to wait for the disk. Throws `DamagedSlot` or `FileError`.
    */
   read(page: number, version: number, target: Uint8Array, at: number, from: number, size: number): boolean;
-  /** Returns a version from which on, up to `version`, a page has the same content. By default, that is `version`. */
+  /** Returns an earlier version since which the page is unchanged, up to `version`. If omitted, `version` is assumed. */
   unchangedSince?(page: number, version: number): number;
   /** Returns a view of page 1, which is always in memory. */
   firstPage(version: number): Uint8Array;
   schemaCookieAt(version: number): number;
-  /** Equal cookies mean equal schemas only within one generation. Without this method, there is only one. */
+  /** Returns the schema generation. Equal cookies mean equal schemas only within a generation. If omitted, it is constant. */
   schemaGenerationAt?(version: number): number;
   pin(version: number): Pin;
   unpin(pin: Pin): void;
@@ -37,6 +37,6 @@ export interface SqlitePages {
   begin(version: number): WriteSet;
   /** Makes a write set the newest version, and moves the writer's pin to it. */
   publish(set: WriteSet, writer: Pin): Pin | undefined;
-  /** Uses up a version number. SQLite has labelled its cache with it, but the transaction had nothing to publish. */
+  /** Discards a version number that SQLite has used to label its cache, for a transaction that published nothing. */
   skipVersion(): void;
 }

@@ -1,17 +1,17 @@
-/** For each version of a database, the stored version that has its cold pages. Retains them in the page file. */
+/** Maps each version of a database to its base: the stored version that holds its cold pages. Retains the bases' slots. */
 
 import type { PagePool } from './page-pool.ts';
 import type { StoredVersion } from './stored-version.ts';
 
 interface Base {
-  /** The version that `stored` is a complete copy of, or 0. It is the base of later ones too, up to the next entry. */
+  /** The version that `stored` is a complete copy of, or 0. `stored` also serves later versions, up to the next base. */
   readonly from: number;
   readonly stored: StoredVersion;
 }
 
 export class StoredBases {
   readonly #pool: PagePool;
-  /** In ascending order. */
+  /** The bases in ascending order of `from`. */
   #bases: Base[] = [];
 
   constructor(pool: PagePool, first: StoredVersion) {

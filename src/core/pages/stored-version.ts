@@ -12,9 +12,9 @@ export const TABLE_PAGES: number = PAGE_SIZE / 8;
 
 /** One version of a database in the page file. It is immutable, and small enough for a message: 4 kB per GiB. */
 export interface StoredVersion {
-  /** In pages. */
+  /** The database size in pages. */
   readonly size: number;
-  /** The location of each table. */
+  /** The location (slot number and checksum) of each page table. */
   readonly root: Int32Array;
 }
 
@@ -33,7 +33,7 @@ export const entryOf = (page: number): number => 2 * ((page - 1) % TABLE_PAGES);
 
 export const checksumOf = (slot: Uint8Array): number => crc32(slot) | 0;
 
-/** A slot does not have the content that was written to it. */
+/** Thrown when a slot's content does not match its checksum. */
 export class DamagedSlot extends Error {
   override readonly name = 'DamagedSlot';
   readonly slot: number;

@@ -18,18 +18,18 @@ const MAX_TABLES = 4096;
 export class VersionWriter {
   readonly #file: PageFile;
   readonly #reservation: Reservation;
-  /** The versions whose slots the new one refers to. */
+  /** The versions whose slots the new version refers to. */
   readonly #sources = new Set<StoredVersion>();
   readonly #base: StoredVersion;
   #size: number;
-  /** The locations of the tables. Those of changed tables are outdated. */
+  /** The location of each page table. The locations of tables in `#changedTables` are out of date. */
   readonly #root: number[];
   readonly #changedTables = new Map<number, Int32Array>();
   /** The pages whose slots belong to no other version. Writing them again needs no new slot. */
   #exclusive = new PageSet();
   #isClosed = false;
 
-  /** `close` must be called. */
+  /** Starts a new version on top of `base`. The caller must call `close`. */
   constructor(file: PageFile, base: StoredVersion = NOTHING_STORED) {
     this.#file = file;
     this.#reservation = file.slots.openReservation();
@@ -117,7 +117,7 @@ export class VersionWriter {
     return table;
   }
 
-  /** In place of a lost table, returns one whose pages have wrong checksums, so that other pages can still be written. */
+  /** Reads a page table. A lost table is replaced by one whose existing pages fail their checksums, so that writes still work. */
   #readTable(number: number): Int32Array {
     const table = new Int32Array(PAGE_SIZE / 4);
     const [slot, checksum] = [this.#root[2 * number]!, this.#root[2 * number + 1]!];

@@ -70,7 +70,7 @@ export class WriteSet {
     return image === undefined ? undefined : this.#pool.slabs.view(image);
   }
 
-  /** Returns the free space next to the page file, or Infinity if the set has not spilled. */
+  /** Returns the free space on the page file's disk, or Infinity if the set has not spilled. */
   freeDiskBytes(): number {
     return this.#writer === undefined ? Infinity : this.#pool.freeDiskBytes();
   }
@@ -120,7 +120,7 @@ export class WriteSet {
     }
   }
 
-  /** Takes over the pages of the next transaction. Neither set may have spilled. */
+  /** Merges the pages of the next transaction into this set. Neither set may have spilled. */
   absorb(next: WriteSet): void {
     next.fillGaps();
     this.truncate(Math.max(1, next.baseLimit));
@@ -229,7 +229,7 @@ export class WriteSet {
     this.#writerLimit = Infinity;
   }
 
-  /** The base may be evicted or replaced at any time, so the new version gets its own copy of the base's images. */
+  /** Creates the writer and copies the base version's in-memory pages into it, because they may be evicted or replaced at any time. */
   #startWriter(): VersionWriter {
     const { images, stored } = this.#base();
     const writer = new VersionWriter(this.#pool.file!, stored);

@@ -8,7 +8,7 @@ import type { WriteSet } from './write-set.ts';
 export interface WrittenPages {
   /** The size of the database, in pages. */
   readonly size: number;
-  /** For each page its number as a word of 64 bits, and its content. */
+  /** A record for each page: its number as a 64-bit word, then its content. */
   readonly pages: Uint8Array;
 }
 
