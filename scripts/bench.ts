@@ -5,7 +5,7 @@ import { chmodSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } 
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { closestOf, numberOption, UsageError } from '../src/cli/usage.ts';
+import { didYouMean, numberOption, UsageError } from '../src/cli/usage.ts';
 import { ROOT } from '../test/support/paths.ts';
 import { within } from '../test/support/wait.ts';
 import { BENCHMARKS, PUBLISHED } from './bench/catalog.ts';
@@ -87,7 +87,7 @@ function namesOption(option: 'only' | 'sides' | 'workloads', known: readonly str
   const unknown = names?.find(name => !known.includes(name));
   if (unknown === undefined) return names;
   const kind = { only: 'benchmark', sides: 'side', workloads: 'workload' }[option];
-  throw new UsageError(`--${option}: unknown ${kind} "${unknown}"${closestOf(unknown, known)}`);
+  throw new UsageError(`--${option}: unknown ${kind} "${unknown}"${didYouMean(unknown, known)}`);
 }
 
 function pathOption(option: 'baseline' | 'dqbench' | 'node', inside = ''): string | undefined {

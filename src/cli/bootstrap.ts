@@ -18,13 +18,13 @@ archive holds data from an earlier cluster (docs/operations/disaster-recovery.md
 ${optionsHelp(CONNECTION_OPTIONS)}`;
 
 /** The timeout for a bootstrap request. It is long because the node first contacts all other nodes and reads its archive. */
-const ANSWER_MS = 60_000;
+const RESPONSE_TIMEOUT_MS = 60_000;
 /** How long to wait for nodes that are still starting. */
-const WAIT_MS = 60_000;
+const STARTUP_WAIT_MS = 60_000;
 /** How long to wait for the member list of an existing cluster, which may have no leader. */
-const MEMBERS_MS = 3000;
+const MEMBER_LIST_TIMEOUT_MS = 3000;
 /** The delay before the reason for waiting is printed. Newly started nodes are normally ready sooner. */
-const PATIENCE_MS = 3000;
+const NOTICE_DELAY_MS = 3000;
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, CONNECTION_OPTIONS);
@@ -32,14 +32,14 @@ export async function run(args: string[]): Promise<number> {
   const startMs = performance.now();
   let printed = '';
   const onWait = ({ message, sqliteName }: DqliteError): void => {
-    if (message === printed || performance.now() - startMs < PATIENCE_MS) return;
+    if (message === printed || performance.now() - startMs < NOTICE_DELAY_MS) return;
     printed = message;
-    console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${WAIT_MS / 1000}s`}: ${message}`);
+    console.error(`waiting${sqliteName === 'SQLITE_BUSY' ? '' : `, up to ${STARTUP_WAIT_MS / 1000}s`}: ${message}`);
   };
-  const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: WAIT_MS });
-  const isNew = await cluster.bootstrap({ timeoutMs: ANSWER_MS, onWait }).catch((error: unknown) => {
+  const { cluster } = new LeaderAccess(host, servers, false, undefined, { acquireTimeoutMs: STARTUP_WAIT_MS });
+  const isNew = await cluster.bootstrap({ timeoutMs: RESPONSE_TIMEOUT_MS, onWait }).catch((error: unknown) => {
     if (!(error instanceof DqliteError) || error.code !== 'TIMEOUT') throw error;
-    throw new DqliteError('TIMEOUT', `${servers[0]} did not respond within ${ANSWER_MS / 1000}s`, {
+    throw new DqliteError('TIMEOUT', `${servers[0]} did not respond within ${RESPONSE_TIMEOUT_MS / 1000}s`, {
       hint: 'check the log of that node, make sure that it can reach the other nodes and the archive, then run this command again',
       cause: error,
     });
@@ -50,7 +50,7 @@ export async function run(args: string[]): Promise<number> {
   }
   console.log(`${servers.join(' or ')} already belongs to a cluster: nothing was changed`);
   // A node that starts without --join bootstraps a single-node cluster, which the user may not have intended.
-  const members = await cluster.servers({ timeoutMs: MEMBERS_MS }).catch(() => []);
+  const members = await cluster.servers({ timeoutMs: MEMBER_LIST_TIMEOUT_MS }).catch(() => []);
   if (members.length === 1) {
     console.log(`${members[0]!.address} is the only member of the cluster so far. To add nodes, start every node with the same
 --join list, and give the new nodes empty directories.`);

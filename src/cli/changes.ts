@@ -29,12 +29,12 @@ export async function showChanges(
       console.log(`changes to ${subject}, newest first:`);
     }
     if (count === DEFAULT_COUNT) {
-      console.log(`For earlier changes, add ${option} ${change.isAbandoned ? timeOf(change.timeMs) : change.entry}.`);
+      console.log(`For earlier changes, add ${option} ${change.isAbandoned ? isoTime(change.timeMs) : change.entry}.`);
       break;
     }
     count++;
     const rows = tables === undefined ? '' : `; ${countsText(change as HistoryEntry)}`;
-    console.log(`  entry ${change.entry}, ${timeOf(change.timeMs)}: ${counted(change.pages, 'page')}${rows}`);
+    console.log(`  entry ${change.entry}, ${isoTime(change.timeMs)}: ${counted(change.pages, 'page')}${rows}`);
   }
   if (newest === undefined) {
     console.log(`the archive has no changes to ${subject} up to that point`);
@@ -43,7 +43,7 @@ export async function showChanges(
   const { entry, timeMs, isAbandoned } = newest;
   console.log(
     isAbandoned
-      ? `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${timeOf(timeMs - 1)} is the state before entry ${entry}.`
+      ? `These entry numbers belong to an earlier timeline, so specify a time instead: ${option} ${isoTime(timeMs - 1)} is the state before entry ${entry}.`
       : `To get the state before a change, use the previous entry: ${option} ${entry - 1} is the state before entry ${entry}.`,
   );
   return 0;
@@ -59,4 +59,4 @@ export function countsText({ tables, schema, virtualTables }: HistoryEntry): str
   return parts.length === 0 ? 'no rows changed' : parts.join('; ');
 }
 
-export const timeOf = (ms: number): string => new Date(ms).toISOString();
+export const isoTime = (ms: number): string => new Date(ms).toISOString();

@@ -6,20 +6,20 @@ import type { ClusterPermissions } from '../client/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
-import { clientNamed, permissionNamed, permissionsTable, enforcementText } from './permissions.ts';
+import { resolveClient, parsePermission, permissionsTable, enforcementText } from './permissions.ts';
 import {
   describeServers,
   listDatabases,
   serverAddress,
-  serverId,
-  serverNamed,
-  serverRole,
+  parseServerId,
+  resolveServer,
+  parseServerRole,
   transferLeadership,
   type TextTable,
 } from './shell/cluster-admin.ts';
 import { ShellOutput } from './shell/io.ts';
 import { formatter, type Mode } from './shell/modes.ts';
-import { asUsage, closestOf, UsageError } from './usage.ts';
+import { asUsage, didYouMean, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
 
 const OPTIONS = {
@@ -79,7 +79,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values);
   const { cluster } = new LeaderAccess(host, servers);
   if (words[0] === 'witness') await runWitness(words[1], { cluster, host, servers }, values.json === true);
-  else await runStep(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
+  else await runSubcommand(words, cluster, values.json === true ? 'json' : process.stdout.isTTY ? 'box' : 'list');
   return 0;
 }
 
@@ -90,7 +90,7 @@ function commandArguments([given, ...rest]: readonly string[]): string[] {
   if (command === undefined) throw new UsageError('a command is required');
   const words = Object.hasOwn(COMMANDS, command) ? COMMANDS[command] : undefined;
   if (words === undefined) {
-    const meant = closestOf(command, Object.keys(COMMANDS));
+    const meant = didYouMean(command, Object.keys(COMMANDS));
     throw new UsageError(`unknown command "cluster ${command}"${meant}`);
   }
   const names = words.split(' ').filter(word => word !== '');
@@ -101,7 +101,7 @@ function commandArguments([given, ...rest]: readonly string[]): string[] {
 }
 
 // oxlint-disable-next-line max-lines-per-function -- a list: one case for each command
-async function runStep(
+async function runSubcommand(
   [command, first, second, third]: string[],
   cluster: LeaderAccess['cluster'],
   mode: Mode,
@@ -120,19 +120,19 @@ async function runStep(
       break;
     }
     case 'add': {
-      const id = asUsage(() => serverId(first!));
-      const role = third === undefined ? 'spare' : asUsage(() => serverRole(third));
+      const id = asUsage(() => parseServerId(first!));
+      const role = third === undefined ? 'spare' : asUsage(() => parseServerRole(third));
       await cluster.add({ id, address: asUsage(() => serverAddress(second!)), role });
       break;
     }
     case 'assign': {
-      const role = asUsage(() => serverRole(second!));
-      const { id } = await serverNamed(cluster, first!);
+      const role = asUsage(() => parseServerRole(second!));
+      const { id } = await resolveServer(cluster, first!);
       await cluster.assign(id, role);
       break;
     }
     case 'remove':
-      await cluster.remove((await serverNamed(cluster, first!)).id);
+      await cluster.remove((await resolveServer(cluster, first!)).id);
       break;
     case 'transfer':
       await transferLeadership(cluster, first);
@@ -164,8 +164,8 @@ async function runStep(
       break;
     }
     case 'grant': {
-      const right = asUsage(() => permissionNamed(second!));
-      const client = await clientNamed(first!, cluster);
+      const right = asUsage(() => parsePermission(second!));
+      const client = await resolveClient(first!, cluster);
       const isMissing = third !== undefined && (await cluster.databases()).every(({ name }) => name !== third);
       await printPermissions(mode, await cluster.grant({ ...client, right, database: third }));
       if (isMissing)
@@ -173,7 +173,7 @@ async function runStep(
       break;
     }
     case 'revoke': {
-      const { client } = await clientNamed(first!, cluster);
+      const { client } = await resolveClient(first!, cluster);
       await printPermissions(mode, await cluster.revoke({ client, database: second }));
       break;
     }

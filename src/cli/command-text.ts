@@ -9,7 +9,7 @@ export function commandText(words: readonly string[]): string {
 }
 
 /** Returns the arguments with the value of one option replaced. */
-export function withValue(args: readonly string[], option: string, value: string): string[] {
+export function withOptionValue(args: readonly string[], option: string, value: string): string[] {
   return args.map((word, position) => {
     if (word.startsWith(`${option}=`)) return `${option}=${value}`;
     return args[position - 1] === option ? value : word;

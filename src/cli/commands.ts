@@ -3,7 +3,7 @@
 import { FileError } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { VERSION } from '../base/lib/version.ts';
-import { closestOf, HelpRequest, UsageError } from './usage.ts';
+import { didYouMean, HelpRequest, UsageError } from './usage.ts';
 
 const USAGE = `dqlite-node: dqlite (replicated SQLite) for Node.js
 
@@ -89,7 +89,7 @@ async function main(args: string[]): Promise<number> {
     return 0;
   }
   if (!Object.hasOwn(COMMANDS, name)) {
-    console.error(`unknown command "${name}"${closestOf(name, Object.keys(COMMANDS))}\n`);
+    console.error(`unknown command "${name}"${didYouMean(name, Object.keys(COMMANDS))}\n`);
     console.error('dqlite-node <command> [options]\n\nRun "dqlite-node --help" for the list of commands.');
     return 2;
   }

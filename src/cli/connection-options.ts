@@ -86,13 +86,13 @@ export function serversOf(values: ClientValues): string[] {
 }
 
 /** Returns the secret and private key files that are world-readable. */
-export function openFiles(values: ProtectionValues): string[] {
+export function worldReadableKeyFiles(values: ProtectionValues): string[] {
   const files = [values['secret-file'], values['tls-key']].filter(file => file !== undefined);
   // On Windows, the file mode does not reflect the permissions.
-  return process.platform === 'win32' ? [] : files.filter(isOpen);
+  return process.platform === 'win32' ? [] : files.filter(isWorldReadable);
 }
 
-function isOpen(file: string): boolean {
+function isWorldReadable(file: string): boolean {
   try {
     return (statSync(file).mode & 0o004) !== 0;
   } catch {

@@ -3,7 +3,7 @@
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { convert, survey } from '../recovery/index.ts';
-import { obstacleSections } from './inspect-text.ts';
+import { compatibilitySections } from './inspect-text.ts';
 import { parseArguments } from './options.ts';
 import { withProgress } from './progress.ts';
 import { positionalArguments } from './usage.ts';
@@ -35,7 +35,7 @@ export async function run(args: string[]): Promise<number> {
       onProgress: (done, total) => update(done, total, bytesText(done)),
     }),
   );
-  const sections = obstacleSections(report);
+  const sections = compatibilitySections(report);
   for (const lines of sections) console.log(`\n${lines.join('\n')}`);
   if (sections.length > 0) console.log('\nThen run "dqlite-node convert" again.');
   return 0;

@@ -4,7 +4,7 @@ import { bytesText } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
 import { absentDatabase, LeaderAccess } from '../client/internal.ts';
-import { confirmed } from './confirm.ts';
+import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
 import { SqlSession } from './shell/session.ts';
@@ -36,7 +36,7 @@ export async function run(args: string[]): Promise<number> {
   if (values.yes !== true) {
     const size = listed === undefined ? '' : ` (${bytesText(listed.bytes)})`;
     console.log(`The database ${database}${size} will be deleted from the cluster at ${address}.`);
-    if (!(await confirmed())) {
+    if (!(await askConfirmation())) {
       console.log('Nothing was changed.');
       return 1;
     }

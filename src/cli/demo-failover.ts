@@ -5,23 +5,23 @@ import { DqliteError, type Client } from '../client/index.ts';
 export interface FailoverReport {
   readonly acknowledged: number;
   /** Rows whose response was lost. They may have been written. */
-  readonly doubtful: number;
+  readonly unconfirmed: number;
   readonly found: number;
   /** Rows that were acknowledged but are missing. */
   readonly lost: number;
 }
 
-const WRITE_MS = 10_000;
-const PAUSE_MS = 5;
+const WRITE_TIMEOUT_MS = 10_000;
+const RETRY_DELAY_MS = 5;
 
-export class FailoverWatch {
+export class FailoverWriter {
   readonly #client: Client;
-  readonly #rows = new Set<number>();
-  #unconfirmed = 0;
-  #next = 1;
-  #lastMs = performance.now();
-  #longestMs = 0;
-  #stopped = false;
+  readonly #acknowledgedIds = new Set<number>();
+  #unconfirmedCount = 0;
+  #nextId = 1;
+  #lastAcknowledgedMs = performance.now();
+  #longestGapMs = 0;
+  #isStopped = false;
   readonly #finished: Promise<void>;
   #failure: unknown = undefined;
   #wake: (() => void) | undefined = undefined;
@@ -34,23 +34,23 @@ export class FailoverWatch {
     });
   }
 
-  static async start(client: Client): Promise<FailoverWatch> {
+  static async start(client: Client): Promise<FailoverWriter> {
     await client.exec('CREATE TABLE written (id INTEGER PRIMARY KEY)');
-    return new FailoverWatch(client);
+    return new FailoverWriter(client);
   }
 
   get acknowledged(): number {
-    return this.#rows.size;
+    return this.#acknowledgedIds.size;
   }
 
   /** The longest time between two acknowledged rows, in milliseconds. */
   get longestGapMs(): number {
-    return Math.round(this.#longestMs);
+    return Math.round(this.#longestGapMs);
   }
 
   /** Waits until this many rows are acknowledged. Rejects if writing fails. */
-  async writes(count: number): Promise<void> {
-    while (this.#rows.size < count) {
+  async waitForWrites(count: number): Promise<void> {
+    while (this.#acknowledgedIds.size < count) {
       if (this.#failure !== undefined) throw this.#failure;
       await new Promise<void>(resolve => (this.#wake = resolve));
     }
@@ -58,30 +58,31 @@ export class FailoverWatch {
 
   /** Stops writing, and compares the table with the acknowledgements. */
   async end(): Promise<FailoverReport> {
-    this.#stopped = true;
+    this.#isStopped = true;
     await this.#finished;
     const rows = await this.#client.query<{ id: number }>('SELECT id FROM written');
     const found = new Set(rows.map(({ id }) => id));
-    const lost = [...this.#rows].filter(id => !found.has(id)).length;
-    return { acknowledged: this.#rows.size, doubtful: this.#unconfirmed, found: found.size, lost };
+    const lost = [...this.#acknowledgedIds].filter(id => !found.has(id)).length;
+    return { acknowledged: this.#acknowledgedIds.size, unconfirmed: this.#unconfirmedCount, found: found.size, lost };
   }
 
   async #run(): Promise<void> {
-    while (!this.#stopped) {
-      const id = this.#next++;
+    while (!this.#isStopped) {
+      const id = this.#nextId++;
       try {
-        await this.#client.exec('INSERT INTO written VALUES (?)', [id], { timeoutMs: WRITE_MS });
+        await this.#client.exec('INSERT INTO written VALUES (?)', [id], { timeoutMs: WRITE_TIMEOUT_MS });
       } catch (error) {
         if (!(error instanceof DqliteError) || error.code === 'CLOSED') throw error;
         // Count the write as unconfirmed unless the error proves that it did not commit.
-        if (error.committed !== false) this.#unconfirmed++;
-        await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
+        if (error.committed !== false) this.#unconfirmedCount++;
+        await new Promise(resolve => setTimeout(resolve, RETRY_DELAY_MS));
         continue;
       }
       const nowMs = performance.now();
-      if (this.#rows.size > 0) this.#longestMs = Math.max(this.#longestMs, nowMs - this.#lastMs);
-      this.#lastMs = nowMs;
-      this.#rows.add(id);
+      if (this.#acknowledgedIds.size > 0)
+        this.#longestGapMs = Math.max(this.#longestGapMs, nowMs - this.#lastAcknowledgedMs);
+      this.#lastAcknowledgedMs = nowMs;
+      this.#acknowledgedIds.add(id);
       this.#wake?.();
     }
   }

@@ -10,17 +10,20 @@ import os from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect, DqliteError, type Client } from '../client/index.ts';
-import { FailoverWatch } from './demo-failover.ts';
+import { FailoverWriter } from './demo-failover.ts';
 import { openPage } from './demo-page.ts';
 import { simulateVisitors } from './demo-visitors.ts';
 import { flag, integer, optionsHelp, parseOptions } from './options.ts';
 import { stopSignal } from './serve.ts';
-import { aligned } from './shell/width.ts';
+import { alignColumns } from './shell/width.ts';
 
-const NODES = 3;
+const NODE_COUNT = 3;
 
 const OPTIONS = {
-  port: integer(1, 65535 - NODES + 1)`port of the first node; the other two use the next two ports (default: 9001)`,
+  port: integer(
+    1,
+    65535 - NODE_COUNT + 1,
+  )`port of the first node; the other two use the next two ports (default: 9001)`,
   once: flag`exit after the failover instead of running until Ctrl-C, and do not open a browser`,
 };
 
@@ -32,11 +35,11 @@ ${optionsHelp(OPTIONS)}`;
 
 const DEFAULT_PORT = 9001;
 const DATABASE = 'demo.db';
-const MAIN = fileURLToPath(new URL('main.js', import.meta.url));
-const START_MS = 20_000;
+const CLI_ENTRY_POINT = fileURLToPath(new URL('main.js', import.meta.url));
+const START_TIMEOUT_MS = 20_000;
 const POLL_MS = 50;
 /** How long to pause in each cluster state when someone is watching. */
-const WATCHED_MS = 8000;
+const VIEWING_PAUSE_MS = 8000;
 
 const PLANETS: readonly (readonly [name: string, discovered: number | null, radiusKm: number, moons: number])[] = [
   ['Mercury', null, 2439.7, 0],
@@ -59,7 +62,7 @@ class DemoNode {
   #child: ChildProcess | undefined = undefined;
   /** The HTTP address. With port 0, the OS picks a port at the first start, and restarts reuse it. */
   #http: string | undefined;
-  #hasExited = false;
+  #isStopped = false;
 
   constructor(number: number, address: string, directory: string, join: string | undefined, hasConsole: boolean) {
     this.#http = hasConsole ? '127.0.0.1:0' : undefined;
@@ -72,15 +75,15 @@ class DemoNode {
     ];
   }
 
-  get console(): string {
+  get consoleUrl(): string {
     return `http://${this.#http}/`;
   }
 
   /** Resolves when the node accepts connections. */
   async start(): Promise<void> {
-    if (this.#hasExited) throw new DqliteError('CLOSED', 'the demo is stopping');
+    if (this.#isStopped) throw new DqliteError('CLOSED', 'the demo is stopping');
     const args = [...this.#args, ...(this.#http === undefined ? [] : ['--http', this.#http])];
-    const child = spawn(process.execPath, [MAIN, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(process.execPath, [CLI_ENTRY_POINT, ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
     this.#child = child;
     let errors = '';
     child.stderr.on('data', (text: Buffer) => (errors += text.toString()));
@@ -105,16 +108,16 @@ class DemoNode {
 
   /** Kills the process with SIGKILL, as if the machine had failed. */
   async kill(): Promise<void> {
-    await this.#end('SIGKILL');
+    await this.#terminate('SIGKILL');
   }
 
   /** Stops the node permanently. */
   async stop(): Promise<void> {
-    this.#hasExited = true;
-    await this.#end('SIGTERM');
+    this.#isStopped = true;
+    await this.#terminate('SIGTERM');
   }
 
-  async #end(signal: NodeJS.Signals): Promise<void> {
+  async #terminate(signal: NodeJS.Signals): Promise<void> {
     const child = this.#child;
     this.#child = undefined;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -128,7 +131,7 @@ export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const port = values.port ?? DEFAULT_PORT;
   const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
-  const addresses = Array.from({ length: NODES }, (_, i) => `127.0.0.1:${port + i}`);
+  const addresses = Array.from({ length: NODE_COUNT }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;
   const nodes = addresses.map(
     (address, i) => new DemoNode(i + 1, address, directory, i > 0 ? addresses[0] : undefined, !isOnce),
@@ -165,13 +168,13 @@ async function runDemo(
       console.log(`  node ${number} at ${address}${address === leader.address ? ' (leader)' : ''}`);
     }
     // Use the last node, whose console stays up while node 1, the leader, is down.
-    const page = nodes.at(-1)!.console;
+    const page = nodes.at(-1)!.consoleUrl;
     if (!isOnce) console.log(`\nWatch them in a browser: ${page}`);
     const isWatched = !isOnce && (openPage(page) || process.stdout.isTTY);
-    await load(client);
-    await show(client, QUERY);
+    await loadSampleData(client);
+    await printQuery(client, QUERY);
     if (!isOnce) void simulateVisitors(client);
-    await failOver(client, nodes, isWatched ? WATCHED_MS : 0);
+    await failOver(client, nodes, isWatched ? VIEWING_PAUSE_MS : 0);
     if (isOnce) return;
     console.log(suggestions(servers));
     await stopped;
@@ -184,7 +187,7 @@ async function runDemo(
 const pause = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms).unref());
 
 async function waitForVoters(client: Client, count: number): Promise<void> {
-  const endMs = performance.now() + START_MS;
+  const endMs = performance.now() + START_TIMEOUT_MS;
   for (;;) {
     const voters = (await client.cluster.servers()).filter(({ role }) => role === 'voter');
     if (voters.length === count) return;
@@ -193,18 +196,18 @@ async function waitForVoters(client: Client, count: number): Promise<void> {
   }
 }
 
-/** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `WATCHED_MS`. */
+/** Kills the leader while a client writes, and prints what the client observed. For `pauseMs`, see `VIEWING_PAUSE_MS`. */
 async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: number): Promise<void> {
   const byAddress = (address: string): DemoNode => nodes.find(node => node.address === address)!;
-  const watch = await FailoverWatch.start(client);
-  await watch.writes(200);
+  const watch = await FailoverWriter.start(client);
+  await watch.waitForWrites(200);
   const victim = byAddress((await client.cluster.leader()).address);
   if (pauseMs > 0) console.log(`The leader, node ${victim.number}, will be killed in ${pauseMs / 1000}s ...`);
   await pause(pauseMs);
   console.log(`A client is inserting rows continuously. Killing node ${victim.number}, the leader, with SIGKILL ...`);
   const before = watch.acknowledged;
   await victim.kill();
-  await watch.writes(before + 200);
+  await watch.waitForWrites(before + 200);
   const successor = byAddress((await client.cluster.leader()).address);
   console.log(
     `Node ${successor.number} is the new leader. Longest pause between acknowledged writes: ${watch.longestGapMs}ms.`,
@@ -212,8 +215,8 @@ async function failOver(client: Client, nodes: readonly DemoNode[], pauseMs: num
   await pause(pauseMs);
   await victim.start();
   console.log(`Node ${victim.number} restarted and rejoined as a follower.`);
-  await watch.writes(watch.acknowledged + 100);
-  const { acknowledged, doubtful, found, lost } = await watch.end();
+  await watch.waitForWrites(watch.acknowledged + 100);
+  const { acknowledged, unconfirmed: doubtful, found, lost } = await watch.end();
   console.log(
     `Rows acknowledged: ${acknowledged}; found: ${found}; lost: ${lost}.` +
       (doubtful === 0
@@ -248,7 +251,7 @@ Every commit is archived. Delete some rows, then restore them with these command
 Press Ctrl-C to stop the demo and delete its data.`;
 }
 
-async function load(client: Client): Promise<void> {
+async function loadSampleData(client: Client): Promise<void> {
   await client.exec(
     `CREATE TABLE planet (
        id INTEGER PRIMARY KEY, name TEXT NOT NULL UNIQUE, discovered INTEGER, radius_km REAL, moons INTEGER
@@ -262,9 +265,9 @@ async function load(client: Client): Promise<void> {
   console.log(`\nLoaded ${PLANETS.length} planets into ${DATABASE}, in one transaction.\n`);
 }
 
-async function show(client: Client, sql: string): Promise<void> {
+async function printQuery(client: Client, sql: string): Promise<void> {
   const { columns, rows } = await client.query(sql).result();
   const names = columns.map(({ name }) => name);
   const cells = rows.map(row => names.map(name => String(row[name])));
-  console.log(`> ${sql}\n${aligned([names, ...cells]).join('\n')}\n`);
+  console.log(`> ${sql}\n${alignColumns([names, ...cells]).join('\n')}\n`);
 }

@@ -4,10 +4,10 @@ import { addressList, decisive, optional } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
 /** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
-const DRIVER_SERVERS = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
+const DRIVER_SERVER_VARIABLES = ['DQLITE_JOIN', 'DQLITE_ADDRESS'];
 
 /** Calls `read`, and converts a TypeError to DqliteError CONFIGURATION. */
-function checked<T>(read: () => T): T {
+function readVariable<T>(read: () => T): T {
   try {
     return read();
   } catch (error) {
@@ -16,12 +16,12 @@ function checked<T>(read: () => T): T {
 }
 
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
-export const targetVariable = (name: string): string | undefined => checked(() => decisive(process.env, name));
+export const targetVariable = (name: string): string | undefined => readVariable(() => decisive(process.env, name));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */
 export function serversVariable(): { readonly name: string; readonly servers: readonly string[] } | undefined {
-  const name = ['DQLITE_SERVERS', ...DRIVER_SERVERS].find(one => process.env[one] !== undefined);
-  return name === undefined ? undefined : { name, servers: checked(() => addressList(process.env, name)!) };
+  const name = ['DQLITE_SERVERS', ...DRIVER_SERVER_VARIABLES].find(one => process.env[one] !== undefined);
+  return name === undefined ? undefined : { name, servers: readVariable(() => addressList(process.env, name)!) };
 }
 
 /**
@@ -34,7 +34,7 @@ export function secretFileVariable(servers: readonly string[] | undefined): stri
     optional(process.env, name)
       ?.split(/[\s,"']+/)
       .filter(Boolean) ?? [];
-  const application = DRIVER_SERVERS.flatMap(listed);
+  const application = DRIVER_SERVER_VARIABLES.flatMap(listed);
   const known = [...application, ...listed('DQLITE_SERVERS')];
   const isOther = application.length > 0 && servers?.some(server => known.includes(server)) === false;
   return isOther ? undefined : optional(process.env, 'DQLITE_SECRET_FILE');

@@ -34,9 +34,9 @@ interface Settings {
 }
 
 /** The variables that always come from the supervisor. Other variables may hold secrets, so `exec.json` omits them. */
-const FIXED = /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE)$/;
+const SUPERVISOR_VARIABLES = /^DQLITE_(?:SUPERVISED|ADDRESS|JOIN|SECRET_FILE|REPLICATE\w*|LOCAL|FILE_AGE)$/;
 /** The variables that come from the supervisor unless the caller's environment sets them. */
-const DEFAULTS = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
+const OVERRIDABLE_VARIABLES = /^DQLITE_(?:ALLOW_DELETE|READS|SQLITE3_PACKAGES|WRITABLE_SCHEMA)$/;
 
 const settingsFile = (directory: string): string => path.join(directory, 'exec.json');
 
@@ -45,7 +45,9 @@ export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefi
   const file = settingsFile(directory);
   try {
     if (env === undefined) return fs.rmSync(file, { force: true });
-    const shared = Object.entries(env).filter(([name]) => FIXED.test(name) || DEFAULTS.test(name));
+    const shared = Object.entries(env).filter(
+      ([name]) => SUPERVISOR_VARIABLES.test(name) || OVERRIDABLE_VARIABLES.test(name),
+    );
     const settings = { env: Object.fromEntries(shared), needsSecret: env['DQLITE_SECRET'] !== undefined };
     fs.writeFileSync(`${file}.new`, JSON.stringify(settings), { mode: 0o600 });
     fs.renameSync(`${file}.new`, file);
@@ -56,7 +58,7 @@ export function shareSettings(directory: string, env: NodeJS.ProcessEnv | undefi
 }
 
 /** Returns the environment for the command. Rejects with DqliteError unless a supervisor is ready in `directory`. */
-async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
+async function loadEnvironment(directory: string): Promise<NodeJS.ProcessEnv> {
   const fail = (reason: string, hint: string): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot use the data directory ${directory}: ${reason}`, { hint });
   const notReady = 'start "dqlite-node run" and wait for its first import, or name its data directory with --dir';
@@ -74,7 +76,7 @@ async function environmentIn(directory: string): Promise<NodeJS.ProcessEnv> {
   const secret = settings.needsSecret ? optional(process.env, 'DQLITE_SECRET') : undefined;
   if (settings.needsSecret && secret === undefined)
     throw fail('DQLITE_SECRET is not set', 'set it to the value that "dqlite-node run" has');
-  const own = Object.entries(process.env).filter(([name]) => !FIXED.test(name));
+  const own = Object.entries(process.env).filter(([name]) => !SUPERVISOR_VARIABLES.test(name));
   return withHook({ ...settings.env, ...Object.fromEntries(own), DQLITE_DIRECTORY: directory, DQLITE_SECRET: secret });
 }
 
@@ -86,7 +88,7 @@ export async function run(args: string[]): Promise<number> {
     throw new UsageError(`unexpected argument "${positionals[0]}": put -- before the command`);
   if (!program) throw new UsageError('missing the command, such as: -- npm run reset-password');
   const directory = values.dir ?? asUsage(() => decisive(process.env, 'DQLITE_DIRECTORY')) ?? 'dqlite-data';
-  const env = await environmentIn(path.resolve(directory));
+  const env = await loadEnvironment(path.resolve(directory));
   const shims = fs.mkdtempSync(path.join(tmpdir(), 'dqlite-node-exec-'));
   try {
     const PATH = pathWithShim(shims, env) ?? env['PATH'];

@@ -33,9 +33,9 @@ export async function run(args: string[]): Promise<number> {
     const [directory] = positionalArguments(positionals, ['directory']);
     return runMatching<ExportedDatabase>(values, {
       title: 'exporting',
-      resume: force ? 'run the command again' : 'to continue, run the command again with --resume',
+      resumeHint: force ? 'run the command again' : 'to continue, run the command again with --resume',
       run: options => exportMatching(host, { ...options, servers, directory, force, resume }),
-      linesOf: ({ file, isKept }) => (isKept ? [] : [file]),
+      formatResult: ({ file, isKept }) => (isKept ? [] : [file]),
       summary: results => {
         const kept = results.filter(({ isKept }) => isKept).length;
         const others = kept === 0 ? '' : `, and kept ${counted(kept, 'existing file')}`;

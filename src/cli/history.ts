@@ -14,7 +14,7 @@ import {
   type PastOptions,
 } from '../recovery/point-in-time/internal.ts';
 import { readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
-import { countsText, timeOf } from './changes.ts';
+import { countsText, isoTime } from './changes.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { matchOption } from './match.ts';
 import { restorePointOption } from './restore-point.ts';
@@ -50,9 +50,9 @@ ${optionsHelp(OPTIONS)}`;
 
 /** The default of `--limit`, chosen to fit on one screen. */
 const DEFAULT_COUNT = 20;
-const VALUE_CHARACTERS = 60;
+const MAX_VALUE_LENGTH = 60;
 
-interface Output {
+interface OutputOptions {
   readonly limit: number;
   readonly isJson: boolean;
 }
@@ -82,27 +82,29 @@ async function showCommits(
   options: PastOptions,
   database: HistoryDatabases,
   filter: HistoryOptions,
-  { limit, isJson }: Output,
+  { limit, isJson }: OutputOptions,
 ): Promise<void> {
   let [count, isFirst] = [0, true];
   const subject = typeof database === 'string' ? database : `databases that match "${database.match}"`;
   const showNext = ({ isAbandoned, timeMs, entry }: Change): void =>
-    (isJson ? console.error : console.log)(`For earlier commits, add --until ${isAbandoned ? timeOf(timeMs) : entry}.`);
+    (isJson ? console.error : console.log)(
+      `For earlier commits, add --until ${isAbandoned ? isoTime(timeMs) : entry}.`,
+    );
   for await (const { entries, absentTables, oldest, nextLarge } of windowsWithProgress(options, database, filter)) {
     for (const name of isFirst && typeof database === 'string' ? absentTables : []) {
       console.error(`${subject} has no table "${name}" at this point: searching for a dropped table of that name`);
     }
     isFirst = false;
     const showsAll = isJson || filter.tables !== undefined;
-    for (const entry of showsAll ? entries : entries.flatMap(entry => withoutHelpers(entry, filter))) {
+    for (const entry of showsAll ? entries : entries.flatMap(entry => withoutHelperTables(entry, filter))) {
       if (count++ === limit) return showNext(entry);
       const earlier = entry.isAbandoned ? ' (earlier timeline)' : '';
       const where = entry.database === undefined ? '' : `, ${entry.database}`;
-      const text = `entry ${entry.entry}${earlier}, ${timeOf(entry.timeMs)}${where}: ${countsText(entry)}`;
+      const text = `entry ${entry.entry}${earlier}, ${isoTime(entry.timeMs)}${where}: ${countsText(entry)}`;
       if (!(await writeLine(isJson ? JSON.stringify(entryJson(entry)) : text))) return;
     }
     if (count === limit && nextLarge !== undefined) return showNext(nextLarge);
-    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${timeOf(oldest.timeMs)}`);
+    if (process.stderr.isTTY && entries.length === 0) console.error(`searched back to ${isoTime(oldest.timeMs)}`);
   }
   if (count === 0 && !isJson) console.log(`the archive has no ${isFirst ? '' : 'matching '}commits to ${subject}`);
 }
@@ -130,7 +132,7 @@ async function* windowsWithProgress(
 }
 
 /** Removes helper tables from a commit. Returns `[]` if it changed only those, or fewer than `minRows` other rows. */
-function withoutHelpers(entry: HistoryEntry, { minRows = 0 }: HistoryOptions): HistoryEntry | [] {
+function withoutHelperTables(entry: HistoryEntry, { minRows = 0 }: HistoryOptions): HistoryEntry | [] {
   const tables = entry.tables.filter(({ table }) => !HELPER_TABLES.has(table));
   const schema = entry.schema.filter(table => !HELPER_TABLES.has(table));
   const shown = tables.length + schema.length;
@@ -143,7 +145,7 @@ async function showRows(
   options: PastOptions,
   database: string,
   { entry, tables }: { readonly entry: number; readonly tables: readonly string[] | undefined },
-  { limit, isJson }: Output,
+  { limit, isJson }: OutputOptions,
 ): Promise<void> {
   const opened = await openEntry(options, database, entry);
   try {
@@ -167,19 +169,19 @@ async function showRows(
 
 function rowText({ table, kind, key, before = {}, after = {} }: EntryRow): string {
   const assignments = (values: EntryRow['key']): string[] =>
-    Object.entries(values).map(([name, value]) => `${name} ${shortened(value)}`);
+    Object.entries(values).map(([name, value]) => `${name} ${abbreviateValue(value)}`);
   if (kind !== 'update') return `${kind} ${table}: ${assignments({ ...key, ...before, ...after }).join(', ')}`;
   const changes = Object.keys({ ...before, ...after })
     .map(name => [name, before[name] ?? null, after[name] ?? null] as const)
     .filter(([, a, b]) => (a instanceof Uint8Array && b instanceof Uint8Array ? Buffer.compare(a, b) !== 0 : a !== b))
-    .map(([name, a, b]) => `${name} ${shortened(a)} -> ${shortened(b)}`);
+    .map(([name, a, b]) => `${name} ${abbreviateValue(a)} -> ${abbreviateValue(b)}`);
   return `update ${table} (${assignments(key).join(', ')}): ${changes.join(', ')}`;
 }
 
-function shortened(value: EntryRow['key'][string]): string {
+function abbreviateValue(value: EntryRow['key'][string]): string {
   if (value instanceof Uint8Array) return `<blob of ${counted(value.length, 'byte')}>`;
   if (typeof value !== 'string') return value === null ? 'NULL' : String(value);
   // Replace control characters, so that stored text cannot break the line or control the terminal.
-  const text = `'${value.slice(0, VALUE_CHARACTERS)}'`.replaceAll(/\p{Cc}/gu, ' ');
-  return value.length > VALUE_CHARACTERS ? `${text}...` : text;
+  const text = `'${value.slice(0, MAX_VALUE_LENGTH)}'`.replaceAll(/\p{Cc}/gu, ' ');
+  return value.length > MAX_VALUE_LENGTH ? `${text}...` : text;
 }

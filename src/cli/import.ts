@@ -58,8 +58,8 @@ export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const { servers, host } = connectionOf(values);
   const [database, file] = positionalArguments(positionals, ['database', 'file']);
-  const ways = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
-  if (Object.values(ways).filter(Boolean).length > 1) {
+  const modes = { add: values.add === true, restart: values.restart === true, replace: values.replace === true };
+  if (Object.values(modes).filter(Boolean).length > 1) {
     throw new UsageError('use only one of --replace, --add and --restart');
   }
   const { dir: directory, address } = values;
@@ -70,11 +70,15 @@ export async function run(args: string[]): Promise<number> {
   let stopNode: (() => Promise<void>) | undefined;
   try {
     if (directory !== undefined) {
-      const own = { directory, address: addressOption(address!, '--address') };
-      stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...own, servers });
+      const nodeOptions = { directory, address: addressOption(address!, '--address') };
+      stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...nodeOptions, servers });
     }
     const target = { host, servers, database };
-    const { tables, rows, notes } = await load(files, { ...ways, target, sourceName: path.basename(file) });
+    const { tables, rows, notes } = await importWithProgress(files, {
+      ...modes,
+      target,
+      sourceName: path.basename(file),
+    });
     console.log(`${database}: ${counted(tables, 'table')} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;
@@ -85,7 +89,10 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Imports a file with a progress bar. SIGINT and SIGTERM cancel the import. */
-async function load(files: SourceFiles, options: Omit<DatabaseImportOptions, 'source'>): Promise<Imported> {
+async function importWithProgress(
+  files: SourceFiles,
+  options: Omit<DatabaseImportOptions, 'source'>,
+): Promise<Imported> {
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;

@@ -11,7 +11,7 @@ import type {
   DirectoryState,
   Survey,
 } from '../recovery/index.ts';
-import { aligned } from './shell/width.ts';
+import { alignColumns } from './shell/width.ts';
 
 type Configuration = Survey['configurations'][number]['configuration'];
 
@@ -49,7 +49,7 @@ export function inspectText(report: Survey, state: DirectoryState, entries: read
       : []),
     ...(hasUncheckedDamage(report) ? [uncheckedDamageLines(report)] : []),
     ...(report.snapshots.some(({ isRootFile }) => isRootFile) ? [CONVERT_LINES] : []),
-    ...obstacleSections(report),
+    ...compatibilitySections(report),
     section('metadata', report.metadata.map(metadataText), 'none (this node has never stored a term or vote)'),
     section('configuration', configurationLines(report), 'none'),
     section('snapshots', report.snapshots.flatMap(snapshotLines), 'none'),
@@ -59,7 +59,11 @@ export function inspectText(report: Survey, state: DirectoryState, entries: read
     ...(report.otherFiles.length === 0
       ? []
       : [
-          section('other files', aligned(report.otherFiles.map(({ file, what }) => [file, fileLabel(file, what)])), ''),
+          section(
+            'other files',
+            alignColumns(report.otherFiles.map(({ file, what }) => [file, fileLabel(file, what)])),
+            '',
+          ),
         ]),
   ]
     .map(lines => lines.join('\n'))
@@ -102,8 +106,8 @@ function uncheckedDamageLines({ directory }: Survey): string[] {
 }
 
 /** Describes the log entries that C dqlite cannot apply, and how to remove them. */
-export function obstacleSections({ shrink, part, fork }: Survey): string[][] {
-  return [shrink && shrinkLines(shrink), part && partLines(part), fork && forkLines(fork)].filter(
+export function compatibilitySections({ shrink, part, fork }: Survey): string[][] {
+  return [shrink && shrinkLines(shrink), part && partialTransactionLines(part), fork && forkLines(fork)].filter(
     lines => lines !== undefined,
   );
 }
@@ -137,7 +141,7 @@ function forkLines({ index, database }: NonNullable<Survey['fork']>): string[] {
   ];
 }
 
-function partLines({ index, database }: NonNullable<Survey['part']>): string[] {
+function partialTransactionLines({ index, database }: NonNullable<Survey['part']>): string[] {
   return [
     `Do not start C dqlite on this directory: entry ${index} is part of a large transaction in`,
     `${JSON.stringify(database)}, which C dqlite cannot apply. Start dqlite-node on the directory and stop it`,
@@ -156,7 +160,7 @@ function olderSnapshotLines(damage: string): string[] {
 function damageLines(state: Extract<DirectoryState, { kind: 'damaged' }>, { snapshots }: Survey): string[] {
   const { message, hint, snapshotIndex, salvageableIndex, highestIndex } = state;
   const from = snapshotIndex === 0 ? 'the log' : `the snapshot at entry ${snapshotIndex} and the log`;
-  const can =
+  const recoverable =
     salvageableIndex === 0
       ? 'nothing: there is no readable snapshot, and the start of the log is unreadable'
       : `${from} up to entry ${salvageableIndex}; inspect --dump --salvage extracts a database at that point`;
@@ -173,7 +177,7 @@ function damageLines(state: Extract<DirectoryState, { kind: 'damaged' }>, { snap
   return [
     '',
     `  problem:          ${message}`,
-    `  recoverable:      ${can}`,
+    `  recoverable:      ${recoverable}`,
     `  not recoverable:  ${losses.join('; ') || 'nothing'}`,
     `  what to do:       ${hint}`,
   ];
@@ -204,7 +208,7 @@ function configurationLines({ configurations, snapshots }: Survey): string[] {
 }
 
 function memberLines({ servers }: Configuration): string[] {
-  return aligned(servers.map(({ id, address, role }) => ['', String(id), address, role]));
+  return alignColumns(servers.map(({ id, address, role }) => ['', String(id), address, role]));
 }
 
 function snapshotLines(snapshot: SnapshotReport): string[] {
@@ -214,26 +218,26 @@ function snapshotLines(snapshot: SnapshotReport): string[] {
   if (damage !== undefined) return [`${head}; DAMAGED: ${damage}`];
   return [
     `${head}; ${isReplaced ? 'not verified, because the running node has replaced it' : 'readable'}`,
-    ...aligned(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
+    ...alignColumns(databases.map(({ name, pages }) => ['', JSON.stringify(name), `${pages} pages`])),
   ];
 }
 
 function segmentLines(segments: readonly SegmentReport[]): string[] {
-  return aligned(
+  return alignColumns(
     segments.map(segment => {
       const { file, size, used, firstIndex, lastIndex, batches, terms, damage, end } = segment;
       const isEmpty = lastIndex < firstIndex;
       const entries = isEmpty ? 'no entries' : `entries ${firstIndex} to ${lastIndex}`;
       const inBatches = isEmpty ? '' : `${counted(batches, 'batch', 'batches')}, term ${terms.join(' ')}`;
       const bytes = used === size ? `${size} bytes` : `${used} of ${size} bytes`;
-      const isGood = damage === undefined && (end === 'complete' || end === 'zeroTail');
+      const isIntact = damage === undefined && (end === 'complete' || end === 'zeroTail');
       const where = end === 'complete' ? '' : ` at offset ${segment.endOffset}`;
       const verdict =
         damage !== undefined
           ? `DAMAGED${where}: ${damage}`
           : end === 'unused'
             ? 'preallocated, unused'
-            : isGood
+            : isIntact
               ? 'checksums ok'
               : `ends${where}: ${segment.endWords}`;
       return [file, bytes, entries, inBatches, verdict];
@@ -242,7 +246,7 @@ function segmentLines(segments: readonly SegmentReport[]): string[] {
 }
 
 function databaseLines({ databases }: Survey): string[] {
-  return aligned(
+  return alignColumns(
     databases.map(({ name, transactions, pageImages, snapshotPages }) => [
       JSON.stringify(name),
       snapshotPages === undefined ? 'not in a snapshot' : `${snapshotPages} pages in the snapshot`,
@@ -254,8 +258,8 @@ function databaseLines({ databases }: Survey): string[] {
 /** Describes an entry in one line. */
 export function entryText(entry: EntryReport): string {
   const { index, term, type, size, file, offset, checksum } = entry;
-  const place = `${size} bytes at ${file}:${offset}, checksum ${checksum}`;
-  return `${index}  term ${term}  ${type}  ${contentText(entry)}${place}`;
+  const location = `${size} bytes at ${file}:${offset}, checksum ${checksum}`;
+  return `${index}  term ${term}  ${type}  ${contentText(entry)}${location}`;
 }
 
 function contentText({ command, database, pageNumbers, part, source, configuration, damage }: EntryReport): string {

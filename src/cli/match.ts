@@ -14,16 +14,16 @@ export const MATCH_OPTIONS: OptionTable<{ match: string; concurrency: number }> 
 
 const INTERRUPTED_EXIT = 130;
 /** How often to print a progress line if stderr is not a terminal. */
-const LINE_MS = 5000;
+const PROGRESS_LINE_INTERVAL_MS = 5000;
 
 interface Task<T> {
   /** The label of the progress bar. */
   readonly title: string;
   /** Tells the user how to finish an incomplete run. */
-  readonly resume: string;
+  readonly resumeHint: string;
   readonly run: (options: EachOptions<T>) => Promise<Map<string, T>>;
   /** Formats the result for one database as lines for standard output. */
-  readonly linesOf: (result: T) => readonly string[];
+  readonly formatResult: (result: T) => readonly string[];
   readonly summary: (results: readonly T[]) => string;
 }
 
@@ -55,10 +55,10 @@ export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task:
         concurrency,
         signal: controller.signal,
         onProgress: ({ database, result, done, total }) => {
-          for (const line of result === undefined ? [] : task.linesOf(result))
+          for (const line of result === undefined ? [] : task.formatResult(result))
             printLine(console.log, `${database}: ${line}`);
           update(done, total, `${done} of ${total}`);
-          if (process.stderr.isTTY || performance.now() - lineMs < LINE_MS) return;
+          if (process.stderr.isTTY || performance.now() - lineMs < PROGRESS_LINE_INTERVAL_MS) return;
           lineMs = performance.now();
           console.error(`${task.title}: ${done} of ${total}`);
         },
@@ -71,7 +71,7 @@ export async function runMatching<T>(values: Values<typeof MATCH_OPTIONS>, task:
     console.error(task.summary([...results.values()]));
     return 0;
   } catch (error) {
-    if (error instanceof DatabasesError) printFailures(error, task.resume);
+    if (error instanceof DatabasesError) printFailures(error, task.resumeHint);
     else if (!controller.signal.aborted) throw error;
     return controller.signal.aborted ? INTERRUPTED_EXIT : 1;
   } finally {

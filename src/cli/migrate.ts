@@ -38,7 +38,7 @@ With --match, it continues after a failure and lists the databases that failed. 
 
 ${optionsHelp(OPTIONS)}`;
 
-const PROBLEMS: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
+const PROBLEM_STATES: readonly MigrationState[] = ['changed', 'missing', 'failed', 'blocked'];
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
@@ -92,7 +92,7 @@ async function printStatus(db: Client, directory: string, options: MigrateOption
   return entries.some(isProblem) ? 1 : 0;
 }
 
-const isProblem = ({ state }: MigrationStatus): boolean => PROBLEMS.includes(state);
+const isProblem = ({ state }: MigrationStatus): boolean => PROBLEM_STATES.includes(state);
 
 const statusLines = ({ state, name, reason, hint }: MigrationStatus): string[] => [
   `${state.padEnd(8)} ${name}${reason === undefined ? '' : ` ${reason}`}`,
@@ -106,9 +106,9 @@ function migrateMatching(databases: Databases, directory: string, values: Values
   const [present, past] = baseline ? ['mark migrations in', 'Marked migrations in'] : ['migrate', 'Migrated'];
   return runMatching<string[]>(values, {
     title: 'migrating',
-    resume: 'to continue, fix any cause and run the command again',
+    resumeHint: 'to continue, fix any cause and run the command again',
     run: each => databases.migrate(directory, { ...each, baseline: to ?? baseline, dryRun, ignoreHistory, warning }),
-    linesOf: names => names,
+    formatResult: names => names,
     summary: results => {
       const share = `${results.filter(({ length }) => length > 0).length} of ${counted(results.length, 'database')}`;
       return dryRun ? `Dry run: would ${present} ${share}. Nothing was changed.` : `${past} ${share}.`;
@@ -118,14 +118,15 @@ function migrateMatching(databases: Databases, directory: string, values: Values
 
 /** Prints only the migrations that are pending or have a problem. */
 async function printStatuses(databases: Databases, directory: string, values: Values<typeof OPTIONS>): Promise<number> {
-  const isOpen = (entry: MigrationStatus): boolean => entry.state === 'pending' || isProblem(entry);
+  const needsAttention = (entry: MigrationStatus): boolean => entry.state === 'pending' || isProblem(entry);
   const options = { ignoreHistory: values['ignore-history'] };
   let hasProblem = false;
   const code = await runMatching<MigrationStatus[]>(values, {
     title: 'checking',
-    resume: 'their state is unknown',
-    run: each => databases.each(each, async db => (await db.migrationStatus(directory, options)).filter(isOpen)),
-    linesOf: entries => entries.flatMap(statusLines),
+    resumeHint: 'their state is unknown',
+    run: each =>
+      databases.each(each, async db => (await db.migrationStatus(directory, options)).filter(needsAttention)),
+    formatResult: entries => entries.flatMap(statusLines),
     summary: results => {
       hasProblem = results.some(entries => entries.some(isProblem));
       return `Up to date: ${results.filter(({ length }) => length === 0).length} of ${counted(results.length, 'database')}.`;

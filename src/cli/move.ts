@@ -7,8 +7,8 @@ import { requestReport, LeaderAccess, requireFencing, type WireConnection } from
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { duration, text, optionsHelp, parseArguments } from './options.ts';
-import { serverNamed } from './shell/cluster-admin.ts';
-import { askLease } from './supervisor/index.ts';
+import { resolveServer } from './shell/cluster-admin.ts';
+import { requestLease } from './supervisor/index.ts';
 import { positionalArguments } from './usage.ts';
 
 const OPTIONS = {
@@ -25,7 +25,7 @@ server is the address or id of that machine's node. New connections are held whi
 ${optionsHelp(OPTIONS)}`;
 
 const POLL_MS = 100;
-const ANSWER_MS = 10_000;
+const RESPONSE_TIMEOUT_MS = 10_000;
 
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
@@ -34,18 +34,18 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values);
   const { clock } = host;
   const access = new LeaderAccess(host, servers);
-  const atLeader = async <T>(work: (connection: WireConnection) => Promise<T>): Promise<T> => {
+  const withLeader = async <T>(work: (connection: WireConnection) => Promise<T>): Promise<T> => {
     const connection = await access.connect();
-    const timer = connection.closeAfter(clock, ANSWER_MS);
+    const timer = connection.closeAfter(clock, RESPONSE_TIMEOUT_MS);
     return work(connection).finally(() => {
       timer.cancel();
       connection.close();
     });
   };
-  const { address } = await serverNamed(access.cluster, server);
-  const { name, epoch } = await atLeader(async connection => {
+  const { address } = await resolveServer(access.cluster, server);
+  const { name, epoch } = await withLeader(async connection => {
     await requireFencing(connection);
-    return askLease(connection, { kind: 'move', application: values.name, address });
+    return requestLease(connection, { kind: 'move', application: values.name, address });
   });
   for (
     const endMs = clock.monotonicMs() + seconds * 1000;
@@ -53,9 +53,9 @@ export async function run(args: string[]): Promise<number> {
     await sleep(clock, POLL_MS, true)
   ) {
     // Ignore a failed request: leadership moves along with the application, so the leader may be changing.
-    const json = await atLeader(requestReport).catch(() => undefined);
+    const json = await withLeader(requestReport).catch(() => undefined);
     const status = json === undefined ? undefined : readReport(json).applications?.find(one => one.name === name);
-    if (status === undefined || !hasArrived(status, address, epoch)) continue;
+    if (status === undefined || !isMoveComplete(status, address, epoch)) continue;
     console.log(`${name} is running on ${address}`);
     return 0;
   }
@@ -65,7 +65,7 @@ export async function run(args: string[]): Promise<number> {
 const HINT = 'check "dqlite-node status" and the log of that machine';
 
 /** Returns whether the application runs on `address`. `firstEpoch` precedes the move. Throws DqliteError if the move failed. */
-function hasArrived(
+function isMoveComplete(
   { name, epoch, active, movingTo, machines }: ApplicationStatus,
   address: string,
   firstEpoch: number,

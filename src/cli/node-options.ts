@@ -19,7 +19,7 @@ import {
   duration,
   flag,
   integer,
-  parsed,
+  parsedOption,
   repeated,
   section,
   size,
@@ -29,7 +29,7 @@ import {
 } from './options.ts';
 import { idOption, requiredOption, timeOption, UsageError } from './usage.ts';
 
-const unsigned = (min: bigint) => parsed('N', (name, value) => idOption(name, value, min));
+const unsigned = (min: bigint) => parsedOption('N', (name, value) => idOption(name, value, min));
 const timeLimit = duration(0, 3_600_000);
 const downtime = duration(1, 12_000 * 86_400);
 
@@ -52,7 +52,7 @@ const SECURITY = section('Security (see docs/operations/security.md)', {
     and clients (or put the contents in DQLITE_SECRET)`,
   ...TLS_OPTIONS,
   'tls-member-ca': text('FILE')`CA that issues node certificates (default: any accepted certificate can act as a node)`,
-  'plain-text-until': parsed('TIME', timeOption)`also accept unencrypted connections until this time
+  'plain-text-until': parsedOption('TIME', timeOption)`also accept unencrypted connections until this time
     (2026-12-31T12:00Z), to enable TLS on a running cluster`,
   insecure: flag`run without a secret, even on a non-loopback address or if the node previously used a secret. Anyone
     who can reach the node can read and write`,
@@ -135,7 +135,7 @@ const SQL = section('SQL and logging', {
   'log-level': choice('LEVEL', LOG_LEVELS)`${LOG_LEVELS.join(', ')} (default: info); the log goes to stderr`,
 });
 
-const ALL = {
+const ALL_OPTIONS = {
   ...NODE,
   ...SECURITY,
   ...HTTP,
@@ -147,7 +147,7 @@ const ALL = {
   ...LIMITS,
   ...SQL,
 };
-type AllValues = Values<typeof ALL>;
+type AllValues = Values<typeof ALL_OPTIONS>;
 
 /** The node options that `serve` and `run` read directly. The remaining options are private to this module. */
 export interface NodeValues extends ProtectionValues {
@@ -159,7 +159,7 @@ export interface NodeValues extends ProtectionValues {
   readonly 'log-level'?: LogLevel | undefined;
 }
 
-export const NODE_OPTIONS: OptionTable<NodeValues> = ALL;
+export const NODE_OPTIONS: OptionTable<NodeValues> = ALL_OPTIONS;
 
 /** Returns the node options, except for the secret and certificates. Throws UsageError. */
 export function nodeOptionsOf(given: NodeValues, logger: Logger): NodeOptions {
@@ -223,7 +223,7 @@ export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
   const tokenFile = values['http-token-file'];
   return {
     address: addressOption(values.http, '--http'),
-    tokens: tokenFile === undefined ? undefined : tokensIn(tokenFile),
+    tokens: tokenFile === undefined ? undefined : readTokens(tokenFile),
     cert: read(values['http-cert']),
     key: read(values['http-key']),
     clientCa: read(values['http-client-ca']),
@@ -232,7 +232,7 @@ export function httpOptionsOf(given: NodeValues): NodeOptions['http'] {
 }
 
 /** Reads one token per line. Throws DqliteError CONFIGURATION with the line number, but never the token. */
-function tokensIn(file: string): string[] {
+function readTokens(file: string): string[] {
   const lines = valueLines(fileText(file));
   if (lines.length === 0) throw new DqliteError('CONFIGURATION', `${file} contains no tokens`);
   return lines.flatMap(({ text, line }) => {

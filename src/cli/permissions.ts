@@ -14,7 +14,7 @@ const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE----
 const TOKEN = /^\S{16,}$/;
 
 /** Validates a permission name. Throws DqliteError USAGE. */
-export function permissionNamed(name: string): Permission {
+export function parsePermission(name: string): Permission {
   if (!PERMISSIONS.includes(name))
     throw new DqliteError('USAGE', `invalid permission "${name}": expected one of ${PERMISSIONS.join(', ')}`);
   return name as Permission;
@@ -29,9 +29,9 @@ export interface NamedClient {
  * Resolves a client from its key or name, as `cluster permissions` prints them, or from a file with its key, certificate or
  * HTTP token. Rejects with DqliteError USAGE or CONFIGURATION.
  */
-export async function clientNamed(word: string, cluster: Pick<Cluster, 'permissions'>): Promise<NamedClient> {
+export async function resolveClient(word: string, cluster: Pick<Cluster, 'permissions'>): Promise<NamedClient> {
   if (CLIENT.test(word)) return { client: word };
-  const inFile = statSync(word, { throwIfNoEntry: false })?.isDirectory() === false ? clientIn(word) : undefined;
+  const inFile = statSync(word, { throwIfNoEntry: false })?.isDirectory() === false ? readClientFile(word) : undefined;
   const { grants } = await cluster.permissions();
   const named = grants.filter(({ name }) => name === word).map(({ client }) => client);
   const [client, ...others] = new Set(inFile === undefined ? named : [inFile.client, ...named]);
@@ -49,11 +49,12 @@ export async function clientNamed(word: string, cluster: Pick<Cluster, 'permissi
 }
 
 /** Returns the client whose key, certificate or token is in the file. Throws DqliteError CONFIGURATION. */
-function clientIn(word: string): NamedClient {
+function readClientFile(word: string): NamedClient {
   const text = fileText(word);
   // The client's certificate comes first, both in our files and in certificate chains.
   const [block] = CERTIFICATE.exec(text) ?? [];
-  if (block === undefined) return { client: `token:${createHash('sha256').update(tokenIn(text, word)).digest('hex')}` };
+  if (block === undefined)
+    return { client: `token:${createHash('sha256').update(parseSingleToken(text, word)).digest('hex')}` };
   const certificate = new X509Certificate(block);
   const { subject, issuer } = certificate;
   if (subject === 'CN=client' && issuer === subject) return { client: 'shared' };
@@ -61,7 +62,7 @@ function clientIn(word: string): NamedClient {
 }
 
 /** Returns the only token in a file. Throws DqliteError CONFIGURATION. */
-function tokenIn(text: string, file: string): string {
+function parseSingleToken(text: string, file: string): string {
   const [token = '', ...others] = valueLines(text).map(line => withoutQuotes(line.text));
   if (token.startsWith('dqlite-secret-')) {
     throw new DqliteError('CONFIGURATION', `${file} is the cluster secret, which always gives full access`);

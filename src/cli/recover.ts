@@ -10,7 +10,7 @@ import { IdFile } from '../core/replica/id-file.ts';
 import { planWitnessRecovery } from '../node/witness.ts';
 import { inspectRecoverable, recover, type Recoverable } from '../recovery/index.ts';
 import { archiveLocationOf, S3_OPTIONS } from './archive-options.ts';
-import { confirmed } from './confirm.ts';
+import { askConfirmation } from './confirm.ts';
 import { checkMemberAddress } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseOptions } from './options.ts';
 import { idOption, requiredOption, UsageError } from './usage.ts';
@@ -46,7 +46,7 @@ const GO_FILES = ['cluster.yaml', 'info.yaml'];
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const dir = requiredOption('dir', values.dir);
-  const configuration = configurationOf(values.member ?? []);
+  const configuration = parseMembers(values.member ?? []);
   const s3 = archiveLocationOf(undefined, values);
   const host = nodeHost();
   const present = await inspectRecoverable(host, dir);
@@ -64,7 +64,7 @@ export async function run(args: string[]): Promise<number> {
   });
   console.log(plan(dir, present, configuration));
   if (witness.plan.length > 0) console.log(`${witness.plan.join('\n')}\n`);
-  if (values.yes !== true && !(await confirmed())) {
+  if (values.yes !== true && !(await askConfirmation())) {
     console.log('Nothing was changed.');
     return 1;
   }
@@ -96,9 +96,9 @@ ${commands.join('\n')}`;
 }
 
 /** Parses the `--member` options. Throws UsageError if the members cannot form a cluster. */
-function configurationOf(texts: readonly string[]): Configuration {
+function parseMembers(texts: readonly string[]): Configuration {
   if (texts.length === 0) throw new UsageError('--member is required, once for each member of the new cluster');
-  const servers = texts.map(memberOf);
+  const servers = texts.map(parseMember);
   for (const [position, { id, address }] of servers.entries()) {
     const before = servers.slice(0, position);
     if (before.some(other => other.id === id)) throw new UsageError(`--member: two members have the id ${id}`);
@@ -110,7 +110,7 @@ function configurationOf(texts: readonly string[]): Configuration {
   throw new UsageError('--member: at least one member must be a voter');
 }
 
-function memberOf(text: string): RaftServer {
+function parseMember(text: string): RaftServer {
   const [idText, address, roleText, ...rest] = text.split(',').map(part => part.trim());
   const role = ROLES.find(name => name === roleText);
   if (address === undefined || address === '' || role === undefined || rest.length > 0) {
@@ -123,7 +123,7 @@ function memberOf(text: string): RaftServer {
 
 function plan(dir: string, present: Recoverable, next: Configuration): string {
   const { lastIndex, lastTerm, configuration } = present;
-  const gone = configuration.servers.filter(({ id }) => !next.servers.some(server => server.id === id));
+  const removed = configuration.servers.filter(({ id }) => !next.servers.some(server => server.id === id));
   const lines = [
     `${dir}: the log ends with entry ${lastIndex} of term ${lastTerm}.`,
     '',
@@ -133,9 +133,9 @@ function plan(dir: string, present: Recoverable, next: Configuration): string {
     'New members:',
     ...next.servers.map(serverText),
     '',
-    gone.length === 0
+    removed.length === 0
       ? 'No members are removed.'
-      : `Removed: ${gone.map(({ id }) => String(id)).join(', ')}. Never restart these nodes with their current data.`,
+      : `Removed: ${removed.map(({ id }) => String(id)).join(', ')}. Never restart these nodes with their current data.`,
     'Transactions that are not in this directory will be lost. If another remaining node has a more recent log, recover',
     `its directory instead. A log is more recent if it ends in a term above ${lastTerm}, or in term ${lastTerm} after entry ${lastIndex}.`,
     '',

@@ -5,7 +5,7 @@ import type { Moment } from '../recovery/index.ts';
 import { asUsage } from './usage.ts';
 
 /** An entry number of this size may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
-const LIKE_UNIX_TIME = 1e9;
+const UNIX_TIME_THRESHOLD = 1e9;
 
 /** Parses an option that specifies a restore point. Throws UsageError. */
 export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
@@ -15,7 +15,7 @@ export function restorePointOption(text: string | undefined, nowMs: number, opti
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */
 export function interpretationText(moment: Moment): string | undefined {
   if (moment instanceof Date) return `restore point: ${timeText(moment)} (${moment.toISOString()})`;
-  if (moment === undefined || moment < LIKE_UNIX_TIME) return undefined;
+  if (moment === undefined || moment < UNIX_TIME_THRESHOLD) return undefined;
   return `restore point: log entry ${moment} (for a Unix time, write @${moment})`;
 }
 

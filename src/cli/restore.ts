@@ -57,7 +57,7 @@ export async function run(args: string[]): Promise<number> {
   if (values.list === true) {
     return database === undefined ? list(options) : showChanges({ ...options, at }, database, '--at');
   }
-  const target = targetOf(dir, address, positionals);
+  const target = outputPath(dir, address, positionals);
   if (dir !== undefined) await checkDirectory(nodeHost(), dir);
   else if (database !== undefined) await checkOutput({ files: nodeHost().files, path: target, force });
   else checkTarget(target);
@@ -83,10 +83,10 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** The databases that dqlite-node creates for itself. */
-const INTERNAL = /^dqlite-node-(files|register|rights|run|sync)$/;
+const INTERNAL_DATABASE = /^dqlite-node-(files|register|rights|run|sync)$/;
 
 function databasesText(names: readonly string[]): string {
-  const internal = names.filter(name => INTERNAL.test(name)).length;
+  const internal = names.filter(name => INTERNAL_DATABASE.test(name)).length;
   const others = counted(names.length - internal, 'database');
   return internal === 0 ? others : `${others} and ${counted(internal, 'internal database')}`;
 }
@@ -100,7 +100,7 @@ Then start the other nodes with the same options and empty directories. Never st
 }
 
 /** Returns the path to write to. Throws UsageError. */
-function targetOf(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
+function outputPath(dir: string | undefined, address: string | undefined, positionals: readonly string[]): string {
   if (dir === undefined) {
     if (address !== undefined) throw new UsageError('--address requires --dir');
     return positionalArguments(positionals, ['file'])[0];

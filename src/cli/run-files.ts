@@ -29,7 +29,7 @@ import {
   probe,
   type Endpoint,
   type Machine,
-  type Oversight,
+  type InstanceMonitor,
   type InstanceStart,
 } from './supervisor/index.ts';
 import { durationOption } from './units.ts';
@@ -37,11 +37,11 @@ import { UsageError } from './usage.ts';
 
 const WEEK_SECONDS = 7 * 86_400;
 /** How long a start waits for the database copies to be refreshed. The hook also refreshes a copy that the application inspects. */
-const REFRESH_MS = 200;
+const REFRESH_TIMEOUT_MS = 200;
 /** How long the machine keeps its lease after the application exits, to record a suspension. On timeout, it is recorded later. */
-const SUSPEND_MS = 10_000;
+const SUSPEND_TIMEOUT_MS = 10_000;
 /** How long the application may take to load the hook before the supervisor reports a problem. */
-const HOOK_MS = 2000;
+const HOOK_LOAD_TIMEOUT_MS = 2000;
 
 export interface RunContext {
   readonly node: Node;
@@ -55,7 +55,7 @@ export interface RunContext {
   readonly onReady: () => void;
 }
 
-interface Launch {
+interface LaunchOptions {
   readonly command: readonly string[];
   /** The node's data directory. */
   readonly directory: string;
@@ -63,13 +63,13 @@ interface Launch {
   readonly reserved: readonly string[];
 }
 
-const entriesOf = (lists: readonly string[]): string[] =>
+const splitLists = (lists: readonly string[]): string[] =>
   lists.flatMap(list => list.split(',').map(entry => entry.trim())).filter(Boolean);
 
-type PlainContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
+type BaseRunContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
 
 const storeOptionsOf = (
-  { node, cluster, nodeOptions, application }: PlainContext,
+  { node, cluster, nodeOptions, application }: BaseRunContext,
   files: ReplicatedFiles,
 ): WithoutFilesOptions => ({
   application,
@@ -79,7 +79,10 @@ const storeOptionsOf = (
 });
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
-export async function prepareWithoutFiles(context: PlainContext, { epoch, signal }: InstanceStart): Promise<undefined> {
+export async function prepareWithoutFiles(
+  context: BaseRunContext,
+  { epoch, signal }: InstanceStart,
+): Promise<undefined> {
   await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
 
@@ -99,7 +102,7 @@ export class RunFiles {
   /** Resolves with undefined if no files are to be replicated. Rejects with UsageError. */
   static async open(
     values: Values<typeof RUN_OPTIONS>,
-    { reserved, ...launch }: Launch,
+    { reserved, ...launch }: LaunchOptions,
   ): Promise<RunFiles | undefined> {
     const { env } = process;
     const lists = values.replicate ?? [optional(env, 'DQLITE_REPLICATE') ?? []].flat();
@@ -107,9 +110,9 @@ export class RunFiles {
     if (lists.length + globLists.length === 0) return undefined;
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
-    const patterns = entriesOf(lists);
-    const local = entriesOf(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
-    const globs = entriesOf(globLists);
+    const patterns = splitLists(lists);
+    const local = splitLists(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
+    const globs = splitLists(globLists);
     if (lists.length > 0 && patterns.length === 0)
       throw new UsageError('--replicate requires the path of a database file');
     if (globLists.length > 0 && globs.length === 0) throw new UsageError('--replicate-files requires a glob');
@@ -180,19 +183,19 @@ export class RunFiles {
   }
 
   /** Runs before each start of the application. */
-  async prepare(start: InstanceStart): Promise<Oversight> {
+  async prepare(start: InstanceStart): Promise<InstanceMonitor> {
     const { supervised, machine, store } = this.#running!;
     await supervised.beforeStart();
     if (this.#service === undefined) await beginWithoutFiles(store, start.epoch, start.signal);
     const session = await this.#service?.begin(start.epoch!, start.signal);
     // Ignore errors, because the publisher reports them at its next check.
-    await within(this.#clock, REFRESH_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
+    await within(this.#clock, REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
     await supervised.reveal();
     const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
-    const reportMs = this.#clock.monotonicMs() + HOOK_MS;
+    const reportMs = this.#clock.monotonicMs() + HOOK_LOAD_TIMEOUT_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
-      started: () => {
+      onStart: () => {
         machine.report('instance', []);
         supervised.started();
       },
@@ -206,7 +209,9 @@ export class RunFiles {
       },
       ended: async () => {
         machine.report('instance', check.lastingConcerns);
-        await within(this.#clock, SUSPEND_MS, Promise.all([supervised.ended(), session?.scan(true)])).catch(() => {});
+        await within(this.#clock, SUSPEND_TIMEOUT_MS, Promise.all([supervised.ended(), session?.scan(true)])).catch(
+          () => {},
+        );
       },
     };
   }

@@ -48,7 +48,7 @@ type ApplicationOptions = Omit<
 >;
 
 /** Validates the options that describe the application. `address` is the node's address. Throws UsageError. */
-export function applicationOf(values: RunValues, address: string, isClustered: boolean): ApplicationOptions {
+export function parseApplicationOptions(values: RunValues, address: string, isClustered: boolean): ApplicationOptions {
   const { name = 'app', all = false } = values;
   if (!isApplicationName(name)) {
     throw new UsageError(`--name must have 1 to 64 letters, digits, dots, dashes or underscores, not "${values.name}"`);

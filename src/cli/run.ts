@@ -23,7 +23,7 @@ import { shareSettings } from './exec.ts';
 import { NODE_OPTIONS, nodeOptionsOf } from './node-options.ts';
 import { optionsHelp, parseArguments, type Values } from './options.ts';
 import { prepareWithoutFiles, RunFiles } from './run-files.ts';
-import { applicationOf, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
+import { parseApplicationOptions, RUN_OPTIONS, transactionIdleMsOf } from './run-options.ts';
 import { startNode, type StartedNode } from './serve.ts';
 import { Machine } from './supervisor/index.ts';
 import { UsageError } from './usage.ts';
@@ -56,21 +56,21 @@ type RunValues = Values<typeof OPTIONS>;
 type Prepare = Parameters<Machine['run']>[1];
 
 /** How long one attempt to bootstrap the cluster waits for the other nodes. */
-const BOOTSTRAP_MS = 3000;
+const BOOTSTRAP_TIMEOUT_MS = 3000;
 const POLL_MS = 50;
 /** How often a spare asks the other members for the leader's address. */
-const SPARE_MS = 1000;
+const SPARE_POLL_MS = 1000;
 
 export async function run(args: string[]): Promise<number> {
   const { values, command } = parse(args);
   const logger = stderrLogger(values['log-level'] ?? 'info');
-  const served = nodeOptionsOf(values, logger);
-  const application = applicationOf(values, served.address, served.join !== undefined);
+  const baseOptions = nodeOptionsOf(values, logger);
+  const application = parseApplicationOptions(values, baseOptions.address, baseOptions.join !== undefined);
   const options: NodeOptions = {
-    ...served,
+    ...baseOptions,
     supervisedApplication: application.application,
-    directory: path.resolve(served.directory),
-    engine: { ...served.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
+    directory: path.resolve(baseOptions.directory),
+    engine: { ...baseOptions.engine, transactionIdleTimeoutMs: transactionIdleMsOf(values) },
     // Run the node on a worker thread, so that forwarded traffic cannot delay heartbeats.
     thread: true,
   };
@@ -111,7 +111,7 @@ export async function run(args: string[]): Promise<number> {
     const context = { ...application, node, cluster, nodeOptions: { ...options, ...protection } };
     files?.run({ ...context, machine, logger, onReady }).catch(fail);
     const prepare: Prepare = start => files?.prepare(start) ?? prepareWithoutFiles(context, start);
-    const code = await machine.run(leaderOf(node, host), prepare);
+    const code = await machine.run(leaderLookup(node, host), prepare);
     if (failure !== undefined) throw failure.error;
     await files?.refreshAtExit(application.stopTimeoutMs, logger);
     return code;
@@ -184,7 +184,8 @@ async function joinCluster(
   logger: Logger,
   signal: AbortSignal,
 ): Promise<void> {
-  const cluster = join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_MS }).cluster;
+  const cluster =
+    join && new LeaderAccess(host, join, false, undefined, { acquireTimeoutMs: BOOTSTRAP_TIMEOUT_MS }).cluster;
   let reported = '';
   let isNew = false;
   while (node.role === undefined && !signal.aborted) {
@@ -198,11 +199,11 @@ async function joinCluster(
     }
     await sleep(host.clock, POLL_MS, true);
   }
-  if (isNew && !signal.aborted) await findVotingOnly(node, join!, host, logger);
+  if (isNew && !signal.aborted) await recordVotingOnlyNodes(node, join!, host, logger);
 }
 
 /** Records which nodes of a new cluster run no application, so that the first import does not wait for them. Never rejects. */
-async function findVotingOnly(node: Node, join: readonly string[], host: Host, logger: Logger): Promise<void> {
+async function recordVotingOnlyNodes(node: Node, join: readonly string[], host: Host, logger: Logger): Promise<void> {
   try {
     const voters = (await survey(host, join, undefined)).flatMap(({ address: listed, report }) =>
       report?.isStandalone === true ? { listed, address: report.address } : [],
@@ -216,8 +217,8 @@ async function findVotingOnly(node: Node, join: readonly string[], host: Host, l
 }
 
 /** Returns a function that returns the leader's address. A spare gets no heartbeats, so it asks the members. */
-function leaderOf(node: Node, host: Host): () => string | undefined {
-  let asked: string | undefined;
+function leaderLookup(node: Node, host: Host): () => string | undefined {
+  let lastKnownLeader: string | undefined;
   let nextMs = 0;
   const ask = async (): Promise<void> => {
     nextMs = Infinity;
@@ -225,12 +226,12 @@ function leaderOf(node: Node, host: Host): () => string | undefined {
       host,
       node.configuration.servers.map(({ address }) => address),
     );
-    asked = (await cluster.leader({ timeoutMs: SPARE_MS }).catch(() => undefined))?.address;
-    nextMs = host.clock.monotonicMs() + SPARE_MS;
+    lastKnownLeader = (await cluster.leader({ timeoutMs: SPARE_POLL_MS }).catch(() => undefined))?.address;
+    nextMs = host.clock.monotonicMs() + SPARE_POLL_MS;
   };
   return () => {
     if (node.role !== 'spare') return node.leader?.address;
     if (host.clock.monotonicMs() >= nextMs) void ask();
-    return asked;
+    return lastKnownLeader;
   };
 }

@@ -11,7 +11,7 @@ import {
 } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { Node, type NodeOptions } from '../node/index.ts';
-import { openFiles, protectionOf } from './connection-options.ts';
+import { worldReadableKeyFiles, protectionOf } from './connection-options.ts';
 import { NODE_OPTIONS, nodeOptionsOf, httpOptionsOf, type NodeValues } from './node-options.ts';
 import { optionsHelp, parseOptions } from './options.ts';
 
@@ -34,8 +34,8 @@ option's name. The node prints "ready <address>" once it accepts connections. Wi
 "http <address>".`;
 
 /** How often certificate and token files are reloaded. */
-const RENEWAL_MS = 10_000;
-const SHUTDOWN_MS = 60_000;
+const RELOAD_INTERVAL_MS = 10_000;
+const SHUTDOWN_TIMEOUT_MS = 60_000;
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, NODE_OPTIONS);
@@ -45,12 +45,12 @@ export async function run(args: string[]): Promise<number> {
     logger.warn({}, 'serve ignores DQLITE_SECRET_FILE: pass --secret-file to encrypt connections');
   }
   const stopped = stopSignal();
-  void stopped.then(limitShutdown);
+  void stopped.then(startShutdownTimer);
   const { node, failed, close } = await startNode(values, { ...options, isStandalone: true }, logger);
   if (node.httpAddress !== undefined) console.log(`http ${node.httpAddress}`);
   console.log(`ready ${node.boundAddress}`);
   const outcome = await Promise.race([stopped, failed]);
-  if (outcome !== 'stopped') limitShutdown();
+  if (outcome !== 'stopped') startShutdownTimer();
   await close();
   if (outcome === 'stopped') return 0;
   if (outcome instanceof DqliteError) throw outcome;
@@ -58,9 +58,9 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Kills the process if it does not exit in time. `process.exit` would wait for a hung file system call. */
-function limitShutdown(): void {
-  const message = `dqlite-node: the node did not stop within ${SHUTDOWN_MS / 1000} s, and is killed. Acknowledged writes are safe`;
-  setTimeout(() => terminate(message), SHUTDOWN_MS).unref();
+function startShutdownTimer(): void {
+  const message = `dqlite-node: the node did not stop within ${SHUTDOWN_TIMEOUT_MS / 1000} s, and is killed. Acknowledged writes are safe`;
+  setTimeout(() => terminate(message), SHUTDOWN_TIMEOUT_MS).unref();
 }
 
 export interface StartedNode {
@@ -73,7 +73,7 @@ export interface StartedNode {
 /** Starts a node with the secret or certificates in `values`. Rejects like `Node.start`. */
 export async function startNode(values: NodeValues, options: NodeOptions, logger: Logger): Promise<StartedNode> {
   const protection = protectionOf(values);
-  for (const file of openFiles(values)) {
+  for (const file of worldReadableKeyFiles(values)) {
     logger.warn({ file }, 'every user of this machine can read the key in this file: chmod 600 it');
   }
   let failure: ((error: unknown) => void) | undefined;
@@ -139,7 +139,7 @@ function reloadOnChange<T>(read: () => T, renew: (read: T) => void, logger: Logg
     } catch (error) {
       logger.error({ error: messageOf(error) }, 'the certificates or tokens have changed, but cannot be used');
     }
-  }, RENEWAL_MS);
+  }, RELOAD_INTERVAL_MS);
 }
 
 /** Windows never sends SIGTERM. It sends SIGBREAK for Ctrl+Break, and SIGHUP when the console is closed. */

@@ -3,18 +3,27 @@
 import { openRestorePoint, readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
-import { choice, flag, parsed, text, optionsHelp, parseArguments, checkRequires, type Values } from './options.ts';
+import {
+  choice,
+  flag,
+  parsedOption,
+  text,
+  optionsHelp,
+  parseArguments,
+  checkRequires,
+  type Values,
+} from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
-import { ShellOutput, OutputClosed, textOf } from './shell/io.ts';
+import { ShellOutput, OutputClosed, decodeText } from './shell/io.ts';
 import { MODES, type Mode } from './shell/modes.ts';
 import { ShellScript } from './shell/script.ts';
 import { asyncItems } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { UsageError } from './usage.ts';
 
-const onOrOff = parsed('on|off', (name, value) => {
+const onOrOff = parsedOption('on|off', (name, value) => {
   if (value !== 'on' && value !== 'off') throw new UsageError(`--${name} must be on or off, not "${value}"`);
   return value === 'on';
 });
@@ -48,7 +57,7 @@ The shell history is stored in ~/.dqlite_node_history, or in the file specified 
 const INTERRUPTED_EXIT = 130;
 
 /** Matches SQL or a dot-command passed by mistake as the database name. The check is skipped if an SQL argument follows. */
-const LIKE_SQL =
+const LOOKS_LIKE_SQL =
   /^\s*(?:(?:ALTER|ANALYZE|CREATE|DELETE|DROP|EXPLAIN|INSERT|PRAGMA|REINDEX|REPLACE|SELECT|UPDATE|VACUUM|VALUES|WITH)(?:[\s;(]|$)|\.[a-z]+(?:\s|$))/i;
 
 export async function run(args: string[]): Promise<number> {
@@ -58,7 +67,7 @@ export async function run(args: string[]): Promise<number> {
   const access = connectionOf(values);
   const [database, text, ...more] = positionals;
   if (database === undefined || database === '') throw new UsageError('missing <database>');
-  if (text === undefined && LIKE_SQL.test(database)) {
+  if (text === undefined && LOOKS_LIKE_SQL.test(database)) {
     throw new UsageError(`"${database}" looks like SQL: put the database name before it`);
   }
   if (text !== undefined && /^[^\s;]+\.sql$/i.test(text)) {
@@ -72,7 +81,7 @@ export async function run(args: string[]): Promise<number> {
     ...(past?.access(database) ?? access),
     database,
     output,
-    say: text => void process.stderr.write(text),
+    notify: text => void process.stderr.write(text),
     mode: chosenMode(values) ?? (output.isTerminal ? 'box' : 'list'),
     headers: values.headers,
     doubleQuotedStrings: values['double-quoted-strings'] === true,
@@ -92,7 +101,7 @@ export async function run(args: string[]): Promise<number> {
     if (error instanceof OutputClosed) return 1;
     throw error;
   } finally {
-    await shell.writeTo(undefined);
+    await shell.redirectOutput(undefined);
     shell.close();
     await past?.close();
   }
@@ -113,15 +122,17 @@ async function runScript(shell: Shell, text: string | undefined): Promise<number
   };
   process.on('SIGINT', interrupt);
   try {
-    const isGood =
+    const succeeded =
       text === undefined
-        ? await new ShellScript(shell, 'the input').file(textOf(process.stdin, 'the input', shell.options.encoding))
-        : await new ShellScript(shell, undefined).file(asyncItems(text));
-    if (isInterrupted && !isGood) return INTERRUPTED_EXIT;
-    if (shell.isOver && shell.exitCode !== 0) return shell.exitCode;
-    if (!isGood || shell.isOver || !shell.hasUnsaved) return isGood && !shell.hasFailed ? 0 : 1;
-    shell.say('Error: the SQL left a transaction open, so its changes were rolled back\n');
-    shell.say('  hint: if this is a dump, it is truncated; otherwise add COMMIT\n');
+        ? await new ShellScript(shell, 'the input').runFile(
+            decodeText(process.stdin, 'the input', shell.options.encoding),
+          )
+        : await new ShellScript(shell, undefined).runFile(asyncItems(text));
+    if (isInterrupted && !succeeded) return INTERRUPTED_EXIT;
+    if (shell.hasQuit && shell.exitCode !== 0) return shell.exitCode;
+    if (!succeeded || shell.hasQuit || !shell.hasUncommittedChanges) return succeeded && !shell.hasFailed ? 0 : 1;
+    shell.notify('Error: the SQL left a transaction open, so its changes were rolled back\n');
+    shell.notify('  hint: if this is a dump, it is truncated; otherwise add COMMIT\n');
     return 1;
   } finally {
     process.off('SIGINT', interrupt);
@@ -143,13 +154,13 @@ async function interact(shell: Shell, greeting: string): Promise<number> {
   try {
     await shell.print(greeting);
     await shell.warnOfNewDatabase();
-    while (!shell.isOver) {
-      const line = await editor.line(script.prompt);
+    while (!shell.hasQuit) {
+      const line = await editor.readLine(script.prompt);
       if (line === undefined) {
         await shell.print('\n');
         break;
       }
-      await script.line(`${line}\n`);
+      await script.runLine(`${line}\n`);
     }
   } finally {
     editor.close();

@@ -10,7 +10,7 @@ import {
 import type { ApplicationStatus } from '../protocol/lease/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { counted } from '../base/lib/counted.ts';
-import { aligned, onOneLine } from './shell/width.ts';
+import { alignColumns, onOneLine } from './shell/width.ts';
 import { durationText } from './units.ts';
 
 const STATES: Readonly<Record<MemberStatus['state'], string>> = {
@@ -32,27 +32,27 @@ const WITNESS_STATES: Readonly<Record<WitnessStatus['state'], string>> = {
 export const witnessText = ({ location, state }: WitnessStatus): string => `${location}, ${WITNESS_STATES[state]}`;
 
 /** Rewords `writes` and `problems` for the text report. Their values cannot change, because `--json` prints them. */
-const PHRASES: readonly (readonly [value: RegExp, text: string])[] = [
+const REWORDINGS: readonly (readonly [value: RegExp, text: string])[] = [
   [/^one more node may fail/, 'can tolerate 1 node failure'],
   [/^(\d+) more nodes may fail/, 'can tolerate $1 node failures'],
   [/^no further node may fail/, 'cannot tolerate a node failure'],
-  [/no server leads/, 'there is no leader'],
+  [/no server leaderText/, 'there is no leader'],
   [/: no server leads$/, ''],
   [/^(\S+) is gone:/, '$1 is down:'],
-  [/(: |: it )leads( in term \d+)?$/, '$1claims to be the leader$2'],
+  [/(: |: it )leaderText( in term \d+)?$/, '$1claims to be the leader$2'],
   [/cluster without identity$/, 'a cluster that has no ID'],
 ];
 
-const reworded = (value: string): string => PHRASES.reduce((text, [from, to]) => text.replace(from, to), value);
+const reword = (value: string): string => REWORDINGS.reduce((text, [from, to]) => text.replace(from, to), value);
 
 /** Archive lag below this threshold is normal and is not shown. */
-const BEHIND_MS = 5000;
+const ARCHIVE_LAG_THRESHOLD_MS = 5000;
 
 export function statusText(status: ClusterStatus): string {
   const { isHealthy, problems, warnings, writes, leader, term, cluster, members } = status;
   const lines = [
     isHealthy ? 'healthy' : 'not healthy:',
-    ...problems.map(problem => `- ${reworded(problem)}`),
+    ...problems.map(problem => `- ${reword(problem)}`),
     ...warnings.map(warning => `warning: ${warning}`),
     '',
   ];
@@ -60,30 +60,30 @@ export function statusText(status: ClusterStatus): string {
   const forMs = leader?.forMs;
   // If the leader reports no version, it does not report its time as leader either. `forMs` is then a lower bound that
   // another node observed.
-  const isLeast = members.some(({ state, version }) => state === 'leader' && version === undefined);
-  const leads =
+  const isLowerBound = members.some(({ state, version }) => state === 'leader' && version === undefined);
+  const leaderText =
     leader === undefined
       ? 'none'
-      : `${leader.address}${forMs === undefined ? '' : `, for ${isLeast ? 'at least ' : ''}${durationText(forMs)}`}`;
-  const facts = [
-    ['writes', reworded(writes)],
-    ['leader', `${leads}${term === undefined ? '' : `, term ${term}`}`],
+      : `${leader.address}${forMs === undefined ? '' : `, for ${isLowerBound ? 'at least ' : ''}${durationText(forMs)}`}`;
+  const overview = [
+    ['writes', reword(writes)],
+    ['leader', `${leaderText}${term === undefined ? '' : `, term ${term}`}`],
     ['cluster', cluster ?? 'no ID'],
     ['encryption', encryptionText(members)],
     ['permissions', permissionsText(status)],
   ];
   // A C dqlite leader reports neither its version nor its role management settings.
   if (members.some(({ state, version }) => state === 'leader' && version !== undefined)) {
-    facts.push(['roles', rolesText(status)]);
+    overview.push(['roles', rolesText(status)]);
   }
-  if (status.witness !== undefined) facts.push(['witness', witnessText(status.witness)]);
-  if (status.archive !== undefined) facts.push(['archive', archiveText(status.archive)]);
-  lines.push(...aligned(facts), '');
-  lines.push(...aligned([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
+  if (status.witness !== undefined) overview.push(['witness', witnessText(status.witness)]);
+  if (status.archive !== undefined) overview.push(['archive', archiveText(status.archive)]);
+  lines.push(...alignColumns(overview), '');
+  lines.push(...alignColumns([['id', 'address', 'role', 'version', 'state'], ...members.map(memberRow)]));
   for (const application of status.applications ?? []) lines.push('', ...applicationLines(application));
   if (members.some(({ storage }) => (storage?.pageFileBytes ?? 0) > 0)) {
     const head = ['address', 'page file', 'disk used', 'disk free', 'cache hit rate'];
-    lines.push('', ...aligned([head, ...members.flatMap(storageRows)]));
+    lines.push('', ...alignColumns([head, ...members.flatMap(storageRows)]));
   }
   return joinLines(lines);
 }
@@ -98,7 +98,7 @@ function applicationLines({ name, isEverywhere, epoch, active, movingTo, machine
   });
   return [
     `application ${name}: ${isEverywhere ? 'on every machine' : `${place}, epoch ${epoch}${move}`}`,
-    ...aligned([['address', 'state', 'listens on', 'last failure'], ...rows]),
+    ...alignColumns([['address', 'state', 'listens on', 'last failure'], ...rows]),
   ];
 }
 
@@ -112,11 +112,9 @@ function storageRows({ address, storage }: MemberStatus): string[][] {
 
 export function restartCheckText({ problems, restartBlockers, warnings, writes }: ClusterStatus): string {
   return joinLines([
-    restartBlockers.length === 0
-      ? `ready for the next restart (${reworded(writes)})`
-      : 'not ready for the next restart:',
-    ...restartBlockers.map(problem => `- ${reworded(problem)}`),
-    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reworded(problem)}`),
+    restartBlockers.length === 0 ? `ready for the next restart (${reword(writes)})` : 'not ready for the next restart:',
+    ...restartBlockers.map(problem => `- ${reword(problem)}`),
+    ...problems.filter(problem => !restartBlockers.includes(problem)).map(problem => `warning: ${reword(problem)}`),
     ...warnings.map(warning => `warning: ${warning}`),
   ]);
 }
@@ -144,9 +142,9 @@ function stateText({ state, lag, silentMs, hasAnswered }: MemberStatus): string 
 }
 
 function archiveText({ place, entry, lagMs, problem, mergeWaitsFor, gap, proof }: ArchiveReport): string {
-  const reach = entry === undefined ? 'not checked yet' : `archived up to entry ${entry}`;
-  const parts = [`${place}: ${reach}`];
-  if (lagMs >= BEHIND_MS) parts.push(`${durationText(lagMs)} behind`);
+  const progress = entry === undefined ? 'not checked yet' : `archived up to entry ${entry}`;
+  const parts = [`${place}: ${progress}`];
+  if (lagMs >= ARCHIVE_LAG_THRESHOLD_MS) parts.push(`${durationText(lagMs)} behind`);
   if (problem !== undefined) parts.push(`CANNOT BE WRITTEN: ${problem}`);
   if (mergeWaitsFor !== undefined) parts.push(`merging is paused because ${mergeWaitsFor}`);
   if (gap !== undefined) parts.push(`entries ${gap.first} to ${gap.last} are missing`);
@@ -188,8 +186,9 @@ function encryptionText(members: readonly MemberStatus[]): string {
   if (first !== undefined)
     parts.push(`the certificate of ${first.address} is the first to expire, on ${first.expires!.slice(0, 10)}`);
   if (known.some(({ isOpenToMembers }) => isOpenToMembers)) parts.push('any trusted certificate can act as a member');
-  const [late] = known.filter(({ plainTextUntil }) => plainTextUntil !== undefined);
-  if (late !== undefined) parts.push(`unencrypted connections are accepted until ${late.plainTextUntil!}`);
+  const [transitional] = known.filter(({ plainTextUntil }) => plainTextUntil !== undefined);
+  if (transitional !== undefined)
+    parts.push(`unencrypted connections are accepted until ${transitional.plainTextUntil!}`);
   return parts.join('; ');
 }
 

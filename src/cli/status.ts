@@ -29,13 +29,13 @@ Exit codes:
 
 export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
-  let isChangingOver = false;
-  const { servers, host } = connectionOf(values, () => isChangingOver);
+  let allowsPlaintext = false;
+  const { servers, host } = connectionOf(values, () => allowsPlaintext);
   let status = await clusterStatus(host, servers);
   if (!status.isHealthy && status.members.some(({ encryption }) => encryption?.plainTextUntil !== undefined)) {
     // The cluster is switching to encryption. Retry with plaintext allowed, for the members that have not restarted
     // yet.
-    isChangingOver = true;
+    allowsPlaintext = true;
     status = await clusterStatus(host, servers);
   }
   const isRestartCheck = values['restart-check'] === true;

@@ -6,13 +6,13 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
 
 /** How long to wait for a majority of the cluster. */
-const WAIT_MS = 60_000;
+const QUORUM_TIMEOUT_MS = 60_000;
 /**
  * How long to wait for the application to exit if it is running the node. An application that fails at startup exits
  * quickly and is restarted by its supervisor, which would break the command's connection.
  */
-const PROGRAM_MS = 5000;
-const PAUSE_MS = 100;
+const LOCK_TIMEOUT_MS = 5000;
+const RETRY_DELAY_MS = 100;
 
 export interface TemporaryNodeOptions extends Protection {
   readonly address: string;
@@ -29,7 +29,7 @@ export async function startTemporaryNode({ servers, ...options }: TemporaryNodeO
   const node = await startWhenUnlocked(options.directory, start);
   if (node === undefined) return async () => {};
   try {
-    const client = await node.connect('dqlite-node-sync', { acquireTimeoutMs: WAIT_MS });
+    const client = await node.connect('dqlite-node-sync', { acquireTimeoutMs: QUORUM_TIMEOUT_MS });
     if (!isAlone) await client.cluster.bootstrap();
     await client.close();
   } catch (error) {
@@ -48,10 +48,10 @@ async function startWhenUnlocked(directory: string, start: () => Promise<Node>):
       return await start();
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'LOCKED') throw error;
-      if (clock.monotonicMs() - startMs >= PROGRAM_MS) return undefined;
+      if (clock.monotonicMs() - startMs >= LOCK_TIMEOUT_MS) return undefined;
     }
     if (attempt === 1)
-      console.error(`waiting up to ${PROGRAM_MS / 1000}s for the application that is using ${directory}`);
-    await new Promise<void>(resolve => clock.setTimer(PAUSE_MS, resolve, true));
+      console.error(`waiting up to ${LOCK_TIMEOUT_MS / 1000}s for the application that is using ${directory}`);
+    await new Promise<void>(resolve => clock.setTimer(RETRY_DELAY_MS, resolve, true));
   }
 }

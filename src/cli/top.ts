@@ -16,7 +16,7 @@ import { planLines } from './shell/plan.ts';
 import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
 import { positionalArguments, numberOption, UsageError } from './usage.ts';
 
-const ORDERS = {
+const SORT_KEYS = {
   time: 'executionMs',
   total: 'totalMs',
   mean: 'meanMs',
@@ -32,7 +32,10 @@ const ORDERS = {
 } as const;
 
 const OPTIONS = {
-  sort: choice('KEY', Object.keys(ORDERS) as (keyof typeof ORDERS)[])`time (default), total (time and both waits), mean,
+  sort: choice(
+    'KEY',
+    Object.keys(SORT_KEYS) as (keyof typeof SORT_KEYS)[],
+  )`time (default), total (time and both waits), mean,
     p99, max, lock, commit, calls, errors, rows, changed or scanned`,
   limit: text('N')`the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice`,
   plans: flag`print the full text and the query plan of each statement`,
@@ -60,7 +63,7 @@ const MIN_SQL_WIDTH = 60;
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionals.length === 0 ? [] : positionalArguments(positionals, ['database']);
-  const sort = ORDERS[values.sort ?? 'time'];
+  const sort = SORT_KEYS[values.sort ?? 'time'];
   const limit =
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');
@@ -92,7 +95,7 @@ export async function run(args: string[]): Promise<number> {
     const rows = databases.map(totals => [...totalCells(totals), onOneLine(totals.database)]);
     lines = values.json
       ? [JSON.stringify({ ...report, databases }, undefined, 2)]
-      : [...summary(report), ...table([...TOTAL_HEADS, 'DATABASE'], rows, 1)];
+      : [...summary(report), ...table([...TOTAL_HEADERS, 'DATABASE'], rows, 1)];
   } else if (values.json) {
     lines = [JSON.stringify(report, undefined, 2)];
   } else {
@@ -113,7 +116,7 @@ function summary({ node, since, databases, evicted }: StatisticsReport): string[
   ];
 }
 
-const TOTAL_HEADS = ['TIME', 'CALLS', 'MEAN', 'LOCK', 'COMMIT', 'ERRORS', 'ROWS', 'CHANGED', 'SCANNED'];
+const TOTAL_HEADERS = ['TIME', 'CALLS', 'MEAN', 'LOCK', 'COMMIT', 'ERRORS', 'ROWS', 'CHANGED', 'SCANNED'];
 
 function totalCells(totals: StatementTotals): string[] {
   const { executionMs, calls, lockWaitMs, commitWaitMs, errors, rowsReturned, rowsChanged, fullScanSteps } = totals;
@@ -133,17 +136,17 @@ function statementTable(statements: readonly StatementStatistics[], screenWidth:
     onOneLine(statement.database),
     onOneLine(statement.sql),
   ]);
-  return table(['#', ...TOTAL_HEADS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
+  return table(['#', ...TOTAL_HEADERS.toSpliced(3, 0, 'P99'), 'DATABASE', 'STATEMENT'], rows, 2, screenWidth);
 }
 
 /** Formats a table. The last `textColumns` columns are left-aligned, and the others are right-aligned. */
-function table(heads: string[], rows: readonly string[][], textColumns: number, screenWidth = Infinity): string[] {
+function table(headers: string[], rows: readonly string[][], textColumns: number, screenWidth = Infinity): string[] {
   if (rows.length === 0) return [];
-  const all = [heads, ...rows];
-  const widths = heads.slice(0, -1).map((_, i) => Math.max(...all.map(row => displayWidth(row[i]!))));
+  const all = [headers, ...rows];
+  const widths = headers.slice(0, -1).map((_, i) => Math.max(...all.map(row => displayWidth(row[i]!))));
   return all.map(row => {
     const cells = widths
-      .map((width, i) => `${(i < heads.length - textColumns ? padStart : padEnd)(row[i]!, width)}  `)
+      .map((width, i) => `${(i < headers.length - textColumns ? padStart : padEnd)(row[i]!, width)}  `)
       .join('');
     const room = Math.max(MIN_SQL_WIDTH, screenWidth - displayWidth(cells));
     const last = row.at(-1)!;

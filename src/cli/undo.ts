@@ -13,8 +13,8 @@ import {
 import { restorePointText } from '../recovery/point-in-time/past-question.ts';
 import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
-import { commandText, withValue } from './command-text.ts';
-import { confirmed } from './confirm.ts';
+import { commandText, withOptionValue } from './command-text.ts';
+import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS } from './connection-options.ts';
 import { restorePointOption, interpretationText } from './restore-point.ts';
 import { flag, integer, repeated, text, optionsHelp, parseArguments, checkRequires } from './options.ts';
@@ -66,8 +66,8 @@ export async function run(args: string[]): Promise<number> {
     if (missing === true && tables === undefined) throw new UsageError('--missing requires --table');
     if (tables?.includes('') === true) throw new UsageError('--table requires a name');
   }
-  const understood = interpretationText(to);
-  if (understood !== undefined) console.log(understood);
+  const interpretation = interpretationText(to);
+  if (interpretation !== undefined) console.log(interpretation);
   try {
     if (values.find === true) return await showChanges(readerOptionsOf(values, to), database, '--to', tables);
     if (entry !== undefined) {
@@ -77,7 +77,7 @@ export async function run(args: string[]): Promise<number> {
     }
     const past = await openRestorePoint(readerOptionsOf(values, to));
     // Print an absolute restore point, because "10 minutes ago" would mean a different time when the command is rerun.
-    const command = commandText(['undo', ...withValue(args, '--to', String(restorePointText(past.at))), '--yes']);
+    const command = commandText(['undo', ...withOptionValue(args, '--to', String(restorePointText(past.at))), '--yes']);
     const options = { tables, missing, trustKeys, force };
     return await undo(past, database, options, values.yes === true ? undefined : command).finally(() => past.close());
   } catch (error) {
@@ -175,7 +175,7 @@ function showNotes(notes: readonly string[], shown: Set<string>): void {
 }
 
 async function isConfirmed(command: string | undefined): Promise<boolean> {
-  if (command === undefined || (await confirmed(`to confirm, run: ${command}`))) return true;
+  if (command === undefined || (await askConfirmation(`to confirm, run: ${command}`))) return true;
   console.log(`Nothing was changed. To run this undo later: ${command}`);
   return false;
 }

@@ -6,9 +6,9 @@ const MS = { ms: 1, s: 1000, sec: 1000, m: 60_000, min: 60_000, h: 3_600_000, d:
 const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
 
 /** The unit of a bare number, keyed by the last word of the option's name. */
-const BARE_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
+const DEFAULT_UNITS = { ms: 'ms', seconds: 's', days: 'd' } as const;
 
-export type DurationName = `${string}-${keyof typeof BARE_UNITS}`;
+export type DurationName = `${string}-${keyof typeof DEFAULT_UNITS}`;
 
 /** Returns the value in multiples of `bare`, which is also the unit of a bare integer. NaN if the text is invalid. */
 function parse(text: string, units: Readonly<Record<string, number>>, bare: number): number {
@@ -35,8 +35,8 @@ export function durationOption(
   [min, max]: readonly [min: number, max: number],
 ): number | undefined {
   if (text === undefined) return undefined;
-  const word = name.slice(name.lastIndexOf('-') + 1) as keyof typeof BARE_UNITS;
-  const unitMs = MS[BARE_UNITS[word]];
+  const word = name.slice(name.lastIndexOf('-') + 1) as keyof typeof DEFAULT_UNITS;
+  const unitMs = MS[DEFAULT_UNITS[word]];
   const value = parse(text, MS, unitMs);
   if (Number.isInteger(value) && value >= min && value <= max) return value;
   const rule =
@@ -47,7 +47,8 @@ export function durationOption(
 }
 
 function exactText(ms: number): string {
-  const unit = (['d', 'h', 'm', 's'] as const).find(one => ms >= MS[one] && ms % MS[one] === 0) ?? 'ms';
+  const unit =
+    (['d', 'h', 'm', 's'] as const).find(candidate => ms >= MS[candidate] && ms % MS[candidate] === 0) ?? 'ms';
   return `${ms / MS[unit]}${unit}`;
 }
 

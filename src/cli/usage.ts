@@ -37,7 +37,7 @@ export function readArguments<O extends Options>(
 function shortenParserError(message: string, names: readonly string[]): string {
   const [, unknown] = /^Unknown option '(.*?)'/s.exec(message) ?? [];
   const long = names.map(name => `--${name}`);
-  if (unknown !== undefined) return `unknown option ${unknown}${closestOf(unknown, long)}`;
+  if (unknown !== undefined) return `unknown option ${unknown}${didYouMean(unknown, long)}`;
   const [, word] = /^Unexpected argument '(.*?)'\. /s.exec(message) ?? [];
   if (word !== undefined) return `unexpected argument "${word}"`;
   const [, option] = /^Option '(?:-\w, )?(-[-\w]+)/.exec(message) ?? [];
@@ -47,7 +47,7 @@ function shortenParserError(message: string, names: readonly string[]): string {
 }
 
 /** Returns `: did you mean X?` if a name is similar, or else an empty string. */
-export function closestOf(word: string, names: readonly string[]): string {
+export function didYouMean(word: string, names: readonly string[]): string {
   const [closest] = names
     .map(name => ({ name, distance: distance(word, name) }))
     .filter(({ name, distance }) => distance <= Math.max(1, Math.floor(name.length / 3)))

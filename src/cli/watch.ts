@@ -34,7 +34,7 @@ export async function run(args: string[]): Promise<number> {
   try {
     await warnOfMissingTables(db, database, tables ?? []);
     const options = { tables, after, initial, integers: 'bigint', [AS_STORED]: true } as ChangesOptions;
-    for await (const event of db.changes(options)) if (!(await writeLine(lineOf(event)))) break;
+    for await (const event of db.changes(options)) if (!(await writeLine(formatEvent(event)))) break;
   } finally {
     await db.close();
   }
@@ -54,7 +54,7 @@ async function warnOfMissingTables(db: Client, database: string, tables: readonl
 }
 
 /** Formats an event as JSON, in the same format as the server-sent events of the HTTP API. */
-function lineOf({ changes, ...event }: ChangeEvent): string {
+function formatEvent({ changes, ...event }: ChangeEvent): string {
   const rows = changes.map(change => ({ ...change, before: change.before ?? null, after: change.after ?? null }));
   return jsonOf({ ...event, changes: rows });
 }

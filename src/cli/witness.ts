@@ -11,7 +11,7 @@ import { witnessText } from './status-text.ts';
 import { UsageError } from './usage.ts';
 
 /** How long to wait for the witness to take effect. An up-to-date standby becomes a voter within this time. */
-const PROTECTED_MS = 15_000;
+const PROMOTION_TIMEOUT_MS = 15_000;
 const POLL_MS = 200;
 
 interface Target {
@@ -40,7 +40,7 @@ export async function runWitness(argument: string | undefined, target: Target, i
 /** Returns the status after the promotion that a new witness triggers, so that the command shows the final state. */
 async function settledStatus({ host, servers }: Target): Promise<ClusterStatus> {
   const { clock } = host;
-  for (const endMs = clock.monotonicMs() + PROTECTED_MS; ; await sleep(clock, POLL_MS, true)) {
+  for (const endMs = clock.monotonicMs() + PROMOTION_TIMEOUT_MS; ; await sleep(clock, POLL_MS, true)) {
     const current = await clusterStatus(host, servers);
     const { witness, members } = current;
     const isChanging = witness !== undefined && witness.state !== 'protected' && witness.state !== 'majority';

@@ -34,7 +34,7 @@ test('the interactive shell produces the expected transcript for typed statement
     servers: [address],
     database: 'typed.db',
     output: new ShellOutput(terminal),
-    say: text => void (terminal.text += text),
+    notify: text => void (terminal.text += text),
     mode: 'box',
     headers: undefined,
     doubleQuotedStrings: false,
@@ -50,9 +50,9 @@ test('the interactive shell produces the expected transcript for typed statement
     terminal.text = '';
     for (const line of lines) {
       terminal.text += `${script.prompt}${line}\n`;
-      await script.line(`${line.replaceAll('<esc>', '\x1b')}\n`);
+      await script.runLine(`${line.replaceAll('<esc>', '\x1b')}\n`);
     }
     return terminal.text.replaceAll('\x1b', '<esc>');
   });
-  assert.ok(shell.isOver, 'the last line was "exit"');
+  assert.ok(shell.hasQuit, 'the last line was "exit"');
 });

@@ -17,7 +17,7 @@ export interface TextTable {
 const ROLES: readonly string[] = ['voter', 'standby', 'spare'] satisfies ServerRole[];
 
 /** Parses a role name. Throws DqliteError USAGE. */
-export function serverRole(name: string): ServerRole {
+export function parseServerRole(name: string): ServerRole {
   const role = name === 'stand-by' ? 'standby' : name;
   if (!ROLES.includes(role))
     throw new DqliteError('USAGE', `invalid role "${name}": expected one of ${ROLES.join(', ')}`);
@@ -25,7 +25,7 @@ export function serverRole(name: string): ServerRole {
 }
 
 /** Parses a decimal or hexadecimal server id. Throws DqliteError USAGE. */
-export function serverId(text: string): bigint {
+export function parseServerId(text: string): bigint {
   const id = /^(\d+|0x[0-9a-fA-F]+)$/.test(text) ? BigInt(text) : 0n;
   if (id === 0n || id >= 1n << 64n)
     throw new DqliteError('USAGE', `invalid id "${text}": expected a number from 1 to 2^64 - 1`);
@@ -38,7 +38,7 @@ export function serverAddress(text: string): string {
 }
 
 /** Returns the member with this id, or with this address in the cluster's configuration. Rejects with DqliteError. */
-export async function serverNamed(cluster: Cluster, name: string, signal?: AbortSignal): Promise<Server> {
+export async function resolveServer(cluster: Cluster, name: string, signal?: AbortSignal): Promise<Server> {
   const servers = await cluster.servers({ signal });
   const isId = /^(\d+|0x[0-9a-fA-F]+)$/.test(name);
   const spelling = knownSpelling(name, servers);
@@ -56,7 +56,7 @@ export async function transferLeadership(
   signal?: AbortSignal,
 ): Promise<void> {
   if (name !== undefined) {
-    const { id, address, role } = await serverNamed(cluster, name, signal);
+    const { id, address, role } = await resolveServer(cluster, name, signal);
     if (role === 'voter') return cluster.transfer(id, { signal });
     throw new DqliteError('USAGE', `${address} is a ${role}, and only a voter can become the leader`, {
       hint: `promote it first: cluster assign ${address} voter`,
@@ -87,13 +87,13 @@ export async function describeServers(
 ): Promise<TextTable> {
   const addresses =
     address === undefined ? (await cluster.servers({ signal })).map(server => server.address) : [address];
-  const describe = async (one: string): Promise<ShellValue[]> => {
+  const describe = async (server: string): Promise<ShellValue[]> => {
     try {
-      const { failureDomain, weight } = await cluster.describe(one, { signal, timeoutMs: ANSWER_MS });
-      return [one, failureDomain, weight, null];
+      const { failureDomain, weight } = await cluster.describe(server, { signal, timeoutMs: RESPONSE_TIMEOUT_MS });
+      return [server, failureDomain, weight, null];
     } catch (error) {
       if (!(error instanceof DqliteError) || address !== undefined || signal?.aborted === true) throw error;
-      return [one, null, null, error.message];
+      return [server, null, null, error.message];
     }
   };
   const rows = await Promise.all(addresses.map(describe));
@@ -103,4 +103,4 @@ export async function describeServers(
 }
 
 /** The timeout for requests that servers answer immediately. */
-export const ANSWER_MS = 5000;
+export const RESPONSE_TIMEOUT_MS = 5000;

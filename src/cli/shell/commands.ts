@@ -7,33 +7,33 @@ import { systemText } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { isIgnoredCommand } from './unsupported-commands.ts';
 import {
-  ANSWER_MS,
+  RESPONSE_TIMEOUT_MS,
   describeServers,
   listDatabases,
   serverAddress,
-  serverId,
-  serverNamed,
-  serverRole,
+  parseServerId,
+  resolveServer,
+  parseServerRole,
   transferLeadership,
   type TextTable,
 } from './cluster-admin.ts';
-import { likeAny, SqlDump, type DumpOptions, statementText, texts } from './dump.ts';
+import { likeAny, SqlDump, type DumpOptions, statementText, queryStrings } from './dump.ts';
 import { IMPORT_HELP, IMPORT_USAGE, importFile } from './import-command.ts';
 import { fileText } from './io.ts';
 import { MODES, type Mode } from './modes.ts';
 import { asyncItems } from './session.ts';
 import { ShellScript } from './script.ts';
 import { AlreadyReported, type Shell } from './shell.ts';
-import { words } from './words.ts';
+import { splitWords } from './words.ts';
 import { displayWidth, onOneLine, padEnd } from './width.ts';
 
 interface Command {
   readonly usage: string;
   readonly help: string;
   /** Additional lines of help text. */
-  readonly more?: readonly string[];
+  readonly details?: readonly string[];
   /** The minimum and maximum number of arguments. */
-  readonly count: readonly [min: number, max: number];
+  readonly argumentCount: readonly [min: number, max: number];
   /** The names of the command's flags. If undefined, words that start with a dash are ordinary arguments. */
   readonly options?: readonly string[];
   readonly run: (shell: Shell, args: readonly string[], options: ReadonlySet<string>) => Promise<void> | void;
@@ -47,32 +47,32 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   add: {
     usage: 'ID ADDRESS',
     help: 'add a server to the cluster as a spare',
-    count: [2, 2],
+    argumentCount: [2, 2],
     run: (shell, [id, address]) =>
-      shell.cluster.add({ id: serverId(id!), address: serverAddress(address!) }, { signal: shell.signal }),
+      shell.cluster.add({ id: parseServerId(id!), address: serverAddress(address!) }, { signal: shell.signal }),
   },
   assign: {
     usage: 'SERVER ROLE',
     help: 'set the role of a server (address or id): voter, standby or spare',
-    count: [2, 2],
+    argumentCount: [2, 2],
     run: async ({ cluster, signal }, [server, role]) => {
-      const wanted = serverRole(role!);
-      await cluster.assign((await serverNamed(cluster, server!, signal)).id, wanted, { signal });
+      const wanted = parseServerRole(role!);
+      await cluster.assign((await resolveServer(cluster, server!, signal)).id, wanted, { signal });
     },
   },
   bail: {
     usage: 'on|off',
     help: 'stop a script at the first error (default: on)',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: async (shell, [value]) => {
-      if (!isOn(value!)) await shell.scriptKeys.settle();
-      shell.stopsAtErrors = isOn(value!);
+      if (!parseOnOff(value!)) await shell.scriptForeignKeys.endPostponedCheck();
+      shell.stopsAtErrors = parseOnOff(value!);
     },
   },
   cluster: {
     usage: '',
     help: 'list the cluster members',
-    count: [0, 0],
+    argumentCount: [0, 0],
     run: async shell => {
       const servers = await shell.cluster.servers({ signal: shell.signal });
       const rows = servers.map(({ id, address, role }) => [id, address, role]);
@@ -82,25 +82,25 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   databases: {
     usage: '',
     help: 'list the databases and their sizes',
-    count: [0, 0],
+    argumentCount: [0, 0],
     run: async shell => showTable(shell, await listDatabases(shell.cluster, shell.signal)),
   },
   describe: {
     usage: '[ADDRESS]',
     help: "show a server's failure domain and weight",
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: async (shell, [address]) => showTable(shell, await describeServers(shell.cluster, address, shell.signal)),
   },
   dump: {
     usage: '[PATTERN...]',
     help: 'dump the database as SQL, or only tables that match a LIKE pattern',
-    more: [
+    details: [
       '--data-only: only INSERT statements; --nosys: omit sqlite_sequence and statistics',
       '--newlines: do not escape newlines; --preserve-rowids: include rowids',
       '.dump ADDRESS [DATABASE]: download the database file from that server',
     ],
     options: ['data-only', 'newlines', 'nosys', 'preserve-rowids'],
-    count: [0, Infinity],
+    argumentCount: [0, Infinity],
     run: (shell, args, options) =>
       args[0] !== undefined && /^@|:/.test(args[0])
         ? dumpFiles(shell, args[0], args[1])
@@ -115,43 +115,43 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   headers: {
     usage: 'on|off',
     help: 'print column names in csv and list modes',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: (shell, [value]) => {
-      shell.format = { ...shell.format, headers: isOn(value!) };
+      shell.format = { ...shell.format, headers: parseOnOff(value!) };
     },
   },
   help: {
     usage: '',
     help: 'show this help',
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: shell => shell.print(helpText()),
   },
   import: {
     usage: IMPORT_USAGE,
     help: 'import a CSV file into a table, in one transaction by default',
-    more: IMPORT_HELP,
-    count: [2, Infinity],
+    details: IMPORT_HELP,
+    argumentCount: [2, Infinity],
     run: importFile,
   },
   indexes: {
     usage: '[TABLE]',
     help: 'list the indexes of all tables, or of those that match a LIKE pattern',
     options: [],
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: (shell, patterns) => showNames(shell, `type = 'index' AND ${likeAny(['tbl_name'], patterns)}`),
   },
   leader: {
     usage: '',
     help: 'show the address of the leader',
-    count: [0, 0],
+    argumentCount: [0, 0],
     run: async shell => shell.print(`${(await shell.cluster.leader({ signal: shell.signal })).address}\n`),
   },
   mode: {
     usage: 'MODE [TABLE]',
     help: `print results as ${MODES.slice(0, 6).join(', ')},`,
-    more: [`${MODES.slice(6).join(', ')} (into TABLE)`],
+    details: [`${MODES.slice(6).join(', ')} (into TABLE)`],
     options: [],
-    count: [1, 2],
+    argumentCount: [1, 2],
     run: (shell, [mode, table]) => {
       if (!(MODES as readonly string[]).includes(mode!)) {
         throw new DqliteError('USAGE', `invalid mode "${mode}": expected one of ${MODES.join(', ')}`);
@@ -162,7 +162,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   nullvalue: {
     usage: 'TEXT',
     help: 'print TEXT in place of NULL values',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: (shell, [nullText]) => {
       shell.format = { ...shell.format, nullText };
     },
@@ -171,37 +171,37 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: 'FILE',
     help: 'write the output of the next statement or command to a file',
     options: [],
-    count: [1, 1],
-    run: (shell, [file]) => shell.writeTo(file, true),
+    argumentCount: [1, 1],
+    run: (shell, [file]) => shell.redirectOutput(file, true),
   },
   open: {
     usage: 'DATABASE',
     help: 'switch to another database',
     options: [],
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: (shell, [database]) => shell.open(database!),
   },
   output: {
     usage: '[FILE]',
     help: 'write results to a file; without FILE, to standard output',
     options: [],
-    count: [0, 1],
-    run: (shell, [file]) => shell.writeTo(file === 'stdout' ? undefined : file),
+    argumentCount: [0, 1],
+    run: (shell, [file]) => shell.redirectOutput(file === 'stdout' ? undefined : file),
   },
   print: {
     usage: 'TEXT...',
     help: 'print a string',
-    count: [0, Infinity],
+    argumentCount: [0, Infinity],
     run: (shell, args) => shell.print(`${args.join(' ')}\n`),
   },
   quit: {
     usage: '[CODE]',
     help: 'exit the shell (or press Ctrl-D)',
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: (shell, [code = '0']) => {
       if (!/^\d{1,3}$/.test(code) || Number(code) > 255)
         throw new DqliteError('USAGE', `invalid exit code "${code}": expected 0 to 255`);
-      shell.isOver = true;
+      shell.hasQuit = true;
       shell.exitCode = Number(code);
     },
   },
@@ -209,38 +209,40 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: 'FILE',
     help: 'run the SQL and commands in a file, stopping at the first error',
     options: [],
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: async (shell, [file]) => {
-      if (shell.depth === MAX_READ_DEPTH)
+      if (shell.readDepth === MAX_READ_DEPTH)
         throw new DqliteError('USAGE', `.read is nested more than ${MAX_READ_DEPTH} levels deep`);
       const wasInTransaction = shell.inTransaction;
-      shell.depth++;
+      shell.readDepth++;
       try {
-        const isGood = await new ShellScript(shell, file).file(fileText(file!, shell.options.encoding));
-        if (!isGood) throw new AlreadyReported();
-        if (shell.depth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
-          shell.say('(the file left a transaction open: run COMMIT to save its changes or ROLLBACK to discard them)\n');
+        const succeeded = await new ShellScript(shell, file).runFile(fileText(file!, shell.options.encoding));
+        if (!succeeded) throw new AlreadyReported();
+        if (shell.readDepth === 1 && shell.options.isInteractive && !wasInTransaction && shell.inTransaction) {
+          shell.notify(
+            '(the file left a transaction open: run COMMIT to save its changes or ROLLBACK to discard them)\n',
+          );
         }
       } finally {
-        shell.depth--;
+        shell.readDepth--;
       }
     },
   },
   remove: {
     usage: 'SERVER',
     help: 'remove a server (address or id) from the cluster',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: async ({ cluster, signal }, [server]) =>
-      cluster.remove((await serverNamed(cluster, server!, signal)).id, { signal }),
+      cluster.remove((await resolveServer(cluster, server!, signal)).id, { signal }),
   },
   schema: {
     usage: '[PATTERN]',
     help: 'print the CREATE statements of all tables, or of those that match a LIKE pattern',
     // --nosys is accepted but has no effect, because SQLite's internal tables are always omitted.
     options: ['nosys'],
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: async (shell, patterns) => {
-      const rows = await texts(
+      const rows = await queryStrings(
         shell.query,
         `SELECT sql FROM sqlite_master WHERE sql IS NOT NULL AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' AND ${likeAny(['name', 'tbl_name'], patterns)} ORDER BY rowid`,
       );
@@ -250,7 +252,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   separator: {
     usage: 'TEXT',
     help: 'set the column separator for csv and list modes, such as "\\t"',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: (shell, [separator]) => {
       shell.format = { ...shell.format, separator: separator!.replaceAll(String.raw`\t`, '\t') };
     },
@@ -259,31 +261,31 @@ const COMMANDS: Readonly<Record<string, Command>> = {
     usage: '[PATTERN]',
     help: 'list tables and views, or only those that match a LIKE pattern',
     options: [],
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: (shell, patterns) => showNames(shell, `type IN ('table', 'view') AND ${likeAny(['name'], patterns)}`),
   },
   timer: {
     usage: 'on|off',
     help: 'show how long each statement takes',
-    count: [1, 1],
+    argumentCount: [1, 1],
     run: (shell, [value]) => {
-      shell.isTimed = isOn(value!);
+      shell.isTimed = parseOnOff(value!);
     },
   },
   transfer: {
     usage: '[SERVER]',
     help: 'transfer leadership to a voter (address or id; default: any voter)',
-    count: [0, 1],
+    argumentCount: [0, 1],
     run: ({ cluster, signal }, [server]) => transferLeadership(cluster, server, signal),
   },
   weight: {
     usage: 'ADDRESS N',
     help: 'set the weight of a server',
-    count: [2, 2],
+    argumentCount: [2, 2],
     run: ({ cluster, signal }, [address, weight]) => {
       if (!/^\d{1,19}$/.test(weight!))
         throw new DqliteError('USAGE', `invalid weight "${weight}": expected an integer`);
-      return cluster.weight(BigInt(weight!), address, { signal, timeoutMs: ANSWER_MS });
+      return cluster.weight(BigInt(weight!), address, { signal, timeoutMs: RESPONSE_TIMEOUT_MS });
     },
   },
 };
@@ -299,21 +301,21 @@ export const COMMAND_NAMES: readonly string[] = Object.keys(COMMANDS);
 
 /** Runs a dot-command, which can be abbreviated to any unique prefix. Rejects with DqliteError. */
 export async function runCommand(shell: Shell, line: string): Promise<void> {
-  const [word = '', ...rest] = words(line.slice(1).replace(/(?<=\S);$/, ''));
-  const isHere = (name: string): boolean => Object.hasOwn(COMMANDS, name);
+  const [word = '', ...rest] = splitWords(line.slice(1).replace(/(?<=\S);$/, ''));
+  const isCommand = (name: string): boolean => Object.hasOwn(COMMANDS, name);
   const alias = Object.hasOwn(ALIASES, word) ? ALIASES[word]! : word;
-  if (!isHere(alias) && isIgnoredCommand(word)) {
-    if (rest[0] === 'on' || rest[0] === 'full') shell.say(`(.${word} has no effect in this shell)\n`);
+  if (!isCommand(alias) && isIgnoredCommand(word)) {
+    if (rest[0] === 'on' || rest[0] === 'full') shell.notify(`(.${word} has no effect in this shell)\n`);
     return;
   }
-  const names = isHere(alias) ? [alias] : COMMAND_NAMES.filter(name => word !== '' && name.startsWith(word));
+  const names = isCommand(alias) ? [alias] : COMMAND_NAMES.filter(name => word !== '' && name.startsWith(word));
   if (names.length !== 1) {
-    const meant =
+    const suggestion =
       names.length === 0 ? 'see .help' : `the abbreviation matches ${names.map(name => `.${name}`).join(', ')}`;
-    throw new DqliteError('USAGE', `unknown command ".${word}": ${meant}`);
+    throw new DqliteError('USAGE', `unknown command ".${word}": ${suggestion}`);
   }
   const name = names[0]!;
-  const { usage, count, options, run } = COMMANDS[name]!;
+  const { usage, argumentCount: count, options, run } = COMMANDS[name]!;
   const given = new Set<string>();
   const args = options === undefined ? rest : rest.filter(arg => !isOption(arg, name, options, given));
   if (args.length < count[0] || args.length > count[1]) {
@@ -337,7 +339,7 @@ function isOption(arg: string, command: string, options: readonly string[], give
 }
 
 function helpText(): string {
-  const lines = Object.entries(COMMANDS).map(([name, { usage, help, more = [] }]) => {
+  const lines = Object.entries(COMMANDS).map(([name, { usage, help, details: more = [] }]) => {
     const head = `.${name}${usage === '' ? '' : ` ${usage}`}`;
     const body = [help, ...more].join(`\n${' '.repeat(HELP_COLUMN)}`);
     return `${head.length < HELP_COLUMN ? head.padEnd(HELP_COLUMN) : `${head}\n${' '.repeat(HELP_COLUMN)}`}${body}`;
@@ -348,7 +350,7 @@ SQL statements end with a semicolon and can span lines. Ctrl-C interrupts a runn
 `;
 }
 
-function isOn(value: string): boolean {
+function parseOnOff(value: string): boolean {
   if (/^(on|yes|true|1)$/i.test(value)) return true;
   if (/^(off|no|false|0)$/i.test(value)) return false;
   throw new DqliteError('USAGE', `expected on or off, not "${value}"`);
@@ -360,18 +362,18 @@ async function showTable(shell: Shell, { columns, rows }: TextTable): Promise<vo
 
 /** Prints the names of the matching schema objects: in columns on a terminal, otherwise one per line. */
 async function showNames(shell: Shell, condition: string): Promise<void> {
-  const rows = await texts(
+  const rows = await queryStrings(
     shell.query,
     `SELECT name FROM sqlite_master WHERE ${condition} AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name`,
   );
   const names = rows.map(([name = '']) => onOneLine(name));
   const width = Math.max(0, ...names.map(displayWidth)) + 2;
-  const across = shell.output.isTerminal
+  const columnCount = shell.output.isTerminal
     ? Math.max(1, Math.floor((shell.output.columns ?? TERMINAL_COLUMNS) / width))
     : 1;
-  const down = Math.ceil(names.length / across);
-  for (let line = 0; line < down; line++) {
-    const cells = names.filter((_, position) => position % down === line);
+  const rowCount = Math.ceil(names.length / columnCount);
+  for (let line = 0; line < rowCount; line++) {
+    const cells = names.filter((_, position) => position % rowCount === line);
     await shell.print(
       `${cells
         .map(name => padEnd(name, width))
@@ -384,17 +386,17 @@ async function showNames(shell: Shell, condition: string): Promise<void> {
 /** Dumps everything in one read transaction, so that the dump is consistent. */
 async function dumpText(shell: Shell, options: DumpOptions): Promise<void> {
   const session = await shell.session();
-  const isOwn = await session.begin();
+  const ownsTransaction = await session.begin();
   try {
     const target = {
       query: shell.query,
       exec: (sql: string) => session.exec(sql),
       write: (text: string) => shell.print(text),
-      warn: (text: string) => shell.say(`(${text})\n`),
+      warn: (text: string) => shell.notify(`(${text})\n`),
     };
     await new SqlDump(target, options).run();
   } finally {
-    if (isOwn) await session.rollback();
+    if (ownsTransaction) await session.rollback();
   }
 }
 

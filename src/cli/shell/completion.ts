@@ -9,32 +9,32 @@ import type { SqlSession } from './session.ts';
 import type { Shell } from './shell.ts';
 
 /** Tables and views, with their columns. */
-export type Names = ReadonlyMap<string, readonly string[]>;
+export type TableColumns = ReadonlyMap<string, readonly string[]>;
 
 /** The candidates, and the word that they complete. */
 export type Completions = [candidates: string[], word: string];
 
-const BEFORE_TABLES = /^(?:FROM|JOIN|INTO|UPDATE|TABLE|VIEW|REFERENCES)$/i;
+const KEYWORDS_BEFORE_TABLE = /^(?:FROM|JOIN|INTO|UPDATE|TABLE|VIEW|REFERENCES)$/i;
 /** Commands that take table names as arguments. */
-const OF_TABLES = /^(?:dump|import|indexes|schema|tables)$/;
+const TABLE_COMMANDS = /^(?:dump|import|indexes|schema|tables)$/;
 /** The timeout for completion queries. A longer wait would make the terminal seem frozen. */
-const PATIENCE_MS = 1000;
+const QUERY_TIMEOUT_MS = 1000;
 
-const SCHEMA = `SELECT t.name, c.name FROM sqlite_schema AS t LEFT JOIN pragma_table_info(t.name) AS c
+const SCHEMA_QUERY = `SELECT t.name, c.name FROM sqlite_schema AS t LEFT JOIN pragma_table_info(t.name) AS c
   WHERE t.type IN ('table', 'view') AND t.name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY t.name, c.cid`;
 
-const isSame = (a: string, b: string): boolean => a.toLowerCase() === b.toLowerCase();
+const equalsIgnoreCase = (a: string, b: string): boolean => a.toLowerCase() === b.toLowerCase();
 
 /** Returns the distinct names that start with `word`, quoted where necessary. */
-function beginningWith(word: string, names: Iterable<string>): string[] {
+function namesWithPrefix(word: string, names: Iterable<string>): string[] {
   const isQuoted = word.startsWith('"');
   const start = isQuoted ? word.slice(1).replaceAll('""', '"') : word;
-  const found = [...new Set(names)].filter(name => isSame(name.slice(0, start.length), start));
+  const found = [...new Set(names)].filter(name => equalsIgnoreCase(name.slice(0, start.length), start));
   return found.map(name => (isPlainName(name) && !isQuoted ? name : quoteName(name)));
 }
 
 /** Completes the word at the end of `before`. `after` is the rest of the statement, which may name the tables. */
-export function completeSql(before: string, after: string, names: Names): Completions {
+export function completeSql(before: string, after: string, names: TableColumns): Completions {
   const last = [...tokensOf(before)].at(-1);
   if (last?.open === "'") return [[], ''];
   const isTyped = last?.end === before.length && (last.kind === 'word' || last.open === '"');
@@ -46,21 +46,22 @@ export function completeSql(before: string, after: string, names: Names): Comple
     });
   const earlier = wordsOf(before.slice(0, before.length - word.length));
   const all = [...earlier, ...wordsOf(after)];
-  const tableOf = (name: string): string | undefined => [...names.keys()].find(table => isSame(table, name));
+  const tableOf = (name: string): string | undefined => [...names.keys()].find(table => equalsIgnoreCase(table, name));
   const previous = earlier.at(-1) ?? '';
   if (previous === '.') {
     const owner = earlier.at(-2) ?? '';
-    const isAlias = (position: number): boolean => isSame(all[position] ?? '', owner);
-    const isAliased = (i: number): boolean => isAlias(i + 1) || (isSame(all[i + 1] ?? '', 'AS') && isAlias(i + 2));
+    const isAlias = (position: number): boolean => equalsIgnoreCase(all[position] ?? '', owner);
+    const isAliased = (i: number): boolean =>
+      isAlias(i + 1) || (equalsIgnoreCase(all[i + 1] ?? '', 'AS') && isAlias(i + 2));
     const table = tableOf(owner) ?? all.map(tableOf).find((name, i) => name !== undefined && isAliased(i));
-    return [beginningWith(word, names.get(table ?? '') ?? []), word];
+    return [namesWithPrefix(word, names.get(table ?? '') ?? []), word];
   }
-  if (BEFORE_TABLES.test(previous)) return [beginningWith(word, names.keys()), word];
+  if (KEYWORDS_BEFORE_TABLE.test(previous)) return [namesWithPrefix(word, names.keys()), word];
   const mentioned = new Set(all.map(tableOf).filter(table => table !== undefined));
   const columns = [...(mentioned.size === 0 ? names.keys() : mentioned)].flatMap(table => names.get(table)!);
-  const found = beginningWith(word, [...columns, ...names.keys()]);
+  const found = namesWithPrefix(word, [...columns, ...names.keys()]);
   if (found.length > 0 || word === '') return [found, word];
-  const keywords = [...KEYWORDS].filter(keyword => isSame(keyword.slice(0, word.length), word));
+  const keywords = [...KEYWORDS].filter(keyword => equalsIgnoreCase(keyword.slice(0, word.length), word));
   return [word === word.toLowerCase() ? keywords.map(keyword => keyword.toLowerCase()) : keywords, word];
 }
 
@@ -77,37 +78,40 @@ export class Completion {
   /** Completes the word before the cursor. `pending` holds the statement's earlier lines. Never rejects. */
   async complete(pending: string, before: string, after: string): Promise<Completions> {
     try {
-      if (pending !== '' || !/^\s*\./.test(before)) return completeSql(pending + before, after, await this.#names());
-      return await this.#command(before);
+      if (pending !== '' || !/^\s*\./.test(before))
+        return completeSql(pending + before, after, await this.#loadTableColumns());
+      return await this.#completeCommand(before);
     } catch {
       return [[], ''];
     }
   }
 
-  async #command(line: string): Promise<Completions> {
+  async #completeCommand(line: string): Promise<Completions> {
     const [, name, word = ''] = /^\s*\.(\w+)\s+(?:.*\s)?(\S*)$/.exec(line) ?? [];
     if (name === undefined) {
       const typed = line.trimStart();
       return [COMMAND_NAMES.map(command => `.${command} `).filter(command => command.startsWith(typed)), typed];
     }
-    const values = await this.#argumentsOf(name);
-    return [values.filter(value => isSame(value.slice(0, word.length), word)), word];
+    const values = await this.#argumentCandidates(name);
+    return [values.filter(value => equalsIgnoreCase(value.slice(0, word.length), word)), word];
   }
 
-  async #argumentsOf(command: string): Promise<readonly string[]> {
+  async #argumentCandidates(command: string): Promise<readonly string[]> {
     if (command === 'mode') return MODES;
-    if (OF_TABLES.test(command)) return [...(await this.#names()).keys()];
+    if (TABLE_COMMANDS.test(command)) return [...(await this.#loadTableColumns()).keys()];
     if (command !== 'open') return [];
-    const databases = await this.#shell.cluster.databases({ timeoutMs: PATIENCE_MS });
+    const databases = await this.#shell.cluster.databases({ timeoutMs: QUERY_TIMEOUT_MS });
     return databases.map(({ name }) => name);
   }
 
-  async #names(): Promise<Names> {
+  async #loadTableColumns(): Promise<TableColumns> {
     const shell = this.#shell;
     const names = new Map<string, string[]>();
     // Use the shell's session if it has uncommitted changes, because other sessions cannot see its new tables.
-    const isOwn = shell.hasUnsaved && !shell.isRunning;
-    const { batches } = isOwn ? await shell.query(SCHEMA) : await (await this.#open()).query(SCHEMA);
+    const usesShellSession = shell.hasUncommittedChanges && !shell.isRunning;
+    const { batches } = usesShellSession
+      ? await shell.query(SCHEMA_QUERY)
+      : await (await this.#open()).query(SCHEMA_QUERY);
     for await (const rows of batches) {
       for (const [table, column] of rows as [string, string | null][]) {
         const columns = names.get(table) ?? [];
@@ -122,7 +126,7 @@ export class Completion {
     const { database } = this.#shell;
     if (this.#session?.isBroken !== false || this.#database !== database) {
       this.close();
-      this.#session = await this.#shell.openSession(() => AbortSignal.timeout(PATIENCE_MS));
+      this.#session = await this.#shell.openSession(() => AbortSignal.timeout(QUERY_TIMEOUT_MS));
       this.#database = database;
     }
     return this.#session;

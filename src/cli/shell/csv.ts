@@ -23,7 +23,7 @@ const SEPARATOR_LINE = /^"?sep=([^"\r\n])"?(?:\r\n|\n|\r)/i;
 /** The maximum length of a `sep=` line. */
 const SEPARATOR_LINE_LENGTH = '"sep=;"\r\n'.length;
 
-const NO_QUOTES = 'use --no-quotes if the quotes are part of the values';
+const NO_QUOTES_HINT = 'use --no-quotes if the quotes are part of the values';
 
 /**
  * Yields the records of CSV text. A quoted field may contain separators, newlines and doubled quotes. Throws
@@ -31,7 +31,7 @@ const NO_QUOTES = 'use --no-quotes if the quotes are part of the values';
  */
 // oxlint-disable-next-line max-lines-per-function -- all steps read and change the same state between two characters
 export async function* csvRecords(
-  pieces: AsyncIterable<string>,
+  chunks: AsyncIterable<string>,
   { separator = '', noQuotes = false, trim = false }: CsvOptions = {},
 ): AsyncGenerator<CsvRecord> {
   let text = '';
@@ -101,34 +101,34 @@ export async function* csvRecords(
       } else if (trim && (field === '' || isAfterQuote) && character.trim() === '') {
         position++;
       } else {
-        if (isAfterQuote) throw wrong(line, 'unexpected text after a closing quote', NO_QUOTES);
+        if (isAfterQuote) throw csvError(line, 'unexpected text after a closing quote', NO_QUOTES_HINT);
         let end = position + 1;
         while (end < text.length && text[end] !== separator && text[end] !== '\n' && text[end] !== '\r') end++;
         field += text.slice(position, end);
         position = end;
         if (!noQuotes && field[0]! <= ' ' && /^\s+"/.test(field)) {
-          throw wrong(
+          throw csvError(
             line,
             'unexpected space before an opening quote',
-            `use --trim to ignore spaces around fields, or ${NO_QUOTES}`,
+            `use --trim to ignore spaces around fields, or ${NO_QUOTES_HINT}`,
           );
         }
       }
     }
     text = text.slice(position);
   };
-  for await (const piece of pieces) {
-    text += piece;
+  for await (const chunk of chunks) {
+    text += chunk;
     if (!hasBegun && text.length < SEPARATOR_LINE_LENGTH) continue;
     if (!hasBegun) begin();
     yield* records(false);
   }
   if (!hasBegun) begin();
   yield* records(true);
-  if (isQuoted) throw wrong(startLine, 'unterminated quoted field', NO_QUOTES);
+  if (isQuoted) throw csvError(startLine, 'unterminated quoted field', NO_QUOTES_HINT);
   if (fields.length > 0 || field !== '' || isAfterQuote) yield endRecord();
 }
 
-function wrong(line: number, what: string, hint: string): DqliteError {
+function csvError(line: number, what: string, hint: string): DqliteError {
   return new DqliteError('USAGE', `line ${line}: ${what}`, { hint });
 }

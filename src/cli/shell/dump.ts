@@ -13,7 +13,7 @@ import { wordsOf } from '../../base/sql/words.ts';
 import { StatementSplitter } from './splitter.ts';
 
 /** Loads the recovery module on demand, because the shell rarely needs it and it would slow down startup. */
-const admin = () => import('../../recovery/index.ts');
+const loadRecovery = () => import('../../recovery/index.ts');
 
 interface DumpTarget {
   readonly query: ShellQuery;
@@ -31,7 +31,7 @@ interface DumpedTable {
 }
 
 /** Returns the rows of a query whose columns all contain text. */
-export async function texts(query: ShellQuery, sql: string): Promise<string[][]> {
+export async function queryStrings(query: ShellQuery, sql: string): Promise<string[][]> {
   const rows: ShellValue[][] = [];
   for await (const batch of (await query(sql)).batches) rows.push(...batch);
   return rows.map(row => row.map(value => (typeof value === 'string' ? value : '')));
@@ -77,30 +77,30 @@ export class SqlDump {
   async run(): Promise<void> {
     const { patterns, dataOnly, noSystem } = this.#options;
     const chosen = likeAny(['tbl_name'], patterns);
-    const tables = await this.#tables(chosen);
+    const tables = await this.#selectTables(chosen);
     // Applications join FTS5 and R-Tree tables by rowid, so new rowids would attach their entries to other rows.
     const hasJoins = !dataOnly && tables.some(({ module }) => module !== undefined);
-    await this.#define('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
+    await this.#writeSchema('PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n');
     let isSchemaWritable = false;
     for (const { name, sql, module, isRaw } of tables) {
       if (/^sqlite_sequence$/i.test(name) || (noSystem && /^sqlite_/i.test(name))) continue;
       if (/^sqlite_stat\d$/i.test(name)) {
-        await this.#define('ANALYZE sqlite_schema;\n');
-        await this.#table(name, this.#options.rowids);
+        await this.#writeSchema('ANALYZE sqlite_schema;\n');
+        await this.#dumpTable(name, this.#options.rowids);
       } else if (module === undefined) {
-        await this.#define(statementText(sql));
-        await this.#table(name, this.#options.rowids || (hasJoins && !(await this.#hasRowidAlias(name))));
+        await this.#writeSchema(statementText(sql));
+        await this.#dumpTable(name, this.#options.rowids || (hasJoins && !(await this.#hasRowidAlias(name))));
       } else if (!isRaw) {
-        await this.#define(statementText(sql));
-        if (module === 'fts5') await this.#fts5(name, sql);
-        else if (!COMPUTED_MODULES.includes(module)) await this.#table(name, false);
+        await this.#writeSchema(statementText(sql));
+        if (module === 'fts5') await this.#dumpFts5(name, sql);
+        else if (!COMPUTED_MODULES.includes(module)) await this.#dumpTable(name, false);
       } else {
         // CREATE VIRTUAL TABLE would also create the shadow tables, which are already in this dump, so write to
         // sqlite_schema directly. Only sqlite3 can load such a dump.
-        if (!isSchemaWritable) await this.#define('PRAGMA writable_schema=ON;\n');
+        if (!isSchemaWritable) await this.#writeSchema('PRAGMA writable_schema=ON;\n');
         isSchemaWritable = true;
         const [type, text] = [quoteText('table'), quoteText(name)];
-        await this.#define(
+        await this.#writeSchema(
           `INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)VALUES(${type},${text},${text},0,${quoteText(sql)});\n`,
         );
       }
@@ -110,10 +110,10 @@ export class SqlDump {
       module === undefined && wordsOf(sql).some(({ keyword }) => keyword === 'autoincrement');
     if (patterns.length === 0 && !noSystem && tables.some(hasCounter)) {
       await this.#write('DELETE FROM sqlite_sequence;\n');
-      await this.#rows({ target: 'sqlite_sequence', columns: ['name', 'seq'] });
+      await this.#dumpRows({ target: 'sqlite_sequence', columns: ['name', 'seq'] });
     }
     if (dataOnly) return;
-    const others = await this.#texts(
+    const others = await this.#queryStrings(
       `SELECT sql FROM sqlite_master WHERE type IN ('index', 'trigger', 'view') AND sql IS NOT NULL AND ${chosen} ORDER BY rowid`,
     );
     for (const [sql = ''] of others) await this.#write(statementText(sql));
@@ -122,8 +122,8 @@ export class SqlDump {
   }
 
   /** Returns the tables to dump. Rejects with DqliteError if the options cannot express one of them. */
-  async #tables(chosen: string): Promise<DumpedTable[]> {
-    const all = await this.#texts(
+  async #selectTables(chosen: string): Promise<DumpedTable[]> {
+    const all = await this.#queryStrings(
       `SELECT name, sql, CAST(${chosen} AS TEXT) FROM sqlite_master WHERE type = 'table' AND sql IS NOT NULL ORDER BY rowid`,
     );
     const raw = new Set<string>();
@@ -131,16 +131,16 @@ export class SqlDump {
     const shadows = new Map<string, boolean>();
     for (const [name = '', sql = '', isChosen] of all) {
       if (isChosen !== '1') continue;
-      const obstacle = await this.#unsupportedReason(name, sql);
-      for (const shadow of shadowTables(name, sql)) shadows.set(shadow, obstacle !== undefined);
-      if (obstacle === undefined) continue;
+      const reason = await this.#unsupportedReason(name, sql);
+      for (const shadow of shadowTables(name, sql)) shadows.set(shadow, reason !== undefined);
+      if (reason === undefined) continue;
       if (this.#options.dataOnly) {
-        throw new DqliteError('UNSUPPORTED', `${obstacle}, so INSERT statements cannot reproduce it`, {
+        throw new DqliteError('UNSUPPORTED', `${reason}, so INSERT statements cannot reproduce it`, {
           hint: 'omit --data-only, or name the other tables',
         });
       }
       raw.add(name);
-      this.#target.warn(`${obstacle}, so only sqlite3 can load this dump. To copy the database, use export and import`);
+      this.#target.warn(`${reason}, so only sqlite3 can load this dump. To copy the database, use export and import`);
     }
     return all
       .filter(([name = '', , isChosen]) => shadows.get(fold(name)) ?? isChosen === '1')
@@ -152,12 +152,12 @@ export class SqlDump {
     const module = moduleOf(sql);
     if (module === undefined || COMPUTED_MODULES.includes(module)) return undefined;
     if (!Object.hasOwn(COPYABLE_MODULES, module)) return `the virtual table "${name}" uses the module ${module}`;
-    const { fts5Obstacle } = await admin();
-    return fts5Obstacle({ exec: text => this.#target.exec(text), texts: text => this.#texts(text) }, name, sql);
+    const { fts5Obstacle } = await loadRecovery();
+    return fts5Obstacle({ exec: text => this.#target.exec(text), texts: text => this.#queryStrings(text) }, name, sql);
   }
 
-  #texts(sql: string): Promise<string[][]> {
-    return texts(this.#target.query, sql);
+  #queryStrings(sql: string): Promise<string[][]> {
+    return queryStrings(this.#target.query, sql);
   }
 
   #write(text: string): Promise<void> {
@@ -165,35 +165,35 @@ export class SqlDump {
   }
 
   /** Writes schema statements, unless only data was requested. */
-  async #define(text: string): Promise<void> {
+  async #writeSchema(text: string): Promise<void> {
     if (!this.#options.dataOnly) await this.#write(text);
   }
 
-  async #table(name: string, withRowids: boolean): Promise<void> {
-    const columns = await this.#columns(name);
-    const rowid = withRowids ? await this.#rowid(name) : undefined;
-    if (rowid === undefined) return this.#rows({ target: name, columns });
-    return this.#rows({ target: name, columns: [rowid, ...columns], into: `(${[rowid, ...columns].join(',')})` });
+  async #dumpTable(name: string, withRowids: boolean): Promise<void> {
+    const columns = await this.#insertableColumns(name);
+    const rowid = withRowids ? await this.#rowidName(name) : undefined;
+    if (rowid === undefined) return this.#dumpRows({ target: name, columns });
+    return this.#dumpRows({ target: name, columns: [rowid, ...columns], into: `(${[rowid, ...columns].join(',')})` });
   }
 
-  async #fts5(name: string, sql: string): Promise<void> {
-    const { indexedRows } = await admin();
-    const columns = ['rowid', ...(await this.#columns(name))];
-    await this.#rows({ target: name, from: indexedRows(name, sql), columns, into: `(${columns.join(',')})` });
+  async #dumpFts5(name: string, sql: string): Promise<void> {
+    const { indexedRows } = await loadRecovery();
+    const columns = ['rowid', ...(await this.#insertableColumns(name))];
+    await this.#dumpRows({ target: name, from: indexedRows(name, sql), columns, into: `(${columns.join(',')})` });
     // FTS5 options are set through special INSERT statements.
     const from = `${quoteName(`${name}_config`)} WHERE k <> 'version'`;
-    await this.#rows({ target: name, from, columns: ['k', 'v'], into: `(${quoteName(name)},rank)` });
+    await this.#dumpRows({ target: name, from, columns: ['k', 'v'], into: `(${quoteName(name)},rank)` });
   }
 
   /** Returns the columns that can be inserted: all but generated and hidden ones. */
-  async #columns(table: string): Promise<string[]> {
-    const names = await this.#texts(`SELECT name FROM pragma_table_info(${quoteText(table)})`);
+  async #insertableColumns(table: string): Promise<string[]> {
+    const names = await this.#queryStrings(`SELECT name FROM pragma_table_info(${quoteText(table)})`);
     return names.map(([name = '']) => quoteName(name));
   }
 
   /** Returns whether the table has an INTEGER PRIMARY KEY, which is the only kind of primary key without an index. */
   async #hasRowidAlias(table: string): Promise<boolean> {
-    const found = await this.#texts(
+    const found = await this.#queryStrings(
       `SELECT 'yes' FROM pragma_table_info(${quoteText(table)}) WHERE pk
        AND NOT EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`,
     );
@@ -201,8 +201,8 @@ export class SqlDump {
   }
 
   /** Returns a name for the table's rowid that no column shadows; undefined if there is none. */
-  async #rowid(table: string): Promise<string | undefined> {
-    const columns = await this.#texts(
+  async #rowidName(table: string): Promise<string | undefined> {
+    const columns = await this.#queryStrings(
       `SELECT c.name FROM pragma_table_list(${quoteText(table)}) AS t, pragma_table_xinfo(t.name, 'main') AS c
        WHERE t.schema = 'main' AND NOT t.wr`,
     );
@@ -210,7 +210,7 @@ export class SqlDump {
     return columns.length === 0 ? undefined : ['rowid', '_rowid_', 'oid'].find(name => !taken.has(name));
   }
 
-  async #rows({ target, columns, from = quoteName(target), into = '' }: RowDump): Promise<void> {
+  async #dumpRows({ target, columns, from = quoteName(target), into = '' }: RowDump): Promise<void> {
     const values = columns.map(
       // Spell out infinity, because `quote()` on older servers returns `Inf`, which is not valid SQL.
       column =>
@@ -257,15 +257,15 @@ function literalOf(value: ShellValue): string {
 function withoutLineEnds(literal: string): string {
   if (!/[\r\n]/.test(literal)) return literal;
   let text = literal;
-  for (const [character, code, marks] of LINE_ENDS) {
+  for (const [character, code, placeholders] of LINE_ENDS) {
     if (!text.includes(character)) continue;
-    const mark = marks.find(candidate => !literal.includes(candidate)) ?? unusedPlaceholder(literal);
-    text = `replace(${text.replaceAll(character, mark)},'${mark}',char(${code}))`;
+    const placeholder = placeholders.find(candidate => !literal.includes(candidate)) ?? unusedPlaceholder(literal);
+    text = `replace(${text.replaceAll(character, placeholder)},'${placeholder}',char(${code}))`;
   }
   return text;
 }
 
-const LINE_ENDS: readonly (readonly [character: string, code: number, marks: readonly string[]])[] = [
+const LINE_ENDS: readonly (readonly [character: string, code: number, placeholders: readonly string[]])[] = [
   ['\r', 13, ['\\r', '\\015']],
   ['\n', 10, ['\\n', '\\012']],
 ];

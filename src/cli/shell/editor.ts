@@ -30,21 +30,21 @@ function loadHistory(file: string | undefined): string[] {
 
 export class Editor {
   readonly #readline: readline.Interface;
-  readonly #history: string | undefined;
-  readonly #lines: string[] = [];
+  readonly #historyFile: string | undefined;
+  readonly #pendingLines: string[] = [];
   #isClosed = false;
   #resolveLine: ((line: string | undefined) => void) | undefined = undefined;
 
   /** `interrupted` is called on Ctrl-C. `complete` is called on Tab, with the text before and after the cursor. */
   constructor(interrupted: () => void, complete: (before: string, after: string) => Promise<Completions>) {
-    this.#history = historyFile();
+    this.#historyFile = historyFile();
     this.#readline = readline.createInterface({
       input: process.stdin,
       output: process.stdout,
       terminal: true,
       historySize: HISTORY_LINES,
       removeHistoryDuplicates: true,
-      history: loadHistory(this.#history).reverse(),
+      history: loadHistory(this.#historyFile).reverse(),
       completer: (before: string, done: (error: null, completions: Completions) => void) => {
         const after = this.#readline.line.slice(before.length);
         void complete(before, after).then(completions => done(null, completions));
@@ -60,8 +60,8 @@ export class Editor {
   }
 
   /** Returns the next line; undefined at the end of the input. */
-  line(prompt: string): Promise<string | undefined> {
-    const typed = this.#lines.shift();
+  readLine(prompt: string): Promise<string | undefined> {
+    const typed = this.#pendingLines.shift();
     if (typed !== undefined || this.#isClosed) return Promise.resolve(typed);
     this.#readline.setPrompt(prompt);
     this.#readline.prompt();
@@ -72,7 +72,7 @@ export class Editor {
 
   /** Discards the current line and any type-ahead. */
   clear(): void {
-    this.#lines.length = 0;
+    this.#pendingLines.length = 0;
     this.#readline.write(null, { ctrl: true, name: 'e' });
     this.#readline.write(null, { ctrl: true, name: 'u' });
   }
@@ -87,20 +87,20 @@ export class Editor {
   }
 
   #onLine(line: string): void {
-    if (this.#history !== undefined && line.trim() !== '') {
+    if (this.#historyFile !== undefined && line.trim() !== '') {
       try {
-        appendFileSync(this.#history, `${line}\n`, { mode: 0o600 });
+        appendFileSync(this.#historyFile, `${line}\n`, { mode: 0o600 });
       } catch {
         // Ignore the error: the shell works without a history file.
       }
     }
-    if (this.#resolveLine === undefined) this.#lines.push(line);
+    if (this.#resolveLine === undefined) this.#pendingLines.push(line);
     else this.#deliver(line);
   }
 
   #deliver(line: string | undefined): void {
-    const take = this.#resolveLine;
+    const resolve = this.#resolveLine;
     this.#resolveLine = undefined;
-    take?.(line);
+    resolve?.(line);
   }
 }

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { hintFor, underlined, errorSpan } from './error.ts';
+import { hintFor, underlineSpan, errorSpan } from './error.ts';
 
 const noCheck = (): Promise<undefined> => Promise.resolve(undefined);
 
 async function mark(sql: string, message: string, check: (sql: string) => Promise<string | undefined> = noCheck) {
   const place = await errorSpan(sql, message, check);
-  return place === undefined ? undefined : underlined(sql, place);
+  return place === undefined ? undefined : underlineSpan(sql, place);
 }
 
 test('marks the token that an error message mentions', async () => {

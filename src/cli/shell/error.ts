@@ -10,7 +10,7 @@ export interface SqlSpan {
 }
 
 /** Error messages that quote a name from the statement. The name may be qualified. */
-const NAMED = [
+const NAME_ERROR_PATTERNS = [
   /^no such (?:table|column|function|index|view|trigger|module|collation sequence|savepoint): (.+)$/s,
   /^ambiguous column name: (.+)$/s,
   /^(?:table|index|view|trigger) (.+) already exists$/s,
@@ -22,27 +22,27 @@ const NAMED = [
   /^unrecognized token: "(.+)"$/s,
 ];
 
-const NEAR = /^near "(.*)": syntax error$/s;
+const SYNTAX_ERROR = /^near "(.*)": syntax error$/s;
 
-const plain = (text: string): string => fold(unquoted(text));
+const normalizeName = (text: string): string => fold(unquoted(text));
 
 /** Returns all occurrences of `name`, which may be qualified with dots. */
-function spansOf(sql: string, name: string): SqlSpan[] {
+function findOccurrences(sql: string, name: string): SqlSpan[] {
   const tokens = [...tokensOf(sql)];
-  const wanted = plain(name);
-  const places: SqlSpan[] = [];
+  const wanted = normalizeName(name);
+  const spans: SqlSpan[] = [];
   for (const [position, { start, end }] of tokens.entries()) {
     const text = sql.slice(start, end);
-    if (plain(text) === wanted) places.push({ start, end });
+    if (normalizeName(text) === wanted) spans.push({ start, end });
     else if (wanted.includes('.')) {
       const chain = tokens.slice(position, position + wanted.split('.').length * 2 - 1);
       const last = chain.at(-1)!;
-      if (chain.map(token => plain(sql.slice(token.start, token.end))).join('') === wanted) {
-        places.push({ start, end: last.end });
+      if (chain.map(token => normalizeName(sql.slice(token.start, token.end))).join('') === wanted) {
+        spans.push({ start, end: last.end });
       }
     }
   }
-  return places;
+  return spans;
 }
 
 /**
@@ -55,21 +55,21 @@ export async function errorSpan(
   check: (sql: string) => Promise<string | undefined>,
 ): Promise<SqlSpan | undefined> {
   if (message === 'incomplete input') return { start: sql.length, end: sql.length };
-  const near = NEAR.exec(message)?.[1];
+  const near = SYNTAX_ERROR.exec(message)?.[1];
   if (near !== undefined) {
     // The message quotes the token exactly as it appears in the statement.
-    const places = spansOf(sql, near).filter(({ start, end }) => sql.slice(start, end) === near);
-    if (places.length <= 1) return places[0];
-    for (const place of places) {
-      if ((await check(sql.slice(0, place.end))) === message) return place;
+    const spans = findOccurrences(sql, near).filter(({ start, end }) => sql.slice(start, end) === near);
+    if (spans.length <= 1) return spans[0];
+    for (const span of spans) {
+      if ((await check(sql.slice(0, span.end))) === message) return span;
     }
     return undefined;
   }
-  for (const pattern of NAMED) {
+  for (const pattern of NAME_ERROR_PATTERNS) {
     const name = pattern.exec(message)?.[1];
     if (name === undefined) continue;
     const exact = sql.indexOf(name);
-    const [first] = spansOf(sql, name);
+    const [first] = findOccurrences(sql, name);
     return (
       first ?? (exact === -1 || message.startsWith('no such') ? undefined : { start: exact, end: exact + name.length })
     );
@@ -102,15 +102,15 @@ export function hintFor(message: string): string | undefined {
 }
 
 /** The number of characters to show before and after the error position. */
-const BEFORE = 50;
-const AFTER = 25;
+const CONTEXT_BEFORE = 50;
+const CONTEXT_AFTER = 25;
 
 /** Returns the line that contains the error, followed by a line that underlines it. */
-export function underlined(sql: string, { start, end }: SqlSpan): string {
+export function underlineSpan(sql: string, { start, end }: SqlSpan): string {
   const lineStart = sql.lastIndexOf('\n', start - 1) + 1;
   const lineEnd = sql.indexOf('\n', start) === -1 ? sql.length : sql.indexOf('\n', start);
-  const from = start - lineStart > BEFORE ? start - BEFORE : lineStart;
-  const to = Math.min(lineEnd, Math.max(start + AFTER, Math.min(end, start + BEFORE)));
+  const from = start - lineStart > CONTEXT_BEFORE ? start - CONTEXT_BEFORE : lineStart;
+  const to = Math.min(lineEnd, Math.max(start + CONTEXT_AFTER, Math.min(end, start + CONTEXT_BEFORE)));
   const before = `${from > lineStart ? '...' : ''}${onOneLine(sql.slice(from, start))}`;
   const at = onOneLine(sql.slice(start, Math.min(end, to)));
   const after = `${onOneLine(sql.slice(Math.min(end, to), to))}${to < lineEnd ? '...' : ''}`;

@@ -5,7 +5,7 @@ import { existingColumns, newColumns, type HeaderOptions, type ImportColumns } f
 import { numberText } from './import-numbers.ts';
 
 const said: string[] = [];
-const OPTIONS: HeaderOptions = { header: false, say: text => void said.push(text) };
+const OPTIONS: HeaderOptions = { header: false, notify: text => void said.push(text) };
 
 const record = (text: string, line = 1): CsvRecord => ({ fields: text.split(','), line, isBlank: text === '' });
 const named = (text: string, options = OPTIONS): readonly string[] => newColumns('t', record(text), 0, options).names;

@@ -12,7 +12,7 @@ export interface HeaderOptions extends Pick<CsvOptions, 'separator'> {
   /** The decimal separator. Without it, numbers that SQLite cannot parse are rejected. */
   readonly decimal?: DecimalSign | undefined;
   /** Prints a notice. */
-  readonly say: (text: string) => void;
+  readonly notify: (text: string) => void;
 }
 
 export interface CsvColumn {
@@ -34,32 +34,32 @@ export class ImportColumns {
   readonly #options: HeaderOptions;
   readonly #hint: string | undefined;
   /** For each column, whether SQLite converts numeric-looking text to a number. */
-  readonly #areNumeric: readonly boolean[];
+  readonly #haveNumericAffinity: readonly boolean[];
   /** For each column, whether it is declared with a number type. DATE has numeric affinity, but holds text. */
-  readonly #areForNumbers: readonly boolean[];
+  readonly #areDeclaredNumeric: readonly boolean[];
   /** Whether to warn about the next number that SQLite would store as text. */
-  #isWatching: boolean;
+  #warnsOfLocalizedNumber: boolean;
   /** The number of non-numeric values in number columns, and a description of the first. */
-  #texts = 0;
-  #firstText = '';
+  #nonNumericCount = 0;
+  #firstNonNumeric = '';
 
   /** `hint` is added to the error for a record with the wrong number of fields. */
   constructor(table: string, columns: readonly CsvColumn[], options: HeaderOptions, isNew: boolean, hint?: string) {
     this.names = columns.map(({ name }) => name);
     this.#table = table;
     this.#options = options;
-    this.#isWatching = isNew;
+    this.#warnsOfLocalizedNumber = isNew;
     this.#hint = hint;
-    this.#areNumeric = columns.map(({ type }) => isNumeric(type));
-    this.#areForNumbers = columns.map(({ type }) => /INT|REAL|FLOA|DOUB|NUM|DEC/i.test(type));
+    this.#haveNumericAffinity = columns.map(({ type }) => isNumeric(type));
+    this.#areDeclaredNumeric = columns.map(({ type }) => /INT|REAL|FLOA|DOUB|NUM|DEC/i.test(type));
   }
 
   /** Returns the value for each column. Throws DqliteError USAGE. */
   valuesOf({ fields, line }: CsvRecord): readonly string[] {
     const { length } = this.names;
     // Accept extra empty fields, because spreadsheets and scripts often end lines with separators.
-    const isLonger = fields.length > length && fields.slice(length).every(field => field === '');
-    if (fields.length !== length && !isLonger) {
+    const hasEmptyExtraFields = fields.length > length && fields.slice(length).every(field => field === '');
+    if (fields.length !== length && !hasEmptyExtraFields) {
       throw new DqliteError(
         'USAGE',
         `line ${line} has ${counted(fields.length, 'field')}, but ${this.#table} expects ${length}`,
@@ -68,30 +68,35 @@ export class ImportColumns {
         },
       );
     }
-    const foreign = this.#isWatching ? fields.find(isLocalizedNumber) : undefined;
-    if (foreign !== undefined) {
-      this.#isWatching = false;
-      this.#options.say(
-        `(line ${line}: "${foreign}" is stored as text in the new table. To store numbers, create the table first and use --decimal)\n`,
+    const localized = this.#warnsOfLocalizedNumber ? fields.find(isLocalizedNumber) : undefined;
+    if (localized !== undefined) {
+      this.#warnsOfLocalizedNumber = false;
+      this.#options.notify(
+        `(line ${line}: "${localized}" is stored as text in the new table. To store numbers, create the table first and use --decimal)\n`,
       );
     }
     return this.names.map((_name, i) =>
-      this.#areNumeric[i] === true ? this.#number(fields[i]!, line, i) : fields[i]!,
+      this.#haveNumericAffinity[i] === true ? this.#convertNumber(fields[i]!, line, i) : fields[i]!,
     );
   }
 
   /** Warns about values that a sum would ignore, such as `€ 3.50`, `(12)` or `n/a`. Call it after the last record. */
   end(): void {
-    if (this.#texts === 0) return;
-    const values = counted(this.#texts, 'value was', 'values were');
-    this.#options.say(`(${values} stored as text in a numeric column; ${this.#firstText})\n`);
+    if (this.#nonNumericCount === 0) return;
+    const values = counted(this.#nonNumericCount, 'value was', 'values were');
+    this.#options.notify(`(${values} stored as text in a numeric column; ${this.#firstNonNumeric})\n`);
   }
 
-  #number(field: string, line: number, column: number): string {
+  #convertNumber(field: string, line: number, column: number): string {
     try {
       const text = numberText(field, this.#options.decimal);
-      if (this.#areForNumbers[column] === true && text !== '' && !isSqliteNumber(text) && this.#texts++ === 0) {
-        this.#firstText = `the first is ${JSON.stringify(text)} on line ${line}`;
+      if (
+        this.#areDeclaredNumeric[column] === true &&
+        text !== '' &&
+        !isSqliteNumber(text) &&
+        this.#nonNumericCount++ === 0
+      ) {
+        this.#firstNonNumeric = `the first is ${JSON.stringify(text)} on line ${line}`;
       }
       return text;
     } catch (error) {
@@ -129,8 +134,8 @@ export function newColumns(
   // A trailing separator does not start a new column.
   const names = missing === 1 && fields.at(-1)!.trim() === '' ? fields.slice(0, -1) : fields;
   if (names.some(name => name !== name.trim()))
-    options.say('(some column names have leading or trailing spaces: see --trim)\n');
-  const columns = uniqueNames(names, options.say).map(name => ({ name, type: 'TEXT' }));
+    options.notify('(some column names have leading or trailing spaces: see --trim)\n');
+  const columns = uniqueNames(names, options.notify).map(name => ({ name, type: 'TEXT' }));
   return new ImportColumns(table, columns, options, true, names.length === 1 ? skip : undefined);
 }
 
@@ -145,10 +150,11 @@ export function existingColumns(
   skipped: CsvRecord | undefined,
   options: HeaderOptions,
 ): ImportColumns {
-  if (options.header) return new ImportColumns(table, columnsNamed(table, columns, first, options), options, false);
-  const names = columns.map(({ name }) => plain(name));
+  if (options.header)
+    return new ImportColumns(table, matchHeaderColumns(table, columns, first, options), options, false);
+  const names = columns.map(({ name }) => normalizeName(name));
   for (const record of [skipped, first]) {
-    const given = record?.fields.map(plain) ?? [];
+    const given = record?.fields.map(normalizeName) ?? [];
     if (given.length !== names.length || new Set([...given, ...names]).size !== names.length) continue;
     if (given.some((name, i) => name !== names[i])) {
       throw new DqliteError('USAGE', `line ${record!.line} lists the columns in a different order than ${table}`, {
@@ -156,12 +162,12 @@ export function existingColumns(
       });
     }
     if (record === first)
-      options.say(`(line ${first.line} was imported as a row but looks like a header: see --header)\n`);
+      options.notify(`(line ${first.line} was imported as a row but looks like a header: see --header)\n`);
   }
   return new ImportColumns(table, columns, options, false, 'use --header if the first line contains column names');
 }
 
-function columnsNamed(
+function matchHeaderColumns(
   table: string,
   columns: readonly CsvColumn[],
   { fields, line }: CsvRecord,
@@ -170,30 +176,33 @@ function columnsNamed(
   const named = fields.map(field => {
     const column =
       columns.find(({ name }) => fold(name) === fold(field)) ??
-      columns.find(({ name }) => plain(name) === plain(field));
+      columns.find(({ name }) => normalizeName(name) === normalizeName(field));
     if (column !== undefined) return column;
     throw new DqliteError('USAGE', `line ${line}: ${table} has no column "${field}"`, {
       hint: separatorHint(fields, options) ?? `its columns are ${columns.map(({ name }) => name).join(', ')}`,
     });
   });
-  const twice = named.find((column, i) => named.indexOf(column) < i);
-  if (twice !== undefined) throw new DqliteError('USAGE', `line ${line} lists the column "${twice.name}" twice`);
+  const duplicate = named.find((column, i) => named.indexOf(column) < i);
+  if (duplicate !== undefined)
+    throw new DqliteError('USAGE', `line ${line} lists the column "${duplicate.name}" twice`);
   return named;
 }
 
 /** Normalizes a column name for lenient matching. `Ä` and `ä` then match, although SQLite treats them as different names. */
-const plain = (name: string): string => name.trim().toLowerCase();
+const normalizeName = (name: string): string => name.trim().toLowerCase();
 
 /** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */
 function uniqueNames(names: readonly string[], say: (text: string) => void): readonly string[] {
   const isUnique = (all: readonly string[]): boolean => new Set(all.map(fold)).size === all.length;
   if (isUnique(names)) return names;
-  const isTwice = names.map(name => names.filter(other => fold(other) === fold(name)).length > 1);
+  const isDuplicate = names.map(name => names.filter(other => fold(other) === fold(name)).length > 1);
   let renamed = names;
   for (let digits = 1; !isUnique(renamed); digits++) {
-    renamed = names.map((name, i) => (isTwice[i] === true ? `${name}_${String(i + 1).padStart(digits, '0')}` : name));
+    renamed = names.map((name, i) =>
+      isDuplicate[i] === true ? `${name}_${String(i + 1).padStart(digits, '0')}` : name,
+    );
   }
-  const changes = names.flatMap((name, i) => (isTwice[i] === true ? [`"${name}" to "${renamed[i]}"`] : []));
+  const changes = names.flatMap((name, i) => (isDuplicate[i] === true ? [`"${name}" to "${renamed[i]}"`] : []));
   say(`(duplicate column names were renamed: ${changes.join(', ')})\n`);
   return renamed;
 }

@@ -31,7 +31,7 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     ...options,
     separator: options.separator ?? separatorOfMode(shell.format),
     checkInterrupt: shell.checkInterrupt,
-    say: (text: string) => shell.say(text),
+    notify: (text: string) => shell.notify(text),
   };
   let rows = 0;
   const insert = async (): Promise<void> => {
@@ -44,17 +44,17 @@ export async function importFile(shell: Shell, args: readonly string[]): Promise
     stats => stats.isFile(),
     () => false,
   );
-  await shell.scriptKeys.insert(insert, isFile && options.batch === 0);
-  if (shell.options.isInteractive) shell.say(`(${counted(rows, 'row')} imported)\n`);
+  await shell.scriptForeignKeys.insert(insert, isFile && options.batch === 0);
+  if (shell.options.isInteractive) shell.notify(`(${counted(rows, 'row')} imported)\n`);
 }
 
 /** Like sqlite3, imports also use the separator from `.separator` or `.mode tabs`. Throws DqliteError USAGE. */
 function separatorOfMode({ mode, separator }: FormatSettings): string | undefined {
-  if (separator !== undefined) return separatorOf(separator);
+  if (separator !== undefined) return parseSeparator(separator);
   return mode === 'tabs' ? '\t' : undefined;
 }
 
-interface Arguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'say'> {
+interface Arguments extends Omit<CsvImportOptions, 'checkInterrupt' | 'notify'> {
   readonly file: string;
   readonly table: string;
   readonly encoding: string | undefined;
@@ -81,7 +81,7 @@ function readOptions(args: readonly string[]): Arguments {
     if (option === undefined) names.push(word);
     else if (option === 'csv') separator = ',';
     else if (option === 'tsv') separator = '\t';
-    else if (option === 'separator') separator = separatorOf(rest.shift() ?? '');
+    else if (option === 'separator') separator = parseSeparator(rest.shift() ?? '');
     else if (option === 'encoding') encoding = value(word, 'the name of an encoding, such as windows-1252', /./);
     else if (option === 'decimal') decimal = value(word, 'a comma or a period', /^[.,]$/) as DecimalSign;
     else if (option === 'header') header = true;
@@ -101,7 +101,7 @@ function readOptions(args: readonly string[]): Arguments {
 }
 
 /** Parses a field separator. Throws DqliteError USAGE. */
-function separatorOf(text: string): string {
+function parseSeparator(text: string): string {
   const separator = text === String.raw`\t` ? '\t' : text;
   if (separator.length === 1 && !/["\r\n]/.test(separator)) return separator;
   throw new DqliteError('USAGE', 'the separator must be a single character other than a quote or a newline');

@@ -4,10 +4,10 @@ import { DqliteError } from '../../base/lib/errors.ts';
 
 export type DecimalSign = ',' | '.';
 
-const BLANKS = String.raw`\u00a0\u202f '’`;
+const GROUP_SEPARATORS = String.raw`\u00a0\u202f '’`;
 
 function pattern(group: string, decimal: string): RegExp {
-  return new RegExp(String.raw`^[-+]?(?:\d+|\d{1,3}(?:[${group}${BLANKS}]\d{3})+)(?:${decimal}\d+)?$`);
+  return new RegExp(String.raw`^[-+]?(?:\d+|\d{1,3}(?:[${group}${GROUP_SEPARATORS}]\d{3})+)(?:${decimal}\d+)?$`);
 }
 
 const NUMBER_PATTERNS: Readonly<Record<DecimalSign, RegExp>> = {

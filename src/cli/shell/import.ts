@@ -6,7 +6,7 @@ import { counted } from '../../base/lib/counted.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import type { SqlSession } from './session.ts';
 import { csvRecords, type CsvOptions, type CsvRecord } from './csv.ts';
-import { texts } from './dump.ts';
+import { queryStrings } from './dump.ts';
 import {
   existingColumns,
   newColumns,
@@ -38,12 +38,12 @@ export async function importRecords(
   options: CsvImportOptions,
 ): Promise<number> {
   const importer = new Importer(session, table, options);
-  const isOwn = await session.begin();
+  const ownsTransaction = await session.begin();
   try {
     for await (const record of csvRecords(text, options)) {
       options.checkInterrupt();
       await importer.add(record);
-      if (isOwn && options.batch > 0 && importer.count % options.batch === 0) {
+      if (ownsTransaction && options.batch > 0 && importer.count % options.batch === 0) {
         await importer.flush();
         await session.commit();
         importer.committed = importer.count;
@@ -51,13 +51,13 @@ export async function importRecords(
       }
     }
     await importer.end();
-    if (isOwn) await session.commit();
+    if (ownsTransaction) await session.commit();
     return importer.count;
   } catch (error) {
-    if (session.isLostBy(error)) throw error;
-    if (isOwn) await session.rollback();
+    if (session.isFatalError(error)) throw error;
+    if (ownsTransaction) await session.rollback();
     const kept = importer.committed > 0 ? `; the first ${importer.committed} rows were imported` : '';
-    const undone = isOwn && kept === '' && importer.hasBegun ? '; nothing was imported' : kept;
+    const undone = ownsTransaction && kept === '' && importer.hasBegun ? '; nothing was imported' : kept;
     throw error instanceof DqliteError
       ? new DqliteError(error.code, `${error.message}${undone}`, {
           cause: error,
@@ -76,11 +76,11 @@ class Importer {
   #skipped = 0;
   #lastSkipped: CsvRecord | undefined = undefined;
   /** The number of rows whose fields are all empty. Spreadsheets often export such rows below a table. */
-  #empty = 0;
+  #emptyRowCount = 0;
   #firstEmptyLine = 0;
   /** The number of pending empty lines. They become rows only if another row follows. */
   #blankLines = 0;
-  #waiting: { readonly line: number; readonly values: readonly string[] }[] = [];
+  #bufferedRows: { readonly line: number; readonly values: readonly string[] }[] = [];
   count = 0;
   committed = 0;
 
@@ -102,7 +102,7 @@ class Importer {
         this.#lastSkipped = record;
         return;
       }
-      if (await this.#begin(record)) return;
+      if (await this.#prepareTable(record)) return;
     }
     const columns = this.#columns!;
     // In a single-column table, an empty line is an empty value, unless only empty lines follow.
@@ -119,29 +119,29 @@ class Importer {
 
   async #addRow(columns: ImportColumns, record: CsvRecord): Promise<void> {
     const values = columns.valuesOf(record);
-    if (values.length > 1 && values.every(value => value === '') && this.#empty++ === 0) {
+    if (values.length > 1 && values.every(value => value === '') && this.#emptyRowCount++ === 0) {
       this.#firstEmptyLine = record.line;
     }
-    this.#waiting.push({ line: record.line, values });
+    this.#bufferedRows.push({ line: record.line, values });
     this.count++;
-    if ((this.#waiting.length + 1) * columns.names.length > MAX_PARAMETERS) await this.flush();
+    if ((this.#bufferedRows.length + 1) * columns.names.length > MAX_PARAMETERS) await this.flush();
   }
 
   async end(): Promise<void> {
-    if (this.#columns === undefined && (await this.#existing()).length === 0) {
+    if (this.#columns === undefined && (await this.#readTableColumns()).length === 0) {
       throw new DqliteError('USAGE', `cannot create table ${this.#table}: the file has no header record`);
     }
     await this.flush();
     this.#columns?.end();
-    if (this.#empty > 0) {
-      const rows = counted(this.#empty, 'row has', 'rows have');
-      this.#options.say(`(${rows} only empty fields, starting on line ${this.#firstEmptyLine})\n`);
+    if (this.#emptyRowCount > 0) {
+      const rows = counted(this.#emptyRowCount, 'row has', 'rows have');
+      this.#options.notify(`(${rows} only empty fields, starting on line ${this.#firstEmptyLine})\n`);
     }
   }
 
   /** Finds or creates the table. Returns whether the record is a header rather than a row. */
-  async #begin(record: CsvRecord): Promise<boolean> {
-    const existing = await this.#existing();
+  async #prepareTable(record: CsvRecord): Promise<boolean> {
+    const existing = await this.#readTableColumns();
     const isNew = existing.length === 0;
     const columns = isNew
       ? newColumns(this.#table, record, this.#skipped, this.#options)
@@ -156,9 +156,9 @@ class Importer {
 
   /** Inserts the buffered rows in one statement. If that fails, inserts them one by one to find the bad row. */
   async flush(): Promise<void> {
-    const rows = this.#waiting;
+    const rows = this.#bufferedRows;
     if (rows.length === 0) return;
-    this.#waiting = [];
+    this.#bufferedRows = [];
     try {
       await this.#insert(rows.map(row => row.values));
     } catch (error) {
@@ -167,7 +167,7 @@ class Importer {
         try {
           await this.#insert([values]);
         } catch (cause) {
-          if (!(cause instanceof DqliteError) || this.#session.isLostBy(cause)) throw cause;
+          if (!(cause instanceof DqliteError) || this.#session.isFatalError(cause)) throw cause;
           const { code, message, sqliteCode, hint } = cause;
           throw new DqliteError(code, `line ${line}: ${message}`, { cause, sqliteCode, hint });
         }
@@ -175,8 +175,8 @@ class Importer {
     }
   }
 
-  async #existing(): Promise<CsvColumn[]> {
-    const rows = await texts(
+  async #readTableColumns(): Promise<CsvColumn[]> {
+    const rows = await queryStrings(
       sql => this.#session.query(sql),
       `SELECT name, type FROM pragma_table_info(${quoteText(this.#table)})`,
     );

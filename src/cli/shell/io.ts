@@ -55,40 +55,40 @@ export class ShellOutput {
     if (this.#isClosed || this.#stream.destroyed) throw new OutputClosed();
     if (this.#stream.write(this.isTerminal ? withoutControls(text) : text)) return;
     await new Promise<void>(resolve => {
-      const go = (): void => {
-        this.#stream.off('drain', go).off('close', go).off('error', go);
+      const resume = (): void => {
+        this.#stream.off('drain', resume).off('close', resume).off('error', resume);
         resolve();
       };
-      this.#stream.on('drain', go).on('close', go).on('error', go);
+      this.#stream.on('drain', resume).on('close', resume).on('error', resume);
     });
     if (this.#isClosed) throw new OutputClosed();
   }
 }
 
 /** Decodes text in an encoding that the user can specify. Rejects with DqliteError USAGE for invalid bytes. */
-export async function* textOf(
+export async function* decodeText(
   bytes: AsyncIterable<Uint8Array>,
   name: string,
   encoding?: string,
 ): AsyncGenerator<string> {
   const hint = 'save it as UTF-8, or specify its encoding (older Windows programs need --encoding windows-1252)';
   const stream = new TextStream({ name, encoding, hint });
-  for await (const piece of bytes) yield stream.push(piece);
+  for await (const chunk of bytes) yield stream.push(chunk);
   yield stream.end();
 }
 
 /** Yields lines in batches as they arrive. Each includes its newline, except possibly the last. */
-export async function* linesOf(pieces: AsyncIterable<string>): AsyncGenerator<readonly string[]> {
+export async function* splitIntoLines(chunks: AsyncIterable<string>): AsyncGenerator<readonly string[]> {
   let rest: string[] = [];
-  for await (const piece of pieces) {
+  for await (const chunk of chunks) {
     const lines: string[] = [];
     let position = 0;
-    for (let end = piece.indexOf('\n'); end !== -1; end = piece.indexOf('\n', position)) {
-      lines.push([...rest, piece.slice(position, end + 1)].join(''));
+    for (let end = chunk.indexOf('\n'); end !== -1; end = chunk.indexOf('\n', position)) {
+      lines.push([...rest, chunk.slice(position, end + 1)].join(''));
       rest = [];
       position = end + 1;
     }
-    if (position < piece.length) rest.push(piece.slice(position));
+    if (position < chunk.length) rest.push(chunk.slice(position));
     if (lines.length > 0) yield lines;
   }
   if (rest.length > 0) yield [rest.join('')];
@@ -97,7 +97,7 @@ export async function* linesOf(pieces: AsyncIterable<string>): AsyncGenerator<re
 /** Reads a text file. Rejects with DqliteError IO, or USAGE for invalid bytes. */
 export async function* fileText(path: string, encoding?: string): AsyncGenerator<string> {
   try {
-    yield* textOf(createReadStream(path), path, encoding);
+    yield* decodeText(createReadStream(path), path, encoding);
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `cannot read ${path}: ${systemText(error)}`, { cause: error });

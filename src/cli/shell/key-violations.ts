@@ -3,21 +3,21 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT_FOREIGNKEY, SQLITE_CONSTRAINT_TRIGGER } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { texts } from './dump.ts';
+import { queryStrings } from './dump.ts';
 import type { ShellQuery } from './session.ts';
 
 /** Violation counts, keyed by description. */
 export type Violations = ReadonlyMap<string, number>;
 
 const MAX_LISTED = 5;
-const KEYS = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
+const FOREIGN_KEYS_SQL = `sqlite_master AS t, pragma_foreign_key_list(t.name) AS k WHERE t.type = 'table'`;
 
-export async function violationsIn(query: ShellQuery): Promise<Violations> {
+export async function findViolations(query: ShellQuery): Promise<Violations> {
   const found = new Map<string, number>();
-  for (const [child = ''] of await texts(query, `SELECT DISTINCT t.name FROM ${KEYS}`)) {
+  for (const [child = ''] of await queryStrings(query, `SELECT DISTINCT t.name FROM ${FOREIGN_KEYS_SQL}`)) {
     try {
       const check = `pragma_foreign_key_check(${quoteText(child)})`;
-      const rows = await texts(query, `SELECT parent, CAST(count(*) AS TEXT) FROM ${check} GROUP BY parent`);
+      const rows = await queryStrings(query, `SELECT parent, CAST(count(*) AS TEXT) FROM ${check} GROUP BY parent`);
       for (const [parent, count] of rows) found.set(`${child} refers to missing rows of ${parent}`, Number(count));
     } catch (error) {
       // The parent table has no such column, or no unique index for it.
@@ -30,8 +30,10 @@ export async function violationsIn(query: ShellQuery): Promise<Violations> {
 
 /** Describes the violations that have been added since `before`; undefined if there are none. */
 export async function newViolations(query: ShellQuery, before: Violations): Promise<string | undefined> {
-  const found = [...(await violationsIn(query))].filter(([what, count]) => count > (before.get(what) ?? 0));
-  const listed = found.slice(0, MAX_LISTED).map(([what, count]) => `${what} (${count})`);
+  const found = [...(await findViolations(query))].filter(
+    ([description, count]) => count > (before.get(description) ?? 0),
+  );
+  const listed = found.slice(0, MAX_LISTED).map(([description, count]) => `${description} (${count})`);
   if (found.length > MAX_LISTED) listed.push(`${found.length - MAX_LISTED} more`);
   return found.length === 0 ? undefined : listed.join('; ');
 }
@@ -40,17 +42,17 @@ export async function newViolations(query: ShellQuery, before: Violations): Prom
 export async function childAtRisk(query: ShellQuery, parent: string): Promise<string | undefined> {
   const name = `${quoteText(parent)} COLLATE NOCASE`;
   const actions = `k."table" = ${name} AND t.name <> ${name} AND k.on_delete NOT IN ('NO ACTION', 'RESTRICT')`;
-  const keys = await texts(query, `SELECT t.name, k."from" FROM ${KEYS} AND ${actions}`);
+  const keys = await queryStrings(query, `SELECT t.name, k."from" FROM ${FOREIGN_KEYS_SQL} AND ${actions}`);
   for (const [child = '', column = ''] of keys) {
     const sql = `SELECT '' FROM main.${quoteName(child)} WHERE ${quoteName(column)} IS NOT NULL LIMIT 1`;
-    if ((await texts(query, sql)).length > 0) return child;
+    if ((await queryStrings(query, sql)).length > 0) return child;
   }
   return undefined;
 }
 
 /** Returns the value of a boolean PRAGMA. */
-export async function isSet(query: ShellQuery, pragma: 'foreign_keys' | 'legacy_alter_table'): Promise<boolean> {
-  return (await texts(query, `SELECT '' FROM pragma_${pragma} WHERE ${pragma}`)).length > 0;
+export async function isPragmaOn(query: ShellQuery, pragma: 'foreign_keys' | 'legacy_alter_table'): Promise<boolean> {
+  return (await queryStrings(query, `SELECT '' FROM pragma_${pragma} WHERE ${pragma}`)).length > 0;
 }
 
 /** Returns whether a statement may have failed only because foreign keys are on. */

@@ -5,7 +5,7 @@
  */
 
 import type { ShellValue } from './session.ts';
-import { displayWidth, onOneLine, padEnd, padStart, wrapped } from './width.ts';
+import { displayWidth, onOneLine, padEnd, padStart, wrapText } from './width.ts';
 import { valueJson, valueSql, valueText } from './values.ts';
 import { isPlainName } from '../../base/sql/keywords.ts';
 import { quoteName } from '../../base/sql/quote.ts';
@@ -48,7 +48,7 @@ export interface Formatter {
 }
 
 /** The number of rows used to determine column widths. */
-const WIDTH_ROWS = 100;
+const WIDTH_SAMPLE_ROWS = 100;
 /** The minimum column width. If the table does not fit at this width, each value is printed on its own line. */
 const MIN_WIDTH = 8;
 
@@ -73,11 +73,11 @@ export function formatter(columns: readonly string[], settings: FormatSettings):
     case 'tabs':
       return list(columns, { ...settings, separator: settings.separator ?? '\t' });
     case 'quote':
-      return direct('', row => `${row.map(valueSql).join(',')}\n`);
+      return unbufferedFormatter('', row => `${row.map(valueSql).join(',')}\n`);
     case 'insert': {
       const { table = 'table' } = settings;
       const name = isPlainName(table) ? table : quoteName(table);
-      return direct('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
+      return unbufferedFormatter('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
     }
   }
 }
@@ -144,7 +144,7 @@ function fitWidths(widths: readonly number[], room: number): readonly number[] |
   let left = room;
   for (const [position, width] of widths.toSorted((a, b) => a - b).entries()) {
     const share = Math.floor(left / (widths.length - position));
-    if (width > share) return share < MIN_WIDTH ? undefined : widths.map(own => Math.min(own, share));
+    if (width > share) return share < MIN_WIDTH ? undefined : widths.map(natural => Math.min(natural, share));
     left -= width;
   }
   return widths;
@@ -158,7 +158,7 @@ class Grid implements Formatter {
   readonly #style: Style;
   /** The screen width minus the borders. */
   readonly #availableWidth: number;
-  #waiting: (readonly ShellValue[])[] = [];
+  #bufferedRows: (readonly ShellValue[])[] = [];
   #widths: readonly number[] | undefined = undefined;
   /** The fallback formatter, used if the screen is too narrow for a table. */
   #fallback: Formatter | undefined = undefined;
@@ -175,19 +175,19 @@ class Grid implements Formatter {
   rows(rows: readonly (readonly ShellValue[])[]): string {
     if (this.#fallback !== undefined) return this.#fallback.rows(rows);
     if (this.#widths !== undefined) return this.#print(rows.map(row => this.#cells(row)));
-    this.#waiting.push(...rows);
-    return this.#waiting.length < WIDTH_ROWS ? '' : this.flush();
+    this.#bufferedRows.push(...rows);
+    return this.#bufferedRows.length < WIDTH_SAMPLE_ROWS ? '' : this.flush();
   }
 
   flush(): string {
-    const waiting = this.#waiting;
+    const waiting = this.#bufferedRows;
     if (waiting.length === 0) return '';
-    this.#waiting = [];
+    this.#bufferedRows = [];
     const header = this.#columns.map(name => ({ lines: this.#style.cell(name), isNumber: false }));
     const rows = waiting.map(row => this.#cells(row));
-    const deciding = rows.slice(0, WIDTH_ROWS);
+    const sampleRows = rows.slice(0, WIDTH_SAMPLE_ROWS);
     const widths = header.map((cell, column) =>
-      deciding.reduce((widest, row) => Math.max(widest, widthOf(row[column]!)), widthOf(cell)),
+      sampleRows.reduce((widest, row) => Math.max(widest, widthOf(row[column]!)), widthOf(cell)),
     );
     this.#widths = fitWidths(widths, this.#availableWidth);
     if (this.#widths === undefined) {
@@ -223,7 +223,7 @@ class Grid implements Formatter {
     const widths = this.#widths!;
     let text = '';
     for (const row of rows) {
-      const wrappedRow = this.#availableWidth === Infinity ? row : this.#wrapped(row);
+      const wrappedRow = this.#availableWidth === Infinity ? row : this.#wrapRow(row);
       const height = wrappedRow.reduce((most, cell) => Math.max(most, cell.lines.length), 1);
       for (let line = 0; line < height; line++) {
         const cells = wrappedRow.map(({ lines, isNumber }, column) =>
@@ -236,20 +236,20 @@ class Grid implements Formatter {
   }
 
   /** Wraps values that are wider than their columns, after letting them use any spare screen width. */
-  #wrapped(row: readonly Cell[]): Cell[] {
+  #wrapRow(row: readonly Cell[]): Cell[] {
     const widths = this.#widths!;
     let free = widths.reduce((left, width) => left - width, this.#availableWidth);
     return row.map((cell, column) => {
       const width = widths[column]!;
       const more = Math.min(Math.max(widthOf(cell) - width, 0), free);
       free -= more;
-      return { ...cell, lines: cell.lines.flatMap(text => wrapped(text, width + more)) };
+      return { ...cell, lines: cell.lines.flatMap(text => wrapText(text, width + more)) };
     });
   }
 }
 
 /** Returns an unbuffered formatter. */
-function direct(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
+function unbufferedFormatter(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
   let isFirst = true;
   return {
     rows(rows) {
@@ -272,7 +272,7 @@ function csv(
   { headers = true, nullText = '', separator = ',' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return direct(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
+  return unbufferedFormatter(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
     record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator)))),
   );
 }
@@ -282,14 +282,16 @@ function list(
   { headers = false, nullText = '', separator = '|' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return direct(headers ? record(columns) : '', row => record(row.map(value => valueText(value, nullText))));
+  return unbufferedFormatter(headers ? record(columns) : '', row =>
+    record(row.map(value => valueText(value, nullText))),
+  );
 }
 
 function line(columns: readonly string[], { nullText = 'NULL' }: FormatSettings): Formatter {
   const names = columns.map(onOneLine);
   const width = names.reduce((widest, name) => Math.max(widest, displayWidth(name)), 0);
   let isFirst = true;
-  return direct('', row => {
+  return unbufferedFormatter('', row => {
     const gap = isFirst ? '' : '\n';
     isFirst = false;
     const lines = row.map((value, column) => {

@@ -5,9 +5,9 @@
 
 import { Plan } from '../../client/internal.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { texts } from './dump.ts';
+import { queryStrings } from './dump.ts';
 import { EarlierFailure } from './error.ts';
-import { newViolations, violationsIn, type Violations } from './key-violations.ts';
+import { newViolations, findViolations, type Violations } from './key-violations.ts';
 import type { ShellQuery } from './session.ts';
 import { SavepointStack } from '../../base/sql/savepoints.ts';
 
@@ -36,30 +36,30 @@ const HINT =
   'this statement, its transaction and all later statements were rolled back. Use --foreign-keys off to skip the check';
 
 export const lastRowid = async (query: ShellQuery): Promise<string> =>
-  (await texts(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
+  (await queryStrings(query, 'SELECT CAST(last_insert_rowid() AS TEXT)'))[0]![0]!;
 
 /** Returns SQL that sets `last_insert_rowid()`, which only an INSERT can do. */
-export const settingRowid = (rowid: string): string =>
+export const setLastRowidSql = (rowid: string): string =>
   `CREATE TEMP TABLE dqlite_rowid (id INTEGER PRIMARY KEY); INSERT INTO dqlite_rowid VALUES (${rowid}); DROP TABLE dqlite_rowid`;
 
 export class PostponedCheck {
   readonly #shell: SqlRunner;
   readonly #blocked: BlockedStatement;
-  readonly #before: Violations;
+  readonly #initialViolations: Violations;
   /** The transaction state as the script sees it. */
   readonly #script = new SavepointStack();
   #checks = 0;
 
-  private constructor(shell: SqlRunner, obstacle: BlockedStatement, before: Violations) {
+  private constructor(shell: SqlRunner, blocked: BlockedStatement, before: Violations) {
     this.#shell = shell;
-    this.#blocked = obstacle;
-    this.#before = before;
+    this.#blocked = blocked;
+    this.#initialViolations = before;
   }
 
   /** Starts a postponed check. First rolls back any open transaction, which the caller must replay, to turn foreign keys off. */
-  static async begin(shell: SqlRunner, obstacle: BlockedStatement): Promise<PostponedCheck> {
+  static async begin(shell: SqlRunner, blocked: BlockedStatement): Promise<PostponedCheck> {
     await shell.rollback();
-    const before = await violationsIn(shell.query);
+    const before = await findViolations(shell.query);
     try {
       await shell.setForeignKeys(false);
       await shell.run('BEGIN IMMEDIATE');
@@ -67,7 +67,7 @@ export class PostponedCheck {
       await shell.setForeignKeys(true);
       throw error;
     }
-    return new PostponedCheck(shell, obstacle, before);
+    return new PostponedCheck(shell, blocked, before);
   }
 
   get inScriptTransaction(): boolean {
@@ -93,7 +93,7 @@ export class PostponedCheck {
   /** Commits if the violations are resolved. Returns true if it committed. */
   async tryToEnd(): Promise<boolean> {
     if (this.#script.isOpen || this.#checks++ >= MAX_CHECKS) return false;
-    if ((await newViolations(this.#shell.query, this.#before)) !== undefined) return false;
+    if ((await newViolations(this.#shell.query, this.#initialViolations)) !== undefined) return false;
     await this.#shell.run('COMMIT');
     await this.#shell.setForeignKeys(true);
     return true;
@@ -106,7 +106,8 @@ export class PostponedCheck {
     try {
       // The shell's transaction may already have ended, for example because the leader was lost.
       const mayCommit = shell.inTransaction && !this.#script.isOpen;
-      if (mayCommit && (await newViolations(shell.query, this.#before)) === undefined) return await shell.run('COMMIT');
+      if (mayCommit && (await newViolations(shell.query, this.#initialViolations)) === undefined)
+        return await shell.run('COMMIT');
       const { code, message, sqliteCode } = error;
       throw new EarlierFailure(new DqliteError(code, message, { hint: HINT, sqliteCode }), where);
     } finally {

@@ -3,19 +3,19 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
 import { calledCounter, firstWords } from '../../base/sql/words.ts';
-import { linesOf } from './io.ts';
+import { splitIntoLines } from './io.ts';
 import { StatementSplitter, type SplitStatement } from './splitter.ts';
 import type { Shell } from './shell.ts';
 
 /** Commands that users know from other shells. None of them is valid SQL. */
-const WORDS: ReadonlyMap<string, string> = new Map([
+const BARE_COMMANDS: ReadonlyMap<string, string> = new Map([
   ['exit', '.quit'],
   ['quit', '.quit'],
   ['help', '.help'],
 ]);
 
 /** DML statements from a file are batched up to this many characters. Longer ones are sent alone. */
-const MAX_TOGETHER = 64 * 1024;
+const MAX_BATCH_LENGTH = 64 * 1024;
 
 /**
  * Statements that can be batched. OR ROLLBACK is excluded because it would end the batch's transaction. UPDATE and
@@ -46,8 +46,8 @@ export class ShellScript {
   #splitter = new StatementSplitter();
   #lineNumber = 0;
   /** Statements waiting to be sent as a batch. */
-  #waiting: SplitStatement[] = [];
-  #waitingLength = 0;
+  #batch: SplitStatement[] = [];
+  #batchLength = 0;
 
   constructor(shell: Shell, name: string | undefined) {
     this.#shell = shell;
@@ -71,7 +71,7 @@ export class ShellScript {
   }
 
   /** Runs the statements that end in this line. Returns false if a failure must stop the script. */
-  async line(line: string): Promise<boolean> {
+  async runLine(line: string): Promise<boolean> {
     this.#lineNumber++;
     if (this.#splitter.isIdle) {
       // Skip lines that start with #, as sqlite3 does, so that a script can have a shebang line.
@@ -79,10 +79,10 @@ export class ShellScript {
         this.reset();
         return true;
       }
-      const command = this.#commandIn(line);
+      const command = this.#parseCommand(line);
       if (command !== undefined) {
         this.reset();
-        const where = this.#where(this.#lineNumber);
+        const where = this.#location(this.#lineNumber);
         return (
           (await this.#flush()) && this.#attempt(() => this.#shell.options.command(this.#shell, command), { where })
         );
@@ -90,8 +90,8 @@ export class ShellScript {
     }
     this.#splitter.push(line);
     for (let next = this.#splitter.next(); next !== undefined; next = this.#splitter.next()) {
-      if (!(await this.#take(next))) return this.#skipLine();
-      if (this.#shell.isOver) break;
+      if (!(await this.#runOrBatch(next))) return this.#skipLine();
+      if (this.#shell.hasQuit) break;
     }
     return true;
   }
@@ -104,28 +104,28 @@ export class ShellScript {
   }
 
   /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
-  async file(pieces: AsyncIterable<string>): Promise<boolean> {
-    const { scriptKeys } = this.#shell;
+  async runFile(chunks: AsyncIterable<string>): Promise<boolean> {
+    const { scriptForeignKeys: scriptKeys } = this.#shell;
     scriptKeys.enter();
-    let isGood = false;
+    let succeeded = false;
     try {
-      isGood = await this.#lines(pieces);
+      succeeded = await this.#runLines(chunks);
     } finally {
       const where = this.#name === undefined ? '' : ` in ${this.#name}`;
-      if (!(await this.#attempt(() => scriptKeys.leave(isGood), { where }))) isGood = false;
+      if (!(await this.#attempt(() => scriptKeys.leave(succeeded), { where }))) succeeded = false;
     }
-    return isGood;
+    return succeeded;
   }
 
-  async #lines(pieces: AsyncIterable<string>): Promise<boolean> {
+  async #runLines(chunks: AsyncIterable<string>): Promise<boolean> {
     // If the first line ends with CR LF, the file was saved on Windows, and newlines in its strings were originally LF.
     // In other files, a CR LF inside a string is data.
     let hasCrLf = this.#name === undefined ? false : undefined;
-    for await (const lines of linesOf(pieces)) {
+    for await (const lines of splitIntoLines(chunks)) {
       for (const line of lines) {
         hasCrLf ??= line.endsWith('\r\n');
-        if (!(await this.line(hasCrLf && line.endsWith('\r\n') ? `${line.slice(0, -2)}\n` : line))) return false;
-        if (this.#shell.isOver) return true;
+        if (!(await this.runLine(hasCrLf && line.endsWith('\r\n') ? `${line.slice(0, -2)}\n` : line))) return false;
+        if (this.#shell.hasQuit) return true;
       }
       // Flush now, because the process that writes the input may be waiting for these statements to run.
       if (!(await this.#flush())) return false;
@@ -133,10 +133,10 @@ export class ShellScript {
     return this.end();
   }
 
-  #commandIn(line: string): string | undefined {
+  #parseCommand(line: string): string | undefined {
     if (this.#shell.options.isInteractive) {
       const [, word = ''] = /^\s*(\w+)\s*;?\s*$/.exec(line) ?? [];
-      const command = WORDS.get(word.toLowerCase());
+      const command = BARE_COMMANDS.get(word.toLowerCase());
       if (command !== undefined) return command;
     }
     return /^\s*\./.test(line) ? line.trim() : undefined;
@@ -149,45 +149,46 @@ export class ShellScript {
   }
 
   /** Runs a statement, or adds it to the batch. */
-  async #take(statement: SplitStatement): Promise<boolean> {
-    if (!this.#mayWait(statement.sql)) return (await this.#flush()) && this.#run(statement);
-    this.#waiting.push(statement);
-    this.#waitingLength += statement.sql.length;
-    return this.#waitingLength < MAX_TOGETHER || this.#flush();
+  async #runOrBatch(statement: SplitStatement): Promise<boolean> {
+    if (!this.#mayBatch(statement.sql)) return (await this.#flush()) && this.#run(statement);
+    this.#batch.push(statement);
+    this.#batchLength += statement.sql.length;
+    return this.#batchLength < MAX_BATCH_LENGTH || this.#flush();
   }
 
-  #mayWait(sql: string): boolean {
-    const { isTimed, scriptKeys, options } = this.#shell;
+  #mayBatch(sql: string): boolean {
+    const { isTimed, scriptForeignKeys: scriptKeys, options } = this.#shell;
     const isReported = this.#name === undefined && options.reportsChanges;
-    if (isReported || isTimed || sql.length > MAX_TOGETHER) return false;
+    if (isReported || isTimed || sql.length > MAX_BATCH_LENGTH) return false;
     if (!isBatchable(sql, scriptKeys.inTransaction)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
   /** Runs the batched statements. */
   async #flush(): Promise<boolean> {
-    const statements = this.#waiting;
+    const statements = this.#batch;
     if (statements.length === 0) return true;
-    this.#waiting = [];
-    this.#waitingLength = 0;
-    let areDone = false;
+    this.#batch = [];
+    this.#batchLength = 0;
+    let batchSucceeded = false;
     if (statements.length > 1) {
       const texts = statements.map(({ sql }) => sql);
-      const where = this.#where(statements[0]!.line, statements.at(-1)!.line);
-      const work = async (): Promise<void> => void (areDone = await this.#shell.scriptKeys.runTogether(texts));
+      const where = this.#location(statements[0]!.line, statements.at(-1)!.line);
+      const work = async (): Promise<void> =>
+        void (batchSucceeded = await this.#shell.scriptForeignKeys.runBatch(texts));
       if (!(await this.#attempt(work, { where }))) return false;
     }
     // If the batch failed, nothing took effect. Run its statements one by one, so the error reports the right line.
-    for (const statement of areDone ? [] : statements) {
+    for (const statement of batchSucceeded ? [] : statements) {
       if (!(await this.#run(statement))) return false;
     }
     return true;
   }
 
   #run({ sql, line }: SplitStatement): Promise<boolean> {
-    const where = this.#where(line);
+    const where = this.#location(line);
     const work = async (): Promise<void> => {
-      if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptKeys.run(sql, where);
+      if (this.#name === undefined || !isFileSetting(sql)) await this.#shell.scriptForeignKeys.run(sql, where);
     };
     return this.#attempt(work, { sql, where });
   }
@@ -196,15 +197,15 @@ export class ShellScript {
     work: () => Promise<void>,
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
-    const { isOutputForOne } = this.#shell;
-    const isGood = await this.#shell.attempt(work, context);
-    if (isOutputForOne) await this.#shell.writeTo(undefined);
-    if (isGood) return true;
+    const { isOutputOnce: isOutputForOne } = this.#shell;
+    const succeeded = await this.#shell.attempt(work, context);
+    if (isOutputForOne) await this.#shell.redirectOutput(undefined);
+    if (succeeded) return true;
     this.#shell.hasFailed = true;
     return !this.#shell.stopsAtErrors && !this.#shell.signal.aborted;
   }
 
-  #where(line: number, last = line): string {
+  #location(line: number, last = line): string {
     if (this.#name === undefined) return '';
     return ` in ${this.#name}, ${last === line ? `line ${line}` : `lines ${line} to ${last}`}`;
   }

@@ -84,12 +84,12 @@ export class SqlSession {
   }
 
   /** Whether the open transaction, if any, has done anything other than read. */
-  get hasUnsaved(): boolean {
+  get hasUncommittedChanges(): boolean {
     return this.inTransaction && (this.#hasChanged || !this.#hasRead);
   }
 
   /** Returns whether an error makes the session unusable, because the connection broke or the server is not the leader. */
-  isLostBy(error: unknown): boolean {
+  isFatalError(error: unknown): boolean {
     if (this.#session.isBroken) return true;
     return error instanceof DqliteError && (error.code === 'NOT_LEADER' || error.code === 'LEADERSHIP_LOST');
   }
@@ -100,9 +100,9 @@ export class SqlSession {
     const { first } = plan;
     if (plan.givesRows && !first.returning) {
       this.#hasRead ||= plan.isRead;
-      return { rows: await this.#open(plan) };
+      return { rows: await this.#openRows(plan) };
     }
-    const { columns, rows, rowsAffected } = await this.#collectFrom(plan);
+    const { columns, rows, rowsAffected } = await this.#executeTracked(plan);
     if (first.returning) {
       return { rows: { columns: columns.map(({ name }) => name), batches: asyncItems(rows as ShellValue[][]) } };
     }
@@ -113,12 +113,12 @@ export class SqlSession {
    * Runs several DML statements in one request. Returns false, with nothing changed, if one fails. The caller can then
    * run them one by one.
    */
-  async runTogether(statements: readonly string[]): Promise<boolean> {
+  async runBatch(statements: readonly string[]): Promise<boolean> {
     const [begin, end] = this.inTransaction
       ? ['SAVEPOINT dqlite_shell', 'RELEASE dqlite_shell']
       : [BEGIN_WRITE, 'COMMIT'];
     try {
-      await this.#collect(new Plan([`${begin};`, ...statements, end].join('\n'), { isAtomic: true }));
+      await this.#execute(new Plan([`${begin};`, ...statements, end].join('\n'), { isAtomic: true }));
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError) || isInterrupted(error) || error.committed === 'unknown') throw error;
@@ -142,8 +142,8 @@ export class SqlSession {
   }
 
   /** Runs a statement, and keeps track of the transaction. */
-  async #collectFrom(plan: Plan): ReturnType<LeaderSession['execute']> {
-    const collected = await this.#collect(plan);
+  async #executeTracked(plan: Plan): ReturnType<LeaderSession['execute']> {
+    const collected = await this.#execute(plan);
     if (isTransactionControl(plan.first)) this.#setTransaction((await this.#session.transactionStatus()) !== 'idle');
     else this.#hasChanged = true;
     return collected;
@@ -154,7 +154,7 @@ export class SqlSession {
    * statements would then be committed one by one. Returns whether the transaction has ended. Returns false if the
    * server aborted the transaction, because it then rejects all statements until ROLLBACK.
    */
-  async noticeEnd(): Promise<boolean> {
+  async detectRollback(): Promise<boolean> {
     if (!this.inTransaction || (await this.#session.transactionStatus()) !== 'idle') return false;
     this.#setTransaction(false);
     return true;
@@ -162,20 +162,20 @@ export class SqlSession {
 
   /** Runs a statement that returns no rows. */
   async exec(sql: string, parameters: readonly string[] = []): Promise<void> {
-    await this.#collect(new Plan(sql), parameters);
+    await this.#execute(new Plan(sql), parameters);
   }
 
   /** Runs a query. The caller must read all rows, or call `return`. */
   query(sql: string): Promise<ShellRows> {
-    return this.#open(new Plan(sql));
+    return this.#openRows(new Plan(sql));
   }
 
-  async #open(plan: Plan): Promise<ShellRows> {
+  async #openRows(plan: Plan): Promise<ShellRows> {
     const bound = { plan, parameters: [] };
     return (await openBatches(this.#session, bound, STORED, this.#cancellation())) as ShellRows;
   }
 
-  async #collect(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
+  async #execute(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
     const cancellation = this.#cancellation();
     try {
       return await this.#session.execute({ plan, parameters }, STORED, cancellation);
@@ -213,7 +213,7 @@ export class SqlSession {
   }
 
   /** Compiles SQL without running it, and returns the server's error, if any. */
-  complaintAbout(sql: string): Promise<string | undefined> {
+  compileError(sql: string): Promise<string | undefined> {
     return this.#session.compileError(sql);
   }
 

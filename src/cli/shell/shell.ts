@@ -15,12 +15,12 @@ import {
 } from '../../base/lib/sqlite-codes.ts';
 import { firstWords } from '../../base/sql/words.ts';
 import { counted } from '../../base/lib/counted.ts';
-import { EarlierFailure, hintFor, underlined, errorSpan } from './error.ts';
+import { EarlierFailure, hintFor, underlineSpan, errorSpan } from './error.ts';
 import { ShellOutput, OutputClosed } from './io.ts';
 import { formatter, type FormatSettings, type Mode } from './modes.ts';
 import { planLines } from './plan.ts';
 import { isInterrupted, SqlSession, type ShellResult, type ShellRows } from './session.ts';
-import { ScriptKeys } from './script-keys.ts';
+import { ScriptForeignKeys } from './script-keys.ts';
 import { withoutControls } from './width.ts';
 
 /** Thrown when a `.read` script stops at an error that has already been printed. */
@@ -34,14 +34,14 @@ export interface ShellOptions {
   readonly database: string;
   readonly output: ShellOutput;
   /** Prints errors and notices. */
-  readonly say: (text: string) => void;
+  readonly notify: (text: string) => void;
   readonly mode: Mode;
   readonly headers: boolean | undefined;
   /** Whether to treat a double-quoted name as a string if it does not match a column. */
   readonly doubleQuotedStrings: boolean;
   /** If false, the database must exist. */
   readonly create?: boolean;
-  /** Whether foreign keys are enforced. By default they are, but scripts may postpone checks (`ScriptKeys`). */
+  /** Whether foreign keys are enforced. By default they are, but scripts may postpone checks (`ScriptForeignKeys`). */
   readonly foreignKeys: boolean | undefined;
   /** The encoding of scripts without a byte-order mark. Default: UTF-8. */
   readonly encoding: string | undefined;
@@ -54,10 +54,10 @@ export interface ShellOptions {
 }
 
 /** On a terminal, rows are buffered for at most this long to determine column widths. */
-const SHOW_AFTER_MS = 300;
+const FLUSH_INTERVAL_MS = 300;
 
 /** The shell prints a notice if a statement is still running this long after Ctrl-C. */
-const PATIENCE_MS = 1000;
+const INTERRUPT_NOTICE_MS = 1000;
 
 /** Hints for the user, by error code. */
 const HINTS: ReadonlyMap<number, string> = new Map([
@@ -79,10 +79,10 @@ export class Shell {
   /** Where results are printed: standard output, or the file set by `.output`. */
   output: ShellOutput;
   /** Whether `output` was set by `.once`. */
-  isOutputForOne = false;
+  isOutputOnce = false;
   isTimed = false;
   /** Whether `.quit` was run. */
-  isOver = false;
+  hasQuit = false;
   /** The exit code if there was no error. */
   exitCode = 0;
   /** Whether scripts stop at the first error. */
@@ -90,8 +90,8 @@ export class Shell {
   /** Whether a statement or command of a script has failed. */
   hasFailed = false;
   /** The nesting depth of `.read`. */
-  depth = 0;
-  readonly scriptKeys: ScriptKeys;
+  readDepth = 0;
+  readonly scriptForeignKeys: ScriptForeignKeys;
   /** Whether foreign keys are enforced. If undefined, the server's default applies. */
   #foreignKeys: boolean | undefined;
   #session: SqlSession | undefined = undefined;
@@ -99,7 +99,7 @@ export class Shell {
   #isRunning = false;
   #interrupts = 0;
   /** Aborts the running command. */
-  #stop = new AbortController();
+  #abortController = new AbortController();
   #interruptTimer: NodeJS.Timeout | undefined = undefined;
 
   constructor(options: ShellOptions) {
@@ -107,7 +107,7 @@ export class Shell {
     this.database = options.database;
     this.output = options.output;
     this.#foreignKeys = options.foreignKeys;
-    this.scriptKeys = new ScriptKeys(this);
+    this.scriptForeignKeys = new ScriptForeignKeys(this);
     this.#access = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
     this.#access.create = options.create ?? true;
     this.format = {
@@ -126,8 +126,8 @@ export class Shell {
   }
 
   /** Whether the open transaction, if any, has done anything other than read. */
-  get hasUnsaved(): boolean {
-    return this.#session?.hasUnsaved === true;
+  get hasUncommittedChanges(): boolean {
+    return this.#session?.hasUncommittedChanges === true;
   }
 
   /** The cluster administration API. It uses separate connections, so it does not disturb an open transaction. */
@@ -137,7 +137,7 @@ export class Shell {
 
   /** Aborts when the user presses Ctrl-C. */
   get signal(): AbortSignal {
-    return this.#stop.signal;
+    return this.#abortController.signal;
   }
 
   /** Returns the session with the leader. Opens a new one if there is none. Rejects with DqliteError NO_LEADER. */
@@ -145,7 +145,7 @@ export class Shell {
     if (this.#session?.isBroken === true && !this.inTransaction) this.close();
     if (this.#session === undefined) {
       this.#session = await this.openSession(() => this.signal);
-      if (this.#lastAddress !== undefined) this.say(`(reconnected to ${this.#session.address})\n`);
+      if (this.#lastAddress !== undefined) this.notify(`(reconnected to ${this.#session.address})\n`);
       this.#lastAddress = this.#session.address;
       if (this.#foreignKeys !== undefined) await this.#session.setForeignKeys(this.#foreignKeys);
     }
@@ -159,7 +159,7 @@ export class Shell {
 
   /** Switches to another database. If that fails, the current one stays selected. */
   async open(database: string): Promise<void> {
-    await this.scriptKeys.finish();
+    await this.scriptForeignKeys.finish();
     if (this.inTransaction) {
       throw new DqliteError('USAGE', 'a transaction is open', {
         hint: 'run COMMIT to save its changes or ROLLBACK to discard them',
@@ -170,7 +170,7 @@ export class Shell {
     this.#lastAddress = undefined;
     this.database = database;
     this.#foreignKeys = this.options.foreignKeys;
-    this.scriptKeys.opened();
+    this.scriptForeignKeys.onDatabaseOpened();
     try {
       await this.session();
     } catch (error) {
@@ -183,7 +183,7 @@ export class Shell {
   /** Warns an interactive user if the database does not exist yet, since its name may be misspelled. */
   async warnOfNewDatabase(): Promise<void> {
     const absent = this.options.isInteractive ? await this.#missingDatabaseHint() : undefined;
-    if (absent !== undefined) this.say(`(${absent})\n`);
+    if (absent !== undefined) this.notify(`(${absent})\n`);
   }
 
   async #missingDatabaseHint(): Promise<string | undefined> {
@@ -209,10 +209,10 @@ export class Shell {
     if (this.#interrupts > 1) {
       this.#session?.close();
     } else {
-      this.#stop.abort();
+      this.#abortController.abort();
       this.#interruptTimer = setTimeout(
-        () => this.say('(the statement is still running; press Ctrl-C again to close the connection)\n'),
-        PATIENCE_MS,
+        () => this.notify('(the statement is still running; press Ctrl-C again to close the connection)\n'),
+        INTERRUPT_NOTICE_MS,
       );
     }
     return true;
@@ -233,19 +233,19 @@ export class Shell {
   }
 
   /** Redirects results to a file, or back to standard output. Rejects with DqliteError IO. */
-  async writeTo(file: string | undefined, forOne = false): Promise<void> {
+  async redirectOutput(file: string | undefined, once = false): Promise<void> {
     const { output } = this;
     this.output = this.options.output;
-    this.isOutputForOne = false;
+    this.isOutputOnce = false;
     if (output !== this.output) await output.end();
     if (file === undefined) return;
     this.output = await ShellOutput.toFile(file);
-    this.isOutputForOne = forOne;
+    this.isOutputOnce = once;
   }
 
   /** Prints an error or a notice. */
-  say(text: string): void {
-    this.options.say(withoutControls(text));
+  notify(text: string): void {
+    this.options.notify(withoutControls(text));
   }
 
   /** Runs a query for a command. */
@@ -260,7 +260,7 @@ export class Shell {
     const { isInteractive } = this.options;
     const format = formatter(columns, { ...this.format, screenWidth: output.columns });
     const show = (): void => void output.write(format.flush()).catch(() => {});
-    const timer = output.isTerminal ? setInterval(show, SHOW_AFTER_MS) : undefined;
+    const timer = output.isTerminal ? setInterval(show, FLUSH_INTERVAL_MS) : undefined;
     let count = 0;
     try {
       for await (const rows of batches) {
@@ -273,7 +273,7 @@ export class Shell {
       await output.write(format.flush());
     }
     if (columns.length > 0) await output.write(format.end());
-    if (isInteractive && count === 0 && columns.length > 0) this.say('(no rows)\n');
+    if (isInteractive && count === 0 && columns.length > 0) this.notify('(no rows)\n');
   }
 
   /**
@@ -284,11 +284,11 @@ export class Shell {
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
     // `.read` calls this method again, for each command in its file.
-    const isInner = this.#isRunning;
+    const isNested = this.#isRunning;
     this.#isRunning = true;
-    if (!isInner) {
+    if (!isNested) {
       this.#interrupts = 0;
-      this.#stop = new AbortController();
+      this.#abortController = new AbortController();
     }
     const startMs = performance.now();
     const { isTimed } = this;
@@ -301,19 +301,19 @@ export class Shell {
       else if (!(error instanceof AlreadyReported)) await this.#report(error, context);
       return false;
     } finally {
-      this.#isRunning = isInner;
+      this.#isRunning = isNested;
       clearTimeout(this.#interruptTimer);
-      if (isTimed && this.isTimed) this.say(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
+      if (isTimed && this.isTimed) this.notify(`Run Time: real ${((performance.now() - startMs) / 1000).toFixed(3)}\n`);
     }
   }
 
   async run(sql: string): Promise<void> {
     this.checkInterrupt();
     const { rows, changed } = await this.#run(sql);
-    await this.scriptKeys.restore();
+    await this.scriptForeignKeys.restoreSetting();
     if (rows !== undefined) await (this.#drawsPlan(sql) ? this.#showPlan(rows) : this.show(rows));
-    if (changed !== undefined && this.options.reportsChanges && this.depth === 0)
-      this.say(`(${counted(changed, 'row')} changed)\n`);
+    if (changed !== undefined && this.options.reportsChanges && this.readDepth === 0)
+      this.notify(`(${counted(changed, 'row')} changed)\n`);
   }
 
   /** Returns whether to draw the result as a query plan tree. Machine-readable output keeps the raw rows. */
@@ -341,9 +341,9 @@ export class Shell {
   }
 
   /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
-  async runTogether(statements: readonly string[]): Promise<boolean> {
+  async runBatch(statements: readonly string[]): Promise<boolean> {
     this.checkInterrupt();
-    return (await this.session()).runTogether(statements);
+    return (await this.session()).runBatch(statements);
   }
 
   async #run(sql: string): Promise<ShellResult> {
@@ -352,7 +352,8 @@ export class Shell {
       return await session.run(sql);
     } catch (error) {
       // The statement had no effect, because the connection to the server broke. Run it on the new leader.
-      const mayRunElsewhere = session.isLostBy(error) && error instanceof DqliteError && error.committed !== 'unknown';
+      const mayRunElsewhere =
+        session.isFatalError(error) && error instanceof DqliteError && error.committed !== 'unknown';
       if (!mayRunElsewhere || this.inTransaction || this.#interrupts > 0) throw error;
       this.close();
       return (await this.session()).run(sql);
@@ -361,16 +362,16 @@ export class Shell {
 
   async #report(error: unknown, { sql, where }: { readonly sql?: string; readonly where: string }): Promise<void> {
     if (!(error instanceof DqliteError)) {
-      this.say(`Error${where}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`);
+      this.notify(`Error${where}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}\n`);
       return;
     }
     if (this.#interrupts > 1) {
-      this.say('Interrupted: closed the connection because the server did not stop the statement\n');
+      this.notify('Interrupted: closed the connection because the server did not stop the statement\n');
     } else if (isInterrupted(error)) {
-      this.say('Interrupted\n');
+      this.notify('Interrupted\n');
     } else {
       const code = error.sqliteCode === undefined || error.sqliteCode <= 1 ? '' : ` (${error.sqliteCode})`;
-      this.say(`Error${where}: ${error.message}${code}\n`);
+      this.notify(`Error${where}: ${error.message}${code}\n`);
       if (sql !== undefined) await this.#underlineError(sql, error.message);
       // NOT_LEADER needs no hint, because the shell reconnects automatically.
       const hint =
@@ -380,21 +381,21 @@ export class Shell {
             hintFor(error.message) ??
             error.hint ??
             (NO_TABLE.test(error.message) ? await this.#missingDatabaseHint() : undefined));
-      if (hint !== undefined) this.say(`  hint: ${hint}\n`);
+      if (hint !== undefined) this.notify(`  hint: ${hint}\n`);
     }
-    if (this.#session?.isLostBy(error) === true) {
-      if (this.inTransaction && error.committed !== 'unknown') this.say('  The open transaction was rolled back.\n');
+    if (this.#session?.isFatalError(error) === true) {
+      if (this.inTransaction && error.committed !== 'unknown') this.notify('  The open transaction was rolled back.\n');
       this.close();
-    } else if (this.options.isInteractive && (await this.#session?.noticeEnd()) === true) {
-      this.say('  The open transaction was rolled back.\n');
+    } else if (this.options.isInteractive && (await this.#session?.detectRollback()) === true) {
+      this.notify('  The open transaction was rolled back.\n');
     }
   }
 
   async #underlineError(sql: string, message: string): Promise<void> {
     try {
       const session = this.#session;
-      const place = await errorSpan(sql, message, async text => session?.complaintAbout(text));
-      if (place !== undefined) this.say(`${underlined(sql, place)}\n`);
+      const span = await errorSpan(sql, message, async text => session?.compileError(text));
+      if (span !== undefined) this.notify(`${underlineSpan(sql, span)}\n`);
     } catch {
       // The underline is optional. If the connection is broken, the next statement reports it.
     }

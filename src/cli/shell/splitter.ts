@@ -15,7 +15,7 @@ export interface SplitStatement {
 
 export class StatementSplitter {
   /** The part of the statement that came from earlier chunks. */
-  #before: string[] = [];
+  #earlierChunks: string[] = [];
   #chunk = '';
   /** The scan position in the current chunk. */
   #position = 0;
@@ -25,7 +25,7 @@ export class StatementSplitter {
   #start = 0;
   #stage: Stage = 'none';
   /** The closing delimiter of the string, name or comment that the previous chunk left open. */
-  #open: string | undefined = undefined;
+  #openDelimiter: string | undefined = undefined;
   #line: number;
   #startLine = 0;
 
@@ -35,18 +35,18 @@ export class StatementSplitter {
 
   /** Whether the splitter is between statements, with only whitespace and complete comments since the last one. */
   get isIdle(): boolean {
-    return this.#stage === 'none' && this.#open === undefined;
+    return this.#stage === 'none' && this.#openDelimiter === undefined;
   }
 
   /** The text of the incomplete statement. */
   get pending(): string {
-    return this.#stage === 'none' ? '' : [...this.#before, this.#chunk.slice(this.#start)].join('');
+    return this.#stage === 'none' ? '' : [...this.#earlierChunks, this.#chunk.slice(this.#start)].join('');
   }
 
   /** Adds a chunk of complete lines, or the final line. Call it only after `next` has returned undefined. */
-  push(piece: string): void {
-    if (this.#stage !== 'none') this.#before.push(this.#chunk.slice(this.#start));
-    this.#chunk = piece;
+  push(chunk: string): void {
+    if (this.#stage !== 'none') this.#earlierChunks.push(this.#chunk.slice(this.#start));
+    this.#chunk = chunk;
     this.#position = 0;
     this.#findLineEnd(0);
     this.#start = 0;
@@ -55,19 +55,19 @@ export class StatementSplitter {
   /** Returns the next complete statement. */
   next(): SplitStatement | undefined {
     while (this.#position < this.#chunk.length) {
-      if (this.#open !== undefined) {
-        const end = endOfQuoted(this.#chunk, this.#position, this.#open);
-        if (end !== -1) this.#open = undefined;
+      if (this.#openDelimiter !== undefined) {
+        const end = endOfQuoted(this.#chunk, this.#position, this.#openDelimiter);
+        if (end !== -1) this.#openDelimiter = undefined;
         this.#moveTo(end === -1 ? this.#chunk.length : end);
         continue;
       }
       const token = tokenAt(this.#chunk, this.#position);
-      this.#open = token.open;
+      this.#openDelimiter = token.open;
       if (token.kind !== 'space' && token.kind !== 'comment') {
         const stage = stageAfter(this.#stage, this.#chunk, token);
         if (stage === 'end') {
           this.#moveTo(token.end);
-          return this.#take();
+          return this.#takeStatement();
         }
         if (this.#stage === 'none') {
           this.#start = token.start;
@@ -83,11 +83,11 @@ export class StatementSplitter {
   /** Returns the last statement, if it has no semicolon. */
   rest(): SplitStatement | undefined {
     if (this.#stage === 'none') {
-      this.#open = undefined;
+      this.#openDelimiter = undefined;
       return undefined;
     }
     this.#position = this.#chunk.length;
-    return this.#take();
+    return this.#takeStatement();
   }
 
   #moveTo(end: number): void {
@@ -103,12 +103,12 @@ export class StatementSplitter {
     this.#lineEnd = at === -1 ? Infinity : at;
   }
 
-  #take(): SplitStatement {
-    const sql = [...this.#before, this.#chunk.slice(this.#start, this.#position)].join('').trimEnd();
-    this.#before = [];
+  #takeStatement(): SplitStatement {
+    const sql = [...this.#earlierChunks, this.#chunk.slice(this.#start, this.#position)].join('').trimEnd();
+    this.#earlierChunks = [];
     this.#start = this.#position;
     this.#stage = 'none';
-    this.#open = undefined;
+    this.#openDelimiter = undefined;
     return { sql, line: this.#startLine };
   }
 }

@@ -1,27 +1,27 @@
 /** Measures, wraps and pads text for a terminal, and escapes control characters. */
 
-const PLAIN = /^[\x20-\x7e]*$/;
+const PRINTABLE_ASCII = /^[\x20-\x7e]*$/;
 const WIDE =
   /[\u1100-\u115f\u2e80-\u303e\u3041-\u4dbf\u4e00-\ua4cf\ua960-\ua97f\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{20000}-\u{3fffd}]|\p{Emoji_Presentation}|\ufe0f/u;
 /** Combining marks, and characters that only change how others are displayed. */
-const NOTHING = /^[\p{Mark}\p{Default_Ignorable_Code_Point}]+$/u;
+const ZERO_WIDTH = /^[\p{Mark}\p{Default_Ignorable_Code_Point}]+$/u;
 const CONTROL = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 const CONTROL_AND_LINES = /[\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]/g;
 
 const graphemes = new Intl.Segmenter('en', { granularity: 'grapheme' });
 
 export function displayWidth(text: string): number {
-  if (PLAIN.test(text)) return text.length;
+  if (PRINTABLE_ASCII.test(text)) return text.length;
   let width = 0;
   for (const { segment } of graphemes.segment(text)) {
     if (WIDE.test(segment)) width += 2;
-    else if (!NOTHING.test(segment)) width += 1;
+    else if (!ZERO_WIDTH.test(segment)) width += 1;
   }
   return width;
 }
 
 /** Wraps a line to `width`, breaking at spaces unless that would leave a line more than half empty. */
-export function wrapped(text: string, width: number): string[] {
+export function wrapText(text: string, width: number): string[] {
   if (displayWidth(text) <= width) return [text];
   const lines: string[] = [];
   let line = '';
@@ -51,7 +51,7 @@ export function padEnd(text: string, width: number): string {
 }
 
 /** Returns lines with aligned columns. */
-export function aligned(rows: readonly (readonly string[])[]): string[] {
+export function alignColumns(rows: readonly (readonly string[])[]): string[] {
   const widths: number[] = [];
   for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, cell.length);
   return rows.map(row =>
@@ -62,7 +62,7 @@ export function aligned(rows: readonly (readonly string[])[]): string[] {
   );
 }
 
-function visible(character: string): string {
+function escapeControl(character: string): string {
   const code = character.charCodeAt(0);
   if (code < 0x20) return `^${String.fromCharCode(code + 0x40)}`;
   if (code === 0x7f) return '^?';
@@ -71,10 +71,10 @@ function visible(character: string): string {
 
 /** Escapes characters that would move the cursor, change colors or reverse the text. Newlines and tabs are kept. */
 export function withoutControls(text: string): string {
-  return text.replaceAll(CONTROL, visible);
+  return text.replaceAll(CONTROL, escapeControl);
 }
 
 /** Like `withoutControls`, but also escapes newlines and tabs. */
 export function onOneLine(text: string): string {
-  return PLAIN.test(text) ? text : text.replaceAll(CONTROL_AND_LINES, visible);
+  return PRINTABLE_ASCII.test(text) ? text : text.replaceAll(CONTROL_AND_LINES, escapeControl);
 }

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { words } from './words.ts';
+import { splitWords } from './words.ts';
 
 test('splits shell commands into words, with quoting and C escapes inside double quotes', () => {
-  assert.deepEqual(words(String.raw`import --separator "\t" 'my file\t.tsv' "a \"b\" \\ \x41\101\q" it''s\t`), [
+  assert.deepEqual(splitWords(String.raw`import --separator "\t" 'my file\t.tsv' "a \"b\" \\ \x41\101\q" it''s\t`), [
     'import',
     '--separator',
     '\t',

@@ -4,13 +4,14 @@
 const ESCAPES: Readonly<Record<string, string>> = { a: '\x07', b: '\b', t: '\t', n: '\n', v: '\v', f: '\f', r: '\r' };
 
 /** Returns the words of a command. They are separated by spaces, and can be quoted. */
-export function words(line: string): string[] {
+export function splitWords(line: string): string[] {
   return [...line.matchAll(/'((?:[^']|'')*)'|"((?:[^"\\]|\\.)*)"|(\S+)/g)].map(
-    ([, single, double, bare]) => single?.replaceAll("''", "'") ?? (double === undefined ? bare! : unescaped(double)),
+    ([, single, double, bare]) =>
+      single?.replaceAll("''", "'") ?? (double === undefined ? bare! : decodeEscapes(double)),
   );
 }
 
-function unescaped(text: string): string {
+function decodeEscapes(text: string): string {
   return text.replaceAll(
     /\\(?:x([\da-f]{1,2})|([0-7]{1,3})|(.))/gi,
     (_all, hex?: string, octal?: string, letter = '') => {

@@ -10,7 +10,7 @@ import type { Logger } from '../../base/host/index.ts';
 import { addressText, probe, type Endpoint, type Peer } from './endpoint.ts';
 import type { Guard } from './guard.ts';
 import type { Exit, Instance } from './supervisor.ts';
-import { killInstance, processesOf, send } from './survivors.ts';
+import { killInstance, processesOf, sendSignal } from './survivors.ts';
 
 /** Describes an instance of the application that is about to start. */
 export interface InstanceStart {
@@ -24,11 +24,11 @@ export interface InstanceStart {
 }
 
 /** Monitors one instance of the application, and decides whether it may serve requests. */
-export interface Oversight {
+export interface InstanceMonitor {
   /** Additional environment variables for the command. */
   readonly env: NodeJS.ProcessEnv;
   /** Called just before the command runs. */
-  started(): void;
+  onStart(): void;
   /** Called periodically to check the instance. `peer` is undefined without `--to`. Throws if the instance must be killed. */
   mayServe(peer: Peer | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
@@ -46,16 +46,16 @@ export interface ProcessOptions {
   readonly guard: Guard;
   readonly logger: Logger;
   /** Runs before the command is spawned. A rejection counts as a failed start. */
-  readonly prepare: (start: InstanceStart) => Promise<Oversight | undefined>;
+  readonly prepare: (start: InstanceStart) => Promise<InstanceMonitor | undefined>;
 }
 
 const POLL_MS = 20;
 /** How often a running instance is rechecked, because it may replace its listening process. */
-const CHECK_MS = 500;
+const CHECK_INTERVAL_MS = 500;
 /** How long to wait for the application's port before logging a warning. */
 const SLOW_START_MS = 60_000;
 /** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
-const KILL_MS = 500;
+const KILL_TIMEOUT_MS = 500;
 
 export class ApplicationProcess implements Instance {
   readonly serving: Promise<void>;
@@ -64,44 +64,44 @@ export class ApplicationProcess implements Instance {
   stopSignal: NodeJS.Signals = 'SIGTERM';
   readonly #options: ProcessOptions;
   readonly #directory: string;
-  readonly #ending = new AbortController();
+  readonly #endController = new AbortController();
   /** Why the instance was killed, if it failed a check. */
-  #rejection: string | undefined = undefined;
+  #killReason: string | undefined = undefined;
   /** The command's process id, which is also its group id. Undefined before the start and after the group has exited. */
   #pid: number | undefined = undefined;
   #deadlineMs = Infinity;
   /** The deadline for killing the remaining processes. Undefined until the application is asked to exit. */
-  #stopEndMs: number | undefined = undefined;
+  #stopDeadlineMs: number | undefined = undefined;
   #stopTimer: NodeJS.Timeout | undefined = undefined;
-  #served: () => void = () => {};
+  #resolveServing: () => void = () => {};
   #cancel: () => void = () => {};
 
   constructor(options: ProcessOptions) {
     this.#options = options;
     this.#directory = path.join(options.instancesDirectory, randomBytes(8).toString('hex'));
-    this.serving = new Promise(resolve => (this.#served = resolve));
+    this.serving = new Promise(resolve => (this.#resolveServing = resolve));
     this.ended = this.#run()
       .catch((error: Error) => ({ code: 1, text: `could not be started: ${error.message}` }))
-      .finally(() => this.#ending.abort());
+      .finally(() => this.#endController.abort());
   }
 
   stop(): void {
     const { stopTimeoutMs } = this.#options;
-    if (this.#stopEndMs !== undefined) return;
-    this.#stopEndMs = performance.now() + stopTimeoutMs;
+    if (this.#stopDeadlineMs !== undefined) return;
+    this.#stopDeadlineMs = performance.now() + stopTimeoutMs;
     this.#cancel();
     if (!this.#signalGroup(this.stopSignal)) return;
-    this.#stopTimer = setTimeout(() => this.#stopTimedOut(), stopTimeoutMs);
+    this.#stopTimer = setTimeout(() => this.#onStopTimeout(), stopTimeoutMs);
   }
 
-  #stopTimedOut(): void {
+  #onStopTimeout(): void {
     const { stopTimeoutMs, logger } = this.#options;
     logger.warn({ stopTimeoutMs }, 'the application has not exited within --stop-timeout-seconds: killing it');
     this.kill();
   }
 
   kill(): void {
-    this.#stopEndMs = 0;
+    this.#stopDeadlineMs = 0;
     this.#cancel();
     if (this.#pid !== undefined) killInstance(this.#directory, this.#pid);
   }
@@ -113,7 +113,7 @@ export class ApplicationProcess implements Instance {
 
   /** Signals only the command's own process. Signaling the whole group would terminate a shell or npm in it. */
   signal(signal: NodeJS.Signals): void {
-    if (this.#pid !== undefined) send(this.#pid, signal);
+    if (this.#pid !== undefined) sendSignal(this.#pid, signal);
   }
 
   async #run(): Promise<Exit> {
@@ -121,7 +121,8 @@ export class ApplicationProcess implements Instance {
     const directory = this.#directory;
     mkdirSync(instancesDirectory, { recursive: true });
     // Kill leftover instances. An instance survives if its supervisor and the guard process are both killed.
-    for (const name of readdirSync(instancesDirectory)) await discard(path.join(instancesDirectory, name), undefined);
+    for (const name of readdirSync(instancesDirectory))
+      await cleanUpInstance(path.join(instancesDirectory, name), undefined);
     // If the port is taken, the supervisor would forward connections to an unrelated process.
     if (to !== undefined && (await probe(to))) throw new Error(`another process listens on ${addressText(to)}`);
     mkdirSync(directory);
@@ -133,33 +134,34 @@ export class ApplicationProcess implements Instance {
     const start: InstanceStart = {
       directory,
       epoch: env['DQLITE_EPOCH'],
-      signal: this.#ending.signal,
+      signal: this.#endController.signal,
       processes: () => processesOf(directory),
     };
-    const oversight = this.#stopEndMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;
-    if (this.#stopEndMs !== undefined) return { code: 0, text: 'was not started' };
-    oversight?.started();
-    const exit = await this.#spawn(oversight);
+    const monitor = this.#stopDeadlineMs === undefined ? await Promise.race([prepare(start), canceled]) : undefined;
+    if (this.#stopDeadlineMs !== undefined) return { code: 0, text: 'was not started' };
+    monitor?.onStart();
+    const exit = await this.#spawn(monitor);
     // Wait for the whole group: npm and shells exit immediately on a signal, while the application is still shutting
     // down.
-    while (performance.now() < (this.#stopEndMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
+    while (performance.now() < (this.#stopDeadlineMs ?? 0) && this.#signalGroup(0)) await sleep(POLL_MS);
     // Signal the processes that have left the group, which the group signal did not reach.
-    if (performance.now() < (this.#stopEndMs ?? 0)) for (const pid of start.processes()) send(pid, this.stopSignal);
-    while (performance.now() < (this.#stopEndMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
+    if (performance.now() < (this.#stopDeadlineMs ?? 0))
+      for (const pid of start.processes()) sendSignal(pid, this.stopSignal);
+    while (performance.now() < (this.#stopDeadlineMs ?? 0) && start.processes().length > 0) await sleep(POLL_MS);
     clearTimeout(this.#stopTimer);
     // The loops above can reach the deadline before the stop timer fires.
-    if (this.#stopEndMs && performance.now() >= this.#stopEndMs) this.#stopTimedOut();
-    this.#stopEndMs = 0;
-    await discard(directory, this.#pid);
+    if (this.#stopDeadlineMs && performance.now() >= this.#stopDeadlineMs) this.#onStopTimeout();
+    this.#stopDeadlineMs = 0;
+    await cleanUpInstance(directory, this.#pid);
     this.#pid = undefined;
     guard.forget();
-    await oversight?.ended();
-    return this.#rejection === undefined ? exit : { code: 1, text: `was stopped: ${this.#rejection}` };
+    await monitor?.ended();
+    return this.#killReason === undefined ? exit : { code: 1, text: `was stopped: ${this.#killReason}` };
   }
 
-  #spawn(oversight: Oversight | undefined): Promise<Exit> {
+  #spawn(monitor: InstanceMonitor | undefined): Promise<Exit> {
     const { command } = this.#options;
-    const env = { ...this.#options.env, ...oversight?.env, DQLITE_INSTANCE: this.#directory };
+    const env = { ...this.#options.env, ...monitor?.env, DQLITE_INSTANCE: this.#directory };
     const child = spawn(command[0]!, command.slice(1), {
       env,
       detached: true,
@@ -167,8 +169,8 @@ export class ApplicationProcess implements Instance {
     });
     this.#pid = child.pid;
     this.killAfter(this.#deadlineMs - performance.now());
-    this.#watch(oversight).catch((error: Error) => {
-      this.#rejection = error.message;
+    this.#watch(monitor).catch((error: Error) => {
+      this.#killReason = error.message;
       this.kill();
     });
     return new Promise(resolve => {
@@ -179,40 +181,44 @@ export class ApplicationProcess implements Instance {
 
   #exitOf(exitCode: number | null, signal: NodeJS.Signals | null): Exit {
     const code = exitCode ?? 128 + constants.signals[signal!];
-    const hasObeyed = this.#stopEndMs !== undefined && code === 128 + constants.signals[this.stopSignal];
+    const exitedOnRequest = this.#stopDeadlineMs !== undefined && code === 128 + constants.signals[this.stopSignal];
     return {
-      code: hasObeyed ? 0 : code,
+      code: exitedOnRequest ? 0 : code,
       text: signal === null ? `exited with code ${code}` : `was ended by ${signal}`,
     };
   }
 
-  async #watch(oversight: Oversight | undefined): Promise<void> {
+  async #watch(monitor: InstanceMonitor | undefined): Promise<void> {
     const { to, logger } = this.#options;
     let warnMs = performance.now() + SLOW_START_MS;
-    const isActive = (): boolean => this.#pid !== undefined && this.#stopEndMs === undefined;
+    const isActive = (): boolean => this.#pid !== undefined && this.#stopDeadlineMs === undefined;
     let peer: Peer | undefined;
-    for (let isServing = false; isActive(); await sleep(isServing ? CHECK_MS : POLL_MS, undefined, { ref: false })) {
+    for (
+      let isServing = false;
+      isActive();
+      await sleep(isServing ? CHECK_INTERVAL_MS : POLL_MS, undefined, { ref: false })
+    ) {
       peer ??= to && (await probe(to));
       if (to !== undefined && peer === undefined) {
         if (performance.now() < warnMs) continue;
         logger.warn({ to: addressText(to) }, 'the application does not accept connections yet: check --to');
         warnMs = Infinity;
-      } else if (isActive() && (oversight?.mayServe(peer) ?? true) && !isServing) {
+      } else if (isActive() && (monitor?.mayServe(peer) ?? true) && !isServing) {
         isServing = true;
-        this.#served();
+        this.#resolveServing();
       }
     }
   }
 
   /** Returns whether the group has any process. */
   #signalGroup(signal: NodeJS.Signals | 0): boolean {
-    return this.#pid !== undefined && send(-this.#pid, signal);
+    return this.#pid !== undefined && sendSignal(-this.#pid, signal);
   }
 }
 
 /** Kills the remaining processes of an instance, and removes its directory. */
-async function discard(directory: string, group: number | undefined): Promise<void> {
-  const endMs = performance.now() + KILL_MS;
+async function cleanUpInstance(directory: string, group: number | undefined): Promise<void> {
+  const endMs = performance.now() + KILL_TIMEOUT_MS;
   while (killInstance(directory, group) && performance.now() < endMs) await sleep(POLL_MS);
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }

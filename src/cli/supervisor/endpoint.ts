@@ -9,7 +9,7 @@ export interface Endpoint {
   readonly port: number;
 }
 
-const CONNECT_MS = 1000;
+const CONNECT_TIMEOUT_MS = 1000;
 
 /** Parses `host:port`, `[ipv6]:port`, `:port` or `port`. Returns undefined if the text is invalid. */
 export function parseEndpoint(text: string): Endpoint | undefined {
@@ -33,7 +33,7 @@ export interface Peer {
 
 /** Tries to connect. Resolves with the address that accepted the connection, or with undefined on failure. */
 export function probe(endpoint: Endpoint): Promise<Peer | undefined> {
-  const socket = connectTo(endpoint).setTimeout(CONNECT_MS);
+  const socket = connectTo(endpoint).setTimeout(CONNECT_TIMEOUT_MS);
   return new Promise<Peer | undefined>(resolve => {
     socket.on('error', () => resolve(undefined)).on('timeout', () => resolve(undefined));
     socket.on('connect', () => {

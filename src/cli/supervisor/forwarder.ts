@@ -18,7 +18,7 @@ const RETRY_MS = 50;
 /** The idle time before TCP keepalive probes start. They detect clients that have vanished. */
 const KEEP_ALIVE_MS = 60_000;
 
-interface Link {
+interface ForwardedConnection {
   readonly client: net.Socket;
   /** Closes the client unless it is forwarded in time. */
   readonly holdTimer: NodeJS.Timeout;
@@ -31,14 +31,14 @@ interface Link {
 export class Forwarder {
   readonly #server: net.Server;
   readonly #holdMs: number;
-  readonly #links = new Set<Link>();
+  readonly #links = new Set<ForwardedConnection>();
   #target: Target | undefined = undefined;
 
   constructor(holdMs: number) {
     this.#holdMs = holdMs;
     const keepAlive = { keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
     const options = { allowHalfOpen: true, pauseOnConnect: true, noDelay: true, ...keepAlive };
-    this.#server = net.createServer(options, client => this.#accepted(client));
+    this.#server = net.createServer(options, client => this.#onConnection(client));
     this.#server.maxConnections = MAX_CONNECTIONS;
   }
 
@@ -69,9 +69,15 @@ export class Forwarder {
     for (const { client } of this.#links) client.destroy();
   }
 
-  #accepted(client: net.Socket): void {
+  #onConnection(client: net.Socket): void {
     const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
-    const link: Link = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
+    const link: ForwardedConnection = {
+      client,
+      holdTimer,
+      retryTimer: undefined,
+      upstream: undefined,
+      machine: undefined,
+    };
     this.#links.add(link);
     client.on('error', () => {});
     client.once('close', hadError => {
@@ -86,7 +92,7 @@ export class Forwarder {
   }
 
   /** Connects a client to the current target. Retrying is safe, because nothing is read from the client until this succeeds. */
-  #connect(link: Link): void {
+  #connect(link: ForwardedConnection): void {
     clearTimeout(link.retryTimer);
     link.upstream?.destroy();
     link.upstream = undefined;

@@ -8,7 +8,7 @@ import type { Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 
 /** The guard's source. Each input line is JSON: the instance to watch (or null), and the milliseconds until it must be killed. */
-const PROGRAM = `
+const GUARD_SOURCE = `
 process.title = 'application guard';
 for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
 const { killInstance } = require(${JSON.stringify(fileURLToPath(new URL('./survivors.js', import.meta.url)))});
@@ -31,16 +31,16 @@ require('node:readline')
     process.exit();
   });`;
 
-const RESTART_MS = 1000;
+const RESTART_DELAY_MS = 1000;
 
-interface Watched {
+interface WatchedInstance {
   readonly directory: string;
   readonly group: number;
 }
 
 export class Guard {
   #input: Writable | undefined = undefined;
-  #instance: Watched | null = null;
+  #instance: WatchedInstance | null = null;
   #deadlineMs = Infinity;
   #isClosed = false;
 
@@ -51,18 +51,18 @@ export class Guard {
   #start(): void {
     if (this.#isClosed) return;
     // `detached` starts a new session, so the guard survives a signal to the supervisor's process group.
-    const child = spawn(process.execPath, ['--input-type=commonjs', '--eval', PROGRAM], {
+    const child = spawn(process.execPath, ['--input-type=commonjs', '--eval', GUARD_SOURCE], {
       detached: true,
       stdio: ['pipe', 'ignore', 'ignore'],
       env: { ...process.env, NODE_OPTIONS: '' },
     });
-    child.on('error', () => {}).once('close', () => setTimeout(() => this.#start(), RESTART_MS).unref());
+    child.on('error', () => {}).once('close', () => setTimeout(() => this.#start(), RESTART_DELAY_MS).unref());
     this.#input = child.stdin?.on('error', () => {}).on('drain', () => this.#send());
     this.#send();
   }
 
   /** Makes the guard kill an instance after `ms`, or when this process ends. */
-  watch(instance: Watched | null, ms: number): void {
+  watch(instance: WatchedInstance | null, ms: number): void {
     this.#instance = instance;
     this.#deadlineMs = performance.now() + ms;
     this.#send();

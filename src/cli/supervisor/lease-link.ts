@@ -6,10 +6,10 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { within } from '../../base/host/index.ts';
 
 /** How often a pending request checks whether there is a new leader. */
-const CHECK_MS = 25;
+const LEADER_CHECK_MS = 25;
 
 /** Sends LEASE on a connection that has passed `requireFencing`. Rejects with DqliteError. */
-export async function askLease(connection: WireConnection, request: LeaseRequest): Promise<LeaseAnswer> {
+export async function requestLease(connection: WireConnection, request: LeaseRequest): Promise<LeaseAnswer> {
   const answer = await connection.call({ kind: 'lease', json: JSON.stringify(request) });
   if (answer.kind !== 'report') throw new DqliteError('PROTOCOL', `${connection.address} sent an invalid lease`);
   return JSON.parse(answer.json) as LeaseAnswer;
@@ -30,17 +30,17 @@ export class LeaseLink {
   }
 
   /** Sends a lease request to the leader. Rejects with DqliteError on failure, on timeout, or if the leader changes. */
-  async ask(request: LeaseRequest): Promise<LeaseAnswer> {
+  async request(request: LeaseRequest): Promise<LeaseAnswer> {
     const { clock } = this.#host;
     const address = this.#leader();
     if (address === undefined) throw new DqliteError('NO_LEADER', 'the cluster has no leader');
     if (address !== this.#address) this.close();
     this.#address = address;
     const endMs = clock.monotonicMs() + this.#timeoutMs;
-    const asked = this.#send(address, request);
+    const response = this.#send(address, request);
     try {
       for (;;) {
-        const answer = await within(clock, CHECK_MS, asked);
+        const answer = await within(clock, LEADER_CHECK_MS, response);
         if (answer !== undefined) return answer;
         if ((this.#leader() ?? address) === address && clock.monotonicMs() < endMs) continue;
         throw new DqliteError('TIMEOUT', `the leader ${address} is not responding`);
@@ -56,7 +56,7 @@ export class LeaseLink {
     this.#connection ??= WireConnection.open(this.#host.net, address, this.#timeoutMs);
     const connection = await this.#connection;
     if (isNew) await requireFencing(connection);
-    return askLease(connection, request);
+    return requestLease(connection, request);
   }
 
   close(): void {

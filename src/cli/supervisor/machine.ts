@@ -37,9 +37,9 @@ export interface MachineOptions extends Pick<
 }
 
 /** How often a standby machine rereads the application's version, to notice upgrades. */
-const VERSION_MS = 5000;
+const VERSION_REFRESH_MS = 5000;
 const STOP_SIGNALS = ['SIGTERM', 'SIGINT'] as const;
-const PASSED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
+const FORWARDED_SIGNALS = ['SIGHUP', 'SIGQUIT', 'SIGUSR2'] as const;
 
 export class Machine {
   readonly #options: MachineOptions;
@@ -66,8 +66,8 @@ export class Machine {
   /** Opens the ports and begins to handle signals. Rejects with DqliteError CONFIGURATION. */
   async open(): Promise<void> {
     const { listen, health } = this.#options;
-    for (const signal of STOP_SIGNALS) this.#handle(signal, () => this.#signaled(signal));
-    for (const signal of PASSED_SIGNALS) this.#handle(signal, () => this.#process?.signal(signal));
+    for (const signal of STOP_SIGNALS) this.#handleSignal(signal, () => this.#onStopSignal(signal));
+    for (const signal of FORWARDED_SIGNALS) this.#handleSignal(signal, () => this.#process?.signal(signal));
     if (listen !== undefined) await this.#forwarder.listen(listen.endpoint);
     if (health === undefined) return;
     const read = (): Health => {
@@ -77,12 +77,12 @@ export class Machine {
     this.#cleanUps.push(await serveHealth(health, read));
   }
 
-  #handle(signal: NodeJS.Signals, handler: () => void): void {
+  #handleSignal(signal: NodeJS.Signals, handler: () => void): void {
     process.on(signal, handler);
     this.#cleanUps.push(() => process.off(signal, handler));
   }
 
-  #signaled(signal: NodeJS.Signals): void {
+  #onStopSignal(signal: NodeJS.Signals): void {
     if (this.stopping.aborted) {
       // On a second signal, terminate immediately. The guard then kills the application.
       this.close();
@@ -133,7 +133,7 @@ export class Machine {
       leader,
       concerns: [...this.#concerns.values()].flat(),
       // Do not reread the version while the application runs, because it keeps the code that it loaded at startup.
-      version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_MS),
+      version: isRunning => this.#readVersion(isRunning ? Infinity : VERSION_REFRESH_MS),
       start: epoch => {
         this.#readVersion(0);
         this.#process = new ApplicationProcess({ ...options, env: { ...env, DQLITE_EPOCH: epoch }, guard, prepare });

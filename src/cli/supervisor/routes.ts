@@ -5,13 +5,13 @@ import { parseEndpoint, type Endpoint } from './endpoint.ts';
 import type { Forwarder, Target } from './forwarder.ts';
 
 /** How long a machine may be missing from the lease before it counts as lost. A new leader needs time to hear from all. */
-const MISSING_MS = 1000;
+const MISSING_GRACE_MS = 1000;
 
 export class Routes {
   readonly #forwarder: Forwarder;
   readonly #local: Target;
   /** For each remote machine that was a target: the time at which it went missing from the lease, or undefined if present. */
-  readonly #missingMs = new Map<string, number | undefined>();
+  readonly #missingSinceMs = new Map<string, number | undefined>();
   #lease: ApplicationStatus | undefined = undefined;
 
   /** `address` is the address of this machine's node, and `to` is the address of its application. */
@@ -23,14 +23,14 @@ export class Routes {
   update(state: MachineState, lease: ApplicationStatus | undefined, nowMs: number): void {
     const remote = lease && this.#remoteTarget(lease);
     this.#forwarder.route(state === 'running' ? this.#local : remote);
-    if (remote !== undefined) this.#missingMs.set(remote.machine, undefined);
+    if (remote !== undefined) this.#missingSinceMs.set(remote.machine, undefined);
     if (lease === undefined || lease === this.#lease) return;
     this.#lease = lease;
-    for (const [machine, sinceMs = nowMs] of this.#missingMs) {
+    for (const [machine, sinceMs = nowMs] of this.#missingSinceMs) {
       const isPresent = machine === lease.active || lease.machines.some(({ address }) => address === machine);
-      this.#missingMs.set(machine, isPresent ? undefined : sinceMs);
-      if (isPresent || nowMs - sinceMs < MISSING_MS) continue;
-      this.#missingMs.delete(machine);
+      this.#missingSinceMs.set(machine, isPresent ? undefined : sinceMs);
+      if (isPresent || nowMs - sinceMs < MISSING_GRACE_MS) continue;
+      this.#missingSinceMs.delete(machine);
       this.#forwarder.dropMachine(machine);
     }
   }

@@ -72,16 +72,16 @@ export interface SupervisorOptions {
 }
 
 /** An application that has run for this long is not in a crash loop. */
-const STABLE_MS = 60_000;
+const STABLE_RUN_MS = 60_000;
 const BACKOFF = { firstMs: 1000, maxMs: 30_000 };
 /** The shorter renewal interval while there is no leader or no lease holder. It speeds up failover. */
-const HURRY_MS = 25;
+const FAST_RENEW_MS = 25;
 /** How long the shorter renewal interval is used. */
-const HURRY_FOR_MS = 10_000;
+const FAST_RENEW_PERIOD_MS = 10_000;
 /** The SQLite error codes that retrying cannot fix. They require an operator. */
-const FINAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH];
+const FATAL_CODES: readonly unknown[] = [SQLITE_MISUSE, SQLITE_PERM, SQLITE_AUTH];
 
-interface Running {
+interface RunningInstance {
   readonly epoch: number;
   readonly instance: Instance;
   readonly startMs: number;
@@ -100,9 +100,9 @@ export class Supervisor {
   readonly #clock: ClientHost['clock'];
   readonly #link: LeaseLink;
   readonly #id: string;
-  #running: Running | undefined = undefined;
-  #released = 0;
-  #stays = false;
+  #running: RunningInstance | undefined = undefined;
+  #releasedEpoch = 0;
+  #prefersThisMachine = false;
   /** Failures since the last stable run on this machine. */
   #failures = 0;
   #failure: string | undefined = undefined;
@@ -114,7 +114,7 @@ export class Supervisor {
   #isClosed = false;
   /** The last time that a leader reported a live lease holder. */
   #settledMs: number;
-  #warning = '';
+  #lastWarning = '';
   #wake: () => void = () => {};
   #finish: (exit: Exit | undefined) => void = () => {};
 
@@ -145,7 +145,7 @@ export class Supervisor {
   }
 
   /** A warning while the application is starting. It names the port, because a wrong `--to` looks like a slow start. */
-  get #wait(): Concern[] {
+  get #startupConcerns(): Concern[] {
     const { target } = this.#options;
     if (target === undefined || this.state !== 'starting') return [];
     return [
@@ -157,14 +157,14 @@ export class Supervisor {
   setConcerns(concerns: readonly Concern[]): void {
     this.#concerns = concerns;
     if (this.#obstacle !== undefined) this.#kill();
-    this.#changed();
+    this.#notifyChange();
   }
 
   /** Stops the application and releases the lease. `lease` stays current until `close`. */
   leave(): void {
     this.#isLeaving = true;
     this.#stop();
-    this.#changed();
+    this.#notifyChange();
   }
 
   /** Kills the application if it is still running, and stops reporting. */
@@ -189,7 +189,7 @@ export class Supervisor {
       if (this.state !== state) continue;
       const isSettled = isAnswered && (this.lease!.isEverywhere || this.#hasLiveHolder);
       if (isSettled) this.#settledMs = nowMs;
-      const pauseMs = isSettled || nowMs - this.#settledMs > HURRY_FOR_MS ? renewMs : HURRY_MS;
+      const pauseMs = isSettled || nowMs - this.#settledMs > FAST_RENEW_PERIOD_MS ? renewMs : FAST_RENEW_MS;
       await new Promise<void>(resolve => {
         this.#wake = resolve;
         this.#clock.setTimer(pauseMs, resolve, true);
@@ -210,48 +210,53 @@ export class Supervisor {
     const version = this.#options.version?.(this.#running !== undefined);
     const renewal: Renewal = {
       ...{ kind: 'renew', application, address, listen, files, isEverywhere, supervisor: this.#id },
-      ...{ state: this.state, released: this.#released, stays: this.#stays, setup: this.#options.setup?.() },
-      ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#wait] }),
+      ...{
+        state: this.state,
+        released: this.#releasedEpoch,
+        stays: this.#prefersThisMachine,
+        setup: this.#options.setup?.(),
+      },
+      ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#startupConcerns] }),
     };
     const sentMs = this.#clock.monotonicMs();
     let lease: LeaseAnswer;
     try {
-      lease = await this.#link.ask(renewal);
+      lease = await this.#link.request(renewal);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (error.code === 'UNSUPPORTED' || FINAL_CODES.includes(error.sqliteCode)) this.#rejected(error);
+      if (error.code === 'UNSUPPORTED' || FATAL_CODES.includes(error.sqliteCode)) this.#onRejected(error);
       else if (sentMs - this.#settledMs > times.giveUpMs) this.#warn(error.message);
       return false;
     }
     // Ignore an older epoch, which comes from a deposed leader.
     if (this.#isClosed || lease.epoch < (this.lease?.epoch ?? 0)) return false;
-    if (lease.obstacle === undefined) this.#warning = '';
-    else this.#rejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
+    if (lease.obstacle === undefined) this.#lastWarning = '';
+    else this.#onRejected(new DqliteError('UNSUPPORTED', lease.obstacle, { hint: 'upgrade all voters' }));
     this.lease = lease;
-    this.#follow(lease, sentMs + times.giveUpMs);
+    this.#applyLease(lease, sentMs + times.giveUpMs);
     this.#options.changed();
     return true;
   }
 
   /** Throws if no lease was ever received. Otherwise only warns, because the cluster may need the vote of this machine's node. */
-  #rejected(error: DqliteError): void {
+  #onRejected(error: DqliteError): void {
     if (this.lease === undefined) throw error;
     this.#warn(error.message);
   }
 
   #warn(reason: string): void {
-    if (reason !== this.#warning) this.#options.logger.warn({ reason }, 'the application cannot get a lease');
-    this.#warning = reason;
+    if (reason !== this.#lastWarning) this.#options.logger.warn({ reason }, 'the application cannot get a lease');
+    this.#lastWarning = reason;
   }
 
-  #follow({ epoch, isHolder, movingTo }: LeaseAnswer, deadlineMs: number): void {
+  #applyLease({ epoch, isHolder, movingTo }: LeaseAnswer, deadlineMs: number): void {
     const running = this.#running;
-    if (running !== undefined && running.epoch > this.#released) {
-      if (running.epoch !== epoch) return this.#lose('another epoch has begun');
-      this.#limit(running, deadlineMs);
+    if (running !== undefined && running.epoch > this.#releasedEpoch) {
+      if (running.epoch !== epoch) return this.#onLeaseLost('another epoch has begun');
+      this.#setDeadline(running, deadlineMs);
       if (movingTo !== undefined && movingTo !== this.#options.address) this.#stop();
-    } else if (isHolder && epoch > this.#released) {
-      if (this.state !== 'standby') this.#released = epoch;
+    } else if (isHolder && epoch > this.#releasedEpoch) {
+      if (this.state !== 'standby') this.#releasedEpoch = epoch;
       else if (this.#clock.monotonicMs() < deadlineMs) this.#start(epoch, deadlineMs);
     }
   }
@@ -261,32 +266,33 @@ export class Supervisor {
     logger.info({ application, epoch }, 'starting the application');
     const instance = start(isEverywhere ? undefined : epochText({ application, number: epoch }));
     const startMs = this.#clock.monotonicMs();
-    const running: Running = { epoch, instance, startMs, state: 'starting', deadlineMs, timer: undefined };
+    const running: RunningInstance = { epoch, instance, startMs, state: 'starting', deadlineMs, timer: undefined };
     this.#running = running;
-    this.#limit(running, deadlineMs);
-    void instance.serving.then(() => this.#serving(running));
-    void instance.ended.then(exit => this.#ended(running, exit));
+    this.#setDeadline(running, deadlineMs);
+    void instance.serving.then(() => this.#onServing(running));
+    void instance.ended.then(exit => this.#onExit(running, exit));
   }
 
-  #limit(running: Running, deadlineMs: number): void {
+  #setDeadline(running: RunningInstance, deadlineMs: number): void {
     const leftMs = Math.max(0, deadlineMs - this.#clock.monotonicMs());
     running.deadlineMs = deadlineMs;
     running.timer?.cancel();
-    if (leftMs < Infinity) running.timer = this.#clock.setTimer(leftMs, () => this.#lose('it could not be renewed'));
+    if (leftMs < Infinity)
+      running.timer = this.#clock.setTimer(leftMs, () => this.#onLeaseLost('it could not be renewed'));
     running.instance.killAfter(leftMs);
   }
 
-  #serving(running: Running): void {
+  #onServing(running: RunningInstance): void {
     if (this.#running !== running || running.state !== 'starting') return;
     this.#options.logger.info({ epoch: running.epoch }, 'the application is running');
     running.state = 'running';
     if (this.#options.isEverywhere) {
       // The instance has finished its migrations, so release the lease and let the next machine start.
-      this.#released = running.epoch;
-      this.#stays = false;
-      this.#limit(running, Infinity);
+      this.#releasedEpoch = running.epoch;
+      this.#prefersThisMachine = false;
+      this.#setDeadline(running, Infinity);
     }
-    this.#changed();
+    this.#notifyChange();
   }
 
   #stop(): void {
@@ -298,12 +304,12 @@ export class Supervisor {
     running.instance.stop();
   }
 
-  #lose(reason: string): void {
+  #onLeaseLost(reason: string): void {
     const running = this.#running;
     if (running === undefined) return;
     this.#options.logger.warn({ epoch: running.epoch, reason }, 'the lease is lost: killing the application');
     this.#kill();
-    this.#changed();
+    this.#notifyChange();
   }
 
   #kill(): void {
@@ -314,25 +320,25 @@ export class Supervisor {
     running.instance.kill();
   }
 
-  #ended({ epoch, startMs, state, deadlineMs, timer }: Running, exit: Exit): void {
+  #onExit({ epoch, startMs, state, deadlineMs, timer }: RunningInstance, exit: Exit): void {
     const nowMs = this.#clock.monotonicMs();
     timer?.cancel();
     this.#running = undefined;
-    this.#released = Math.max(this.#released, epoch);
-    if (nowMs - startMs >= STABLE_MS) this.#failures = 0;
+    this.#releasedEpoch = Math.max(this.#releasedEpoch, epoch);
+    if (nowMs - startMs >= STABLE_RUN_MS) this.#failures = 0;
     const hasExpired = nowMs >= deadlineMs;
     const hasFailed = state !== 'stopping' && !hasExpired;
     // Prefer to restart on this machine, because files next to the database are not replicated.
-    this.#stays = hasExpired || (hasFailed && nowMs - startMs >= STABLE_MS);
-    if (hasFailed) this.#failed(exit, nowMs);
+    this.#prefersThisMachine = hasExpired || (hasFailed && nowMs - startMs >= STABLE_RUN_MS);
+    if (hasFailed) this.#recordFailure(exit, nowMs);
     else this.#options.logger.info({ epoch, exit: exit.text }, 'the application has stopped');
     if (this.#isLeaving) this.#lastExit = exit;
-    this.#changed();
+    this.#notifyChange();
   }
 
-  #failed(exit: Exit, nowMs: number): void {
+  #recordFailure(exit: Exit, nowMs: number): void {
     const { logger, maxRestarts } = this.#options;
-    const backoffMs = this.#stays ? 0 : delayOf(BACKOFF, this.#failures);
+    const backoffMs = this.#prefersThisMachine ? 0 : delayOf(BACKOFF, this.#failures);
     this.#failures++;
     this.#failure = exit.text;
     this.#backoffEndMs = nowMs + backoffMs;
@@ -341,7 +347,7 @@ export class Supervisor {
     logger.error({ exit: exit.text, failures: this.#failures, ...next }, 'the application has ended unexpectedly');
   }
 
-  #changed(): void {
+  #notifyChange(): void {
     this.#options.changed();
     this.#wake();
   }

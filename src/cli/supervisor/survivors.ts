@@ -6,7 +6,7 @@ import { processesWith } from '../../base/host/processes.ts';
 export const processesOf = (directory: string): number[] => processesWith(`DQLITE_INSTANCE=${directory}`);
 
 /** Sends a signal. Returns whether the process, or the group if `pid` is negative, exists. */
-export function send(pid: number, signal: NodeJS.Signals | 0): boolean {
+export function sendSignal(pid: number, signal: NodeJS.Signals | 0): boolean {
   try {
     return process.kill(pid, signal);
   } catch {
@@ -19,5 +19,5 @@ export function killInstance(directory: string, group: number | undefined): bool
   // Scan before killing: a child that has cleared its environment can be found only while its parent is alive.
   const pids = processesOf(directory);
   if (group !== undefined) pids.unshift(-group);
-  return pids.filter(pid => send(pid, 'SIGKILL')).length > 0;
+  return pids.filter(pid => sendSignal(pid, 'SIGKILL')).length > 0;
 }

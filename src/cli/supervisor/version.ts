@@ -8,7 +8,7 @@ const LAUNCHERS = /^(?:npm|npx|pnpm|yarn|corepack|node|nodejs)$/;
 const MAX_LENGTH = 200;
 
 /** Returns `name@version` from the package.json in a directory. */
-function packageIn(directory: string): string | undefined {
+function readPackageVersion(directory: string): string | undefined {
   try {
     const text = fs.readFileSync(path.join(directory, 'package.json'), 'utf8');
     const { name, version } = JSON.parse(text) as Record<string, unknown>;
@@ -20,12 +20,12 @@ function packageIn(directory: string): string | undefined {
 }
 
 /** Returns `name@version` of the package that contains the first existing file in `candidates`. */
-function packageOf(candidates: readonly string[]): string | undefined {
-  const file = candidates.find(one => fs.existsSync(one));
+function findPackageVersion(candidates: readonly string[]): string | undefined {
+  const file = candidates.find(candidate => fs.existsSync(candidate));
   try {
     if (file === undefined || !fs.statSync(file).isFile()) return undefined;
     for (let at = path.dirname(fs.realpathSync(file)); at !== path.dirname(at); at = path.dirname(at)) {
-      const found = packageIn(at);
+      const found = readPackageVersion(at);
       if (found !== undefined) return found;
     }
   } catch {
@@ -44,8 +44,10 @@ export function versionOf(
   const words = command.flatMap(word => word.split(/\s+/)).filter(word => !LAUNCHERS.test(path.basename(word)));
   const packages = words.map(word => {
     const isProgram = word === command[0] && !word.includes('/');
-    return packageOf((isProgram ? PATH.split(':') : ['']).map(directory => path.resolve(cwd, directory, word)));
+    return findPackageVersion(
+      (isProgram ? PATH.split(':') : ['']).map(directory => path.resolve(cwd, directory, word)),
+    );
   });
-  const text = [...new Set([packageIn(cwd), ...packages])].filter(Boolean).join(' with ');
+  const text = [...new Set([readPackageVersion(cwd), ...packages])].filter(Boolean).join(' with ');
   return text.slice(0, MAX_LENGTH) || undefined;
 }

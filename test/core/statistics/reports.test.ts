@@ -114,7 +114,7 @@ test('the shell draws a query plan as a tree only on a terminal and in a human-r
     const shell = new Shell({
       ...{ host: nodeHost(), servers: [cluster.members[0]!.address], database: 'app', mode, headers: false },
       ...{ doubleQuotedStrings: false, foreignKeys: undefined, encoding: undefined, isInteractive: false },
-      ...{ reportsChanges: false, say: assert.fail, command: () => Promise.resolve() },
+      ...{ reportsChanges: false, notify: assert.fail, command: () => Promise.resolve() },
       output: new ShellOutput(Object.assign(new Writable({ write }), { isTTY })),
     });
     await shell.run('explain query plan SELECT * FROM t WHERE a = (SELECT sum(b) FROM t) ORDER BY b');

@@ -32,7 +32,7 @@ function play({ seed = 1, crashesOn, ...options }: Setting, scenario: (world: Wo
 }
 
 function move(world: World, address: string): Promise<unknown> {
-  return new LeaseLink(world.clientHost, () => world.leader()?.address, 1000).ask({ kind: 'move', address });
+  return new LeaseLink(world.clientHost, () => world.leader()?.address, 1000).request({ kind: 'move', address });
 }
 
 const otherThan = (world: World, member: Member): Member => world.members.find(other => other !== member)!;

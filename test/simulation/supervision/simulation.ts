@@ -167,7 +167,7 @@ class SupervisionSimulation implements Stage {
     'application moved': () => {
       const { world } = this;
       const link = new LeaseLink(world.clientHost, () => world.leader()?.address, 1000);
-      this.#ask(link.ask({ kind: 'move', address: this.random.pick(world.addresses) }).finally(() => link.close()));
+      this.#ask(link.request({ kind: 'move', address: this.random.pick(world.addresses) }).finally(() => link.close()));
     },
   };
 
