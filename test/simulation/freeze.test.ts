@@ -56,10 +56,9 @@ async function simulate(seed: number): Promise<void> {
       if (error.committed === false) rejected.push(id);
     }
   };
-  // No power failures: they close no connection, and these calls have no timeout.
   const fault = (): Promise<void> =>
     random.chance(0.5)
-      ? killLeader(world, 'kill', random.below(1500))
+      ? killLeader(world, random.pick(['kill', 'crash']), random.below(1500))
       : cutOff(world, random.below(3), random.pick([500, 3000]), false);
   const stored = async (): Promise<Set<number>> =>
     new Set((await retried(world, () => admin.sql<{ id: number }>`SELECT id FROM t`)).map(({ id }) => id));

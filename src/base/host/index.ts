@@ -17,6 +17,7 @@ export { every, sleep, within } from './timers.ts';
 export { retryWhileBusySync } from './busy-files.ts';
 export { absolutePath } from './node-files.ts';
 export { readExactly, readSmallFile, type Readable } from './read-file.ts';
+export { KEEP_ALIVE_MS } from './node-net.ts';
 export { nodeHost, sameBytes } from './node.ts';
 export { loadKeys, withoutKeySource } from './s3-credentials.ts';
 export { parseS3Url } from './s3-address.ts';

@@ -9,7 +9,7 @@
  * 4. After `destroy`, the peer gets `ended`; if this end had unread bytes, it gets `closed` with an error instead.
  *    Sending to a closed end resets the connection.
  * 5. If the process of an end is killed, the system closes the end as `destroy` does. After a power failure nothing is
- *    sent. The peer notices it when it sends and the machine is up again.
+ *    sent. The peer notices the loss when it sends data to the restarted machine, or when TCP keepalive gives up.
  *
  * Every call of a handler is an event of the simulation, and never happens within a call of a method.
  */
@@ -150,6 +150,11 @@ export class SimulatedConnection implements Connection {
   vanish(): void {
     this.#gone = true;
     this.#forget();
+  }
+
+  /** Closes the other end with an error, as its TCP keepalive does some time after `vanish`. */
+  expirePeer(): void {
+    this.#other!.#reset();
   }
 
   #toOther(arrive: (other: SimulatedConnection) => void): void {

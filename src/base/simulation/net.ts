@@ -3,6 +3,7 @@
 import { DqliteError } from '../lib/errors.ts';
 import type { SeededRandom } from '../lib/random.ts';
 import {
+  KEEP_ALIVE_MS,
   parseAddress,
   type Credentials,
   type EncryptedNet,
@@ -16,6 +17,9 @@ import {
 import { SimulatedConnection, type ConnectionOwner } from './connection.ts';
 import type { Phase, SimulatedCpu } from './cpu.ts';
 import { Wire, type SimulatedRoutes } from './wire.ts';
+
+/** How long TCP keepalive takes to close a dead connection: the idle time of real sockets, and ten probes a second apart. */
+export const KEEP_ALIVE_TIMEOUT_MS: number = KEEP_ALIVE_MS + 10_000;
 
 export interface ListeningProcess {
   readonly net: SimulatedNet;
@@ -157,6 +161,9 @@ export class SimulatedNet implements Net, ConnectionOwner {
     this.#stop();
     this.#network.powerOff(this.machine);
     for (const end of this.#ends) end.vanish();
+    this.#network.scheduler.schedule(KEEP_ALIVE_TIMEOUT_MS, () => {
+      for (const end of this.#ends) end.expirePeer();
+    });
   }
 
   /** Breaks all connections of this process, like a firewall that has lost its state. */

@@ -155,10 +155,19 @@ test('a machine without power sends nothing until it is back', async () => {
   assert.deepEqual(client.events, []);
   await assert.rejects(scheduler.run(clientNet.connect(ADDRESS, 500)), /no response within 500 ms/);
   network.net('server');
-  await scheduler.runUntilIdle();
+  await scheduler.runFor(1000);
   assert.deepEqual(client.events, []);
   client.send('hello');
-  await scheduler.runUntilIdle();
+  await scheduler.runFor(1000);
+  assert.deepEqual(client.events, ['closed: read ECONNRESET (simulated)']);
+});
+
+test('TCP keepalive closes an idle connection 70 s after its peer has lost power', async () => {
+  const { scheduler, serverNet, client } = await pair();
+  serverNet.powerOff();
+  await scheduler.runFor(69_000);
+  assert.deepEqual(client.events, []);
+  await scheduler.runFor(2000);
   assert.deepEqual(client.events, ['closed: read ECONNRESET (simulated)']);
 });
 

@@ -8,6 +8,7 @@ import { Client } from '../../../src/client/client.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import { streamOf } from '../../../src/base/simulation/index.ts';
+import { KEEP_ALIVE_TIMEOUT_MS } from '../../../src/base/simulation/net.ts';
 import { LeaseLink } from '../../../src/cli/supervisor/lease-link.ts';
 import type { Member } from '../cluster-world.ts';
 import { Violation } from '../history.ts';
@@ -35,6 +36,7 @@ class SupervisionSimulation implements Stage {
   readonly random: SeededRandom;
   readonly #options: SimulationOptions;
   readonly #hash = createHash('sha256');
+  #lastPowerFailureMs = -Infinity;
 
   constructor(options: SimulationOptions) {
     const { seed, onRunners = seed % 5 === 0 } = options;
@@ -85,8 +87,11 @@ class SupervisionSimulation implements Stage {
     }
     // Longer than TCP delays a message after the longest fault.
     await world.sleep(7000);
+    // An orphan whose calls all wait on connections to a machine that lost power learns of the fence only after TCP keepalive.
+    const keepAliveEndMs = this.#lastPowerFailureMs + KEEP_ALIVE_TIMEOUT_MS + 7000;
+    while (this.#runningEpochs.length > 1 && world.scheduler.nowMs < keepAliveEndMs) await world.sleep(100);
     await world.until(() => (this.#active?.acknowledged.get('one')!.length ?? 0) > 0, 'it writes again');
-    const survivors = world.instances.filter(({ hasEnded }) => !hasEnded).map(({ epoch }) => epoch);
+    const survivors = this.#runningEpochs;
     for (const supervisor of world.supervisors.values()) supervisor.leave();
     await world.sleep(1000);
     for (const [position, database] of DATABASES.entries()) {
@@ -94,6 +99,10 @@ class SupervisionSimulation implements Stage {
     }
     if (survivors.length > 1) throw new Violation(`the instances of epochs ${survivors.join()} are still running`);
     for (const member of world.members) await member.close();
+  }
+
+  get #runningEpochs(): number[] {
+    return this.world.instances.filter(({ hasEnded }) => !hasEnded).map(({ epoch }) => epoch);
   }
 
   get #active(): Writer | undefined {
@@ -135,7 +144,9 @@ class SupervisionSimulation implements Stage {
 
   #killSupervisor(member: Member): void {
     for (const instance of this.world.instances) if (instance.member === member) instance.isOrphan = true;
-    member.end(this.random.pick(['kill', 'crash']));
+    const how = this.random.pick(['kill', 'crash'] as const);
+    if (how === 'crash') this.#lastPowerFailureMs = this.world.scheduler.nowMs;
+    member.end(how);
   }
 
   readonly #faults: Readonly<Record<string, Fault>> = {
