@@ -171,7 +171,7 @@ export class Chaos extends AnyCluster {
       clients.ended.catch(this.#violated);
       const leftMs = endMs - performance.now();
       isLast = leftMs < ROUND_MS;
-      if (losesWrites) await this.#loseWrites(writer);
+      if (losesWrites) await this.#loseWrites(history);
       else await faults.storm(Math.min(leftMs, ROUND_MS));
       await this.#recover(writer);
       faults.settled();
@@ -339,11 +339,13 @@ export class Chaos extends AnyCluster {
     await (seconds >= LONG_RUN_SECONDS ? accidents.haveAll() : accidents.haveOne());
   }
 
-  async #loseWrites(writer: SteadyWriter): Promise<void> {
+  async #loseWrites(history: History): Promise<void> {
     await this.#each(machine => machine.stop());
     for (const machine of this.#machines) machine.backUp();
     await this.#each(machine => machine.start());
-    await writer.more(100);
+    // Some of the writes that are acknowledged first may have committed before the copies were made.
+    const target = history.acknowledged + 100;
+    await until(() => history.acknowledged >= target, 'writes that the copies do not contain', 60_000);
     await this.#each(machine => machine.kill());
     for (const machine of this.#machines) machine.restore();
     await this.#each(machine => machine.start());
