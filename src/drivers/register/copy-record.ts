@@ -105,6 +105,12 @@ export class CopyRecord {
     return before.some(isListed) || this.read()?.copies.some(isListed) === true ? 'ours' : 'unknown';
   }
 
+  /** Whether the file is `unknown` but has the size of our copy, as it does after `touch`. */
+  get mayBeTouched(): boolean {
+    const size = statOf(this.#file)?.split(':')[0];
+    return this.state === 'unknown' && this.read()?.copies.some(({ stat }) => stat.startsWith(`${size}:`)) === true;
+  }
+
   /** Must be called under the lock. */
   write(published: Published): void {
     fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });

@@ -21,6 +21,8 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 const STALL_MS = 15_000;
 /** A temporary file that nobody has written for this long was left by a crash. */
 const ABANDONED_MS = 600_000;
+/** A file that changes while it is verified may only have been touched, so it is verified again. */
+const VERIFY_ATTEMPTS = 3;
 
 /** Something other than dqlite-node has written to a replicated path. */
 export class FileChanged extends Error {
@@ -93,7 +95,7 @@ export class PublishedFile {
    * Ensures that the path has our copy or no file. Sets a file aside if the cluster has its content. The database must
    * exist. Rejects with `FileChanged` if the file has other content.
    */
-  async verify(catalog: Catalog): Promise<void> {
+  async verify(catalog: Catalog, attemptsLeft: number = VERIFY_ATTEMPTS): Promise<void> {
     const { record } = this;
     if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
     if (record.state !== 'unknown') return;
@@ -115,13 +117,17 @@ export class PublishedFile {
       (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
     // Where no copy is kept, the file is likely a template, which can have rows too.
     const mayLoad = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
-    await record.locked(() => {
+    const mustRetry = await record.locked(() => {
       // Another process has dealt with the file meanwhile.
-      if (record.state !== 'unknown') return;
-      if (!isKnown || statOf(this.#file) !== stat) throw this.#changed(mayLoad);
+      if (record.state !== 'unknown') return false;
+      const isStable = statOf(this.#file) === stat;
+      if (!isStable && attemptsLeft > 1) return true;
+      if (!isKnown || !isStable) throw this.#changed(mayLoad);
       if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
       else this.#setAside(fingerprint);
+      return false;
     });
+    if (mustRetry) await this.verify(catalog, attemptsLeft - 1);
   }
 
   #setAside(fingerprint: string): void {

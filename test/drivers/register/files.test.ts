@@ -68,7 +68,9 @@ test('imports a template, keeps the file current for the application, and stops 
     assert.throws(() => fs.unlinkSync('data/app.db'), { code: 'EROFS' });
     await fs.promises.utimes('data/app.db', 6, 6);
     assert.throws(() => fs.writeFileSync('data/app.db', ''), { code: 'EROFS' });
+    fs.lutimesSync('data/app.db', 7, 7);
     assert.throws(() => fs.renameSync('data', 'old'), { code: 'EROFS' });
+    fs.futimesSync(fs.openSync('data/app.db', 'r'), 8, 8);
     assert.throws(() => fs.rmSync('data', { recursive: true }), { code: 'EROFS' });
     fs.mkdirSync('data/uploads');
     fs.rmSync('data/uploads', { recursive: true });
@@ -149,7 +151,7 @@ test('a copy fails instead of hanging when the leader freezes', async t => {
   assert.deepEqual(fs.readdirSync(directory), ['node']);
 });
 
-test('replacing a copy tolerates a concurrent touch, and keeps a concurrent write', async t => {
+test('replacing or verifying a copy tolerates a concurrent touch, and keeps a concurrent write', async t => {
   const [address, directory] = [await freeAddress(), fs.realpathSync(temporaryDirectory(t))];
   const [node, file] = [{ address, directory: `${directory}/node` }, `${directory}/app.db`];
   await serve(t, node);
@@ -172,6 +174,14 @@ test('replacing a copy tolerates a concurrent touch, and keeps a concurrent writ
     await publisher.refreshFile({ database: 'app.db', file });
     await refreshDuring(() => fs.utimesSync(file, 1, 1));
     assert.deepEqual(valuesIn(file), [1]);
+    fs.utimesSync(file, 2, 2);
+    const locked = t.mock.method(CopyRecord.prototype, 'locked', function (this: CopyRecord, work: () => unknown) {
+      locked.mock.restore();
+      fs.utimesSync(file, 3, 3);
+      return this.locked(work);
+    } as never);
+    await publisher.refresh();
+    assert.equal(fs.statSync(file).mtimeMs, 3000, 'the file was touched while it was verified');
     const overwrite = (): void => fs.writeFileSync(file, fileWith('stray'));
     await assert.rejects(refreshDuring(overwrite), { name: 'FileChanged' });
     assert.deepEqual(valuesIn(file), ['stray']);

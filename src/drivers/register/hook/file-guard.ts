@@ -34,7 +34,6 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   truncate: ['change'],
   writeFile: ['change'],
   appendFile: ['change'],
-  utimes: [],
 };
 
 const ON_DIRECTORIES: ReadonlySet<Use> = new Set(['tree', 'remove', 'merge']);
@@ -71,7 +70,7 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
 
 /** Whether a path stands for a database. Any other file at the path is not ours, and may be moved away. */
 function standsForDatabase(keeper: Keeper, one: ReplicatedFile): boolean {
-  const state = keeper.stateOf(one);
+  const state = keeper.verifiedStateOf(one);
   return state !== 'unknown' && ((state === 'ours' && !keeper.mayDelete) || keeper.hasDatabase(one));
 }
 
@@ -268,12 +267,6 @@ function guardedClose(keeper: Keeper, original: FileFunction, style: Style): Fil
   });
 }
 
-/** Returns the file if the path has our copy. */
-function copyAt(keeper: Keeper, given: string | undefined): ReplicatedFile | undefined {
-  const one = given && keeper.files.mayMatch(given) ? keeper.inside(() => keeper.files.find(given)) : undefined;
-  return one && keeper.stateOf(one) === 'ours' ? one : undefined;
-}
-
 /** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
 function guarded(keeper: Keeper, name: string, original: FileFunction, style: Style): FileFunction {
   return new Proxy(original, {
@@ -283,9 +276,7 @@ function guarded(keeper: Keeper, name: string, original: FileFunction, style: St
       if (keeper.isInside || (isInvalid && ['unlink', 'rm', 'rmdir'].includes(name)))
         return Reflect.apply(target, self, values);
       let isReplicated = false;
-      let touched: ReplicatedFile | undefined;
       try {
-        if (name === 'utimes') touched = copyAt(keeper, pathOf(values[0]));
         if (name === 'cp') guardFilter(keeper, values);
         for (const [i, use] of USES[name]!.entries()) {
           const file = pathOf(values[i]);
@@ -303,8 +294,6 @@ function guarded(keeper: Keeper, name: string, original: FileFunction, style: St
       // Some functions call others, which need not update the file again.
       const apply = (): unknown => Reflect.apply(target, self, values);
       const call = (): unknown => (isReplicated && name !== 'cp' ? keeper.inside(apply) : apply());
-      // With its new time, the copy looks like a foreign file, which the application may delete.
-      if (touched !== undefined) return followed(style, values, call, () => keeper.recheck([touched]));
       const file = isReplicated && keeper.mayDelete ? writtenBy(name, values) : undefined;
       if (file === undefined) return call();
       const done = (result: unknown): void =>

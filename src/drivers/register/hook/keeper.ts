@@ -82,6 +82,12 @@ export class Keeper {
     return this.inside(() => new CopyRecord(this.#options.directory, one).state);
   }
 
+  /** Like `stateOf`, but first compares the content of a file that may be our copy with a new modification time. */
+  verifiedStateOf(one: ReplicatedFile): CopyRecord['state'] {
+    if (this.inside(() => new CopyRecord(this.#options.directory, one).mayBeTouched)) this.#call('prepare', one, false);
+    return this.stateOf(one);
+  }
+
   /** Whether the database is known to exist without asking the cluster. Any process may delete it, if that is allowed. */
   #isPrepared(one: ReplicatedFile): boolean {
     return !this.mayDelete && this.#prepared.has(one.database);
@@ -154,7 +160,7 @@ export class Keeper {
 
   /** Returns a file with the data of the copy that SQLite can only read, or undefined if there is no database. */
   readOnlyCopyOf(one: ReplicatedFile): string | undefined {
-    if (this.stateOf(one) === 'absent') this.refresh(one);
+    if (this.verifiedStateOf(one) === 'absent') this.refresh(one);
     else if (this.mayDelete) this.hasDatabase(one);
     return this.stateOf(one) === 'ours' ? new CopyRecord(this.#options.directory, one).readOnlyCopy() : undefined;
   }
@@ -164,12 +170,7 @@ export class Keeper {
    * backup: that stops the application, or imports the file if the database was deleted.
    */
   afterChild(): void {
-    this.recheck(this.#recent.values());
-  }
-
-  /** Verifies those of the files that do not look like our copies. */
-  recheck(files: Iterable<ReplicatedFile>): void {
-    for (const one of files) {
+    for (const one of this.#recent.values()) {
       try {
         if (this.stateOf(one) === 'unknown') this.#call('prepare', one, false);
       } catch (error) {
