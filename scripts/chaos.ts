@@ -28,7 +28,8 @@ directories, new addresses, partitions. In the end all nodes are lost for good, 
   --witness KIND   instead runs two machines with a witness, "s3" (needs weed) or "directory", and prints the failover
                    times. Can be combined with --supervisor
   --leases         with --witness: the nodes use leases
-  --fault PATTERN  with --witness: only the faults whose names match this regular expression, each at least once
+  --fault PATTERN  with --witness or --supervisor: only the faults whose names match this regular expression. With
+                   --witness, each happens at least once
   --lose-writes    replaces the directories of all nodes by older copies: the run must fail`;
 
 const TEXT = { type: 'string' } as const;
@@ -77,7 +78,7 @@ async function inside(): Promise<void> {
     store !== undefined
       ? new (isSupervised ? PairApplicationChaos : PairChaos)(scope, { ...common, store, leases, only })
       : isSupervised
-        ? new SupervisedChaos(scope, common)
+        ? new SupervisedChaos(scope, { ...common, only })
         : new Chaos(scope, { ...common, nodes, isMixed, hasCMember, losesWrites: values['lose-writes'] === true });
   console.log(`seed ${seed}`);
   let failure: unknown;
@@ -90,12 +91,10 @@ async function inside(): Promise<void> {
   if (failure !== undefined) {
     console.error(failure);
     const versions = `${isMixed ? ' --mixed' : ''}${hasCMember ? ' --c-member' : ''}`;
-    const pair =
-      store === undefined
-        ? ''
-        : ` --witness ${store}${leases ? ' --leases' : ''}${only ? ` --fault '${only.source}'` : ''}`;
+    const pair = store === undefined ? '' : ` --witness ${store}${leases ? ' --leases' : ''}`;
+    const faults = only ? ` --fault '${only.source}'` : '';
     const kind = isSupervised ? `--supervisor${pair}` : pair.trim() || `--nodes ${nodes}${versions}`;
-    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}`);
+    console.error(`a similar run: npm run chaos -- --seed ${seed} --seconds ${seconds} ${kind}${faults}`);
   }
   process.exit(failure === undefined ? 0 : 1);
 }

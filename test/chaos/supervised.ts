@@ -27,11 +27,14 @@ const ACCOUNTS = ['--replicate', 'accounts/*.db', '--allow-delete', '--file-age-
 const FILES = ['--replicate-files', 'files/**'];
 const OTHER_FILES = 'different --replicate-files';
 const WRONG_PATH: Launch = { databases: ['--replicate', 'wrong/app.db'] };
+const DATABASE_VARIABLE = 'COUNTER_DATABASE_FILE';
 const NO_HOOK: Launch = { wrapper: ['env', 'NODE_OPTIONS='] };
 
 export interface SupervisedOptions {
   readonly seconds: number;
   readonly seed: number;
+  /** Selects the faults by name. */
+  readonly only: RegExp | undefined;
   readonly folder: string;
   readonly report: (line: string) => void;
 }
@@ -94,7 +97,7 @@ export class SupervisedChaos {
           ...{ name, directory: path.join(folder, name), host: lan.address(name), port: PORT },
           ...{
             args: ['--secret-file', this.#secretFile, ...ACCOUNTS, ...FILES],
-            env: { WRITE_MS: '50' },
+            env: { WRITE_MS: '50', [DATABASE_VARIABLE]: 'app.db' },
             prefix: ['ip', ...lan.place(name)],
           },
         }),
@@ -115,7 +118,8 @@ export class SupervisedChaos {
       void this.#request(machine);
     }
     let active = await this.#settled();
-    const names = Object.keys(this.#faults);
+    const names = Object.keys(this.#faults).filter(name => this.#options.only?.test(name) ?? true);
+    assert.ok(names.length > 0, `no fault matches ${this.#options.only}`);
     const endMs = performance.now() + this.#options.seconds * 1000;
     for (let round = this.#random.below(names.length); performance.now() < endMs; round++) {
       await sleep(this.#random.below(1000));
@@ -224,6 +228,8 @@ export class SupervisedChaos {
     'standby without --replicate': active =>
       this.#misconfigure(active, { ...this.#with(FILES), databases: [] }, 'different --replicate or'),
     'standby with a wrong path': active => this.#misconfigure(active, WRONG_PATH, 'other replicated paths'),
+    'standby with another database in a variable': active =>
+      this.#misconfigure(active, { env: { [DATABASE_VARIABLE]: 'other.db' } }, DATABASE_VARIABLE),
     'standby without the hook': active => this.#misconfigure(active, NO_HOOK, 'another command'),
     'active machine with a wrong path': active => this.#moveToMistake(active, WRONG_PATH, 'other replicated paths'),
     'active machine without the hook': active => this.#moveToMistake(active, NO_HOOK, 'another command'),

@@ -16,7 +16,7 @@ const { PORT, MACHINE, WRITE_MS, DQLITE_REPLICATE_SERVICE, DQLITE_EPOCH = ':0' }
 const epoch = Number(DQLITE_EPOCH.split(':')[1]);
 console.log(`started ${process.pid} ${epoch}`);
 
-const db = new Database('app.db');
+const db = new Database(process.env['COUNTER_DATABASE_FILE'] ?? 'app.db');
 db.exec('CREATE TABLE IF NOT EXISTS counts (n, epoch)');
 if (DQLITE_REPLICATE_SERVICE) db.exec('CREATE TABLE IF NOT EXISTS documents (id INTEGER PRIMARY KEY, version)');
 let count = db.prepare('SELECT coalesce(max(n), 0) FROM counts').pluck().get() as number;

@@ -44,6 +44,8 @@ export interface Launch {
   readonly databases?: readonly string[];
   /** A command that runs the application. */
   readonly wrapper?: readonly string[];
+  /** Overrides environment variables of the machine. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 export class SupervisedMachine {
@@ -96,7 +98,7 @@ export class SupervisedMachine {
       ...['--join', all.map(({ address }) => address).join(), '--listen', this.listen, '--to', `127.0.0.1:${port + 2}`],
       ...[...databases, '--health', this.health, '--http', this.http, ...args, '--', ...wrapper, ...COUNTER],
     ];
-    const variables = { ...process.env, ...env, MACHINE: name, PORT: String(port + 2) };
+    const variables = { ...process.env, ...env, ...changes.env, MACHINE: name, PORT: String(port + 2) };
     this.children.push(new Child(this.#scope, program!, words, { cwd: directory, env: variables }));
     return this.supervisor;
   }
