@@ -1,13 +1,13 @@
 /**
- * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Inside a step that
- * is sent in parts, it also names the end of the step and the next part. It ends with the term of its last entry, if that
- * is known. Positions are untrusted input.
+ * A position in a change feed. Between two events it is a read token: the cluster id and a log index. Within a step (a range of
+ * log entries) that is sent in several parts, it also includes the end of the step and the next part. Its suffix is the term of
+ * its last entry, if known. Positions are untrusted input.
  */
 
 import { patternError } from '../base/lib/name-pattern.ts';
 import { formatToken, parseToken, type ReadToken } from './read-token.ts';
 
-/** A point inside a step. */
+/** A position within a step (a range of log entries) whose changes are sent in several parts. */
 export interface PartPosition {
   /** Whether the step delivers the initial rows. Then the position's index is the same as `to`. */
   readonly isInitial: boolean;
@@ -15,13 +15,13 @@ export interface PartPosition {
   readonly to: number;
   /** The number of parts that the listener has received. */
   readonly parts: number;
-  /** Identifies the listener's tables, because other tables give other parts. */
+  /** Identifies the listener's table filter, because a different filter would split the step into different parts. */
   readonly filter: number;
 }
 
 export interface FeedPosition extends ReadToken {
   readonly inside: PartPosition | undefined;
-  /** A cluster that was recovered from a lost quorum uses indexes again, but in other terms. */
+  /** The term of the entry at `index`. It detects reused indexes after a cluster was recovered from a lost quorum. */
   readonly term: number | undefined;
 }
 
@@ -53,7 +53,7 @@ export function formatPosition(
 const MAX_TABLES = 1000;
 const MAX_NAME_LENGTH = 1000;
 
-/** What a listener asks for. */
+/** The options of a change feed subscription. */
 export interface FeedOptions {
   readonly tables?: readonly string[] | undefined;
   readonly after?: string | undefined;
@@ -79,7 +79,7 @@ export function feedOptionsDefect({
   return initial === undefined || typeof initial === 'boolean' ? undefined : '"initial" must be true or false';
 }
 
-/** What a subscriber to the names of changed databases asks for. */
+/** The options of a subscription to the names of changed databases. */
 export interface DatabaseWatchOptions {
   readonly match: string;
   readonly after?: string | undefined;
@@ -96,7 +96,7 @@ export interface DatabaseChanges {
   readonly position: string;
 }
 
-/** Returns what is wrong with such a subscriber's options, or undefined. */
+/** Returns an error message if the options of a database subscription are invalid, or undefined. */
 export function databaseWatchDefect({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) return `unknown option ${JSON.stringify(unknown.slice(0, 100))}`;

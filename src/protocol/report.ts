@@ -78,11 +78,11 @@ export interface NodeReport {
   readonly pageDamage?: string | undefined;
   /** The applications that `dqlite-node run` supervises. Only the leader reports them, and only if there are any. */
   readonly applications?: readonly ApplicationStatus[] | undefined;
-  /** The application of the `dqlite-node run` that runs this node. */
+  /** The name of the supervised application, if `dqlite-node run` started this node. */
   readonly supervises?: string | undefined;
   /** True if `dqlite-node serve` runs this node. Undefined for versions before 0.8.0. */
   readonly isStandalone?: boolean | undefined;
-  /** What the node has found to be wrong. Undefined for versions before 0.7.0, which do not check. */
+  /** The warnings and problems that the node has detected. Undefined for versions before 0.7.0, which do not check. */
   readonly findings?: readonly Finding[] | undefined;
   readonly metrics: NodeMetrics;
 }
@@ -100,9 +100,9 @@ export interface ArchiveReport {
   readonly days?: number | undefined;
   /** Whether this node writes the archive because the leader does not. */
   readonly isDeputy?: boolean | undefined;
-  /** The last entry that is known to be archived; undefined until the node has looked. */
+  /** The index of the last entry known to be archived. Undefined until the node has read the archive. */
   readonly entry?: number | undefined;
-  /** How long the oldest entry has waited that is committed but not archived. */
+  /** The age of the oldest entry that is committed but not yet archived. */
   readonly lagMs: number;
   /** Why the last attempt to write failed. */
   readonly problem?: string | undefined;
@@ -112,7 +112,7 @@ export interface ArchiveReport {
   readonly mergeWaitsFor?: string | undefined;
   /** The newest entries that are missing, because the log had dropped them before they could be archived. */
   readonly gap?: { readonly first: number; readonly last: number } | undefined;
-  /** When this node has last compared the archive with its databases; undefined: not since its start. */
+  /** The node's last verification of the archive against its databases. Undefined if it has run none since it started. */
   readonly proof?: ArchiveVerification | undefined;
 }
 
@@ -121,7 +121,7 @@ export interface WitnessReport {
   readonly location: string;
   readonly protection: 'protected' | 'no-failover' | 'one-copy' | 'majority' | 'waiting';
   readonly problem?: string | undefined;
-  /** How often the node has continued alone since its start. */
+  /** How many times since its start the node has used the witness to continue without the other voter. */
   readonly takeovers: number;
 }
 
@@ -161,7 +161,7 @@ export interface EncryptionReport {
 }
 
 export interface StorageMetrics {
-  /** Reads from the page file that the cache has served since the node started. The counts are approximate. */
+  /** The approximate number of page file reads served from the cache since the node started. */
   readonly cacheHits: number;
   /** Reads from the page file that went to the file system. */
   readonly cacheMisses: number;

@@ -6,10 +6,10 @@ import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
 import { codeOf } from './system-text.ts';
 
-/** Nothing listens at the address, or its machine is down. Other errors originate on this machine. */
+/** Error codes that mean nothing listens at the address or its machine is down. Other errors originate on this machine. */
 const GONE = ['ECONNREFUSED', 'EHOSTUNREACH', 'EHOSTDOWN', 'ETIMEDOUT'];
 
-/** See `Host.accepts`. */
+/** Returns whether anything accepts connections at the address. See `Host.accepts`. */
 export function accepts(address: string, timeoutMs: number): Promise<boolean> {
   if (isNumber(address)) return Promise.resolve(true);
   const target = socketTarget(parseAddress(address), address);

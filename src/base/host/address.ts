@@ -21,8 +21,8 @@ export function parseAddress(address: string): ParsedAddress {
 }
 
 /**
- * Sockets interpret a number as an IP address: 9001 means 0.0.35.41. LXD without a cluster has the address 1, which
- * nobody connects to. `0:PORT` is a common alias for this machine.
+ * Matches a host that is a bare number. Sockets interpret it as an IP address: 9001 means 0.0.35.41. Unclustered LXD uses the
+ * placeholder address 1. `0:PORT` is excluded, because it is a common alias for this machine.
  */
 const NUMBER = /^(?!0+:)(?:\d+|0x[0-9a-f]+)(?::\d+)?$/i;
 

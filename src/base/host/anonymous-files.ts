@@ -9,7 +9,7 @@ import { NodeBlockingFile } from './blocking-file.ts';
 import { NodeTemporaryFile, temporaryDirectory } from './temporary-file.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
 
-/** Counts the name and the open handles of a file, and closes it after the last one. */
+/** A reference-counted file. Its name and each open handle hold one reference, and the last release closes the file. */
 class Content {
   readonly file: NodeTemporaryFile = new NodeTemporaryFile(temporaryDirectory());
   references = 1;
@@ -80,7 +80,7 @@ export class AnonymousFiles implements Files {
     return path.posix.join(...parts);
   }
 
-  /** No other process can reach these files. */
+  /** Takes no real lock, because no other process can reach these files. */
   async lock(): Promise<DirectoryLock> {
     return { check: async () => {}, release: async () => {} };
   }

@@ -34,7 +34,7 @@ export class NodeBlockingFile implements BlockingFile {
   }
 
   freeBytes(): number {
-    // The file itself may have been unlinked.
+    // Query the directory, because the file itself may have been unlinked.
     return this.call(() => spaceSync(path.dirname(this.handle.path))).freeBytes;
   }
 

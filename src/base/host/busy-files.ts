@@ -9,7 +9,7 @@ import { sleep } from './timers.ts';
 import type { Clock } from './types.ts';
 
 const BUSY: ReadonlySet<string> = new Set(['EPERM', 'EACCES', 'EBUSY']);
-/** About 5 s in total. The same codes also report a missing permission, which no wait fixes. */
+/** Retry delays, about 5 s in total. Retries are limited because the same error codes also report a missing permission. */
 const DELAYS_MS = [10, 20, 50, 100, 200, 400, 800, 1600, 1600];
 
 /** Returns how long to wait before the next attempt, or throws the error. */
@@ -19,7 +19,7 @@ function delayAfter(error: unknown, attempt: number, platform: NodeJS.Platform):
   return delayMs;
 }
 
-/** `change` is one call of node:fs. */
+/** Runs `change`, a single node:fs call, and retries it on Windows while another program has the file open. */
 export async function retryWhileBusy(
   change: () => Promise<void>,
   { platform = process.platform, clock = realClock }: { platform?: NodeJS.Platform; clock?: Clock } = {},

@@ -17,7 +17,7 @@ const statsOf = promisify(fstat);
 export async function flockedBy(descriptor: number): Promise<number | undefined> {
   const { ino } = await statsOf(descriptor, { bigint: true });
   for (const line of (await fs.readFile('/proc/locks', 'utf8').catch(() => '')).split('\n')) {
-    // "1: FLOCK  ADVISORY  WRITE 1234 08:01:5678 0 EOF"
+    // Example line: "1: FLOCK ADVISORY WRITE 1234 08:01:5678 0 EOF"
     const fields = line.trim().split(/\s+/);
     if (fields[1] === 'FLOCK' && fields[5]?.split(':')[2] === String(ino)) return Number(fields[4]);
   }
@@ -42,10 +42,10 @@ export async function writerOf(directory: string): Promise<number | undefined> {
 async function isSegmentWritten(link: string, directory: string): Promise<boolean> {
   const name = path.basename(await fs.readlink(link).catch(() => ''));
   if (!OPEN_SEGMENT.test(name)) return false;
-  // In another container, the same path can lead to another file, and this file can have another path.
+  // Compare inodes, not paths: a process in another container can see different files at the same paths.
   const [opened, own] = await Promise.all([link, path.join(directory, name)].map(identityOf));
   if (opened === undefined || opened !== own) return false;
-  // The link has the access mode of the open file.
+  // The permission bits of the /proc link reflect the mode in which the file was opened.
   return ((await fs.lstat(link)).mode & WRITABLE) !== 0;
 }
 

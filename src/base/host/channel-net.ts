@@ -16,7 +16,7 @@ import { peerOf } from './socket-address.ts';
 import { systemText } from './system-text.ts';
 import type { ByteStream, Clock, Connection, ConnectionHandlers, Dial, Listener, Net, PeerKind } from './types.ts';
 
-/** The address of the other end, for streams within this process. */
+/** The property in which an in-process stream stores its peer's address. */
 const PEER = Symbol('peer');
 
 /** Sets the socket options that a node needs. Returns the peer's address, for log messages. */
@@ -28,8 +28,8 @@ export function prepareStream(stream: ByteStream): string {
 }
 
 /**
- * Returns the two ends of a stream within this process. When one end is closed, the other closes too. `peer`: the address of
- * the first end, for messages about the second one.
+ * Returns the two ends of an in-process stream. Closing either end closes the other. `peer` is the peer address that the second
+ * end reports in log messages.
  */
 export function streamPair(peer?: string): [ByteStream, ByteStream] {
   const [one, other] = duplexPair();

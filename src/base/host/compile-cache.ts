@@ -21,10 +21,11 @@ const cache = nodeModule as {
 export function enableCompileCache(): void {
   // Cached code makes coverage imprecise.
   if (cache.enableCompileCache === undefined || process.env['NODE_V8_COVERAGE']) return;
-  // Not `new URL`, which bundlers resolve at build time.
+  // Avoid `new URL` here, because bundlers resolve it at build time.
   const dist = path.resolve(fileURLToPath(import.meta.url), '../../../..');
   try {
-    // After a run with sudo, the owner could not remove the files.
+    // Skip the cache if another user owns the package. Otherwise a run with sudo would leave files the owner cannot
+    // remove.
     if (process.geteuid !== undefined && statSync(dist).uid !== process.geteuid()) return;
     cache.enableCompileCache(path.join(dist, '.compile-cache'));
   } catch {

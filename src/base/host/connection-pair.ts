@@ -7,7 +7,7 @@ import { Queue } from '../lib/queue.ts';
 import { nextTick, realClock } from './real-clock.ts';
 import type { Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
-/** After this long, deliveries wait for a turn. Otherwise a loop of requests would starve timers and sockets. */
+/** After this long, deliveries yield to the event loop. Otherwise a loop of requests would starve timers and sockets. */
 const SLICE_MS = 2;
 
 /** Runs the deliveries of all pairs. They share one time slice, so that more connections do not block for longer. */
@@ -40,7 +40,7 @@ export class PairedConnection implements Connection {
   readonly kind: PeerKind;
   #other!: PairedConnection;
   #handlers: ConnectionHandlers | undefined = undefined;
-  /** What the other end has sent. `end` follows its last bytes. */
+  /** Undelivered data from the other end. The marker `end` follows its last bytes. */
   readonly #inbox = new Queue<Uint8Array | 'end'>();
   #inboxBytes = 0;
   #isScheduled = false;

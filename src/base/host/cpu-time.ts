@@ -10,7 +10,7 @@ export const NO_THREAD = 0;
 export function cpuTimeMs(thread: number): number {
   if (thread === NO_THREAD) return realClock.monotonicMs();
   try {
-    // The first number of the file, in nanoseconds.
+    // The first field of schedstat is the CPU time in nanoseconds.
     return Number.parseInt(readFileSync(`/proc/self/task/${thread}/schedstat`, 'latin1'), 10) / 1e6;
   } catch {
     return 0;
@@ -28,11 +28,11 @@ export function ownNumber(): number {
 function findOwnNumber(): number {
   if (process.platform !== 'linux') return NO_THREAD;
   try {
-    // PID/task/TID
+    // The link target has the form PID/task/TID.
     const own = Number(readlinkSync('/proc/thread-self').split('/').at(-1));
     return cpuTimeMs(own) > 0 ? own : NO_THREAD;
   } catch {
-    // Without /proc, or where the system hides it.
+    // /proc is not mounted or not accessible.
     return NO_THREAD;
   }
 }

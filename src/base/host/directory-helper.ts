@@ -13,7 +13,7 @@ import type { ListedObject } from './types.ts';
 export const HELPER_ARGUMENT = 'archive-helper';
 
 const HEARTBEAT_MS = 1000;
-/** V8 would let 64 MiB of dead buffers pile up, which no memory budget accounts for. */
+/** Run the garbage collector after this many bytes. V8 would let 64 MiB of dead buffers pile up outside any memory budget. */
 const COLLECT_BYTES = 8 * 1024 ** 2;
 
 /** A response without `id` is a heartbeat: the helper has started, or a long request has made progress. */
@@ -31,11 +31,11 @@ export function openDirectory(directory: string, progressed: () => void): Direct
 
 export function serveDirectory(directory: string): void {
   const { stdin, stdout } = process;
-  // A normal exit would wait for hung calls.
+  // Use SIGKILL, because a normal exit would wait for hung file system calls.
   const die = (): void => void process.kill(process.pid, 'SIGKILL');
   stdin.on('close', die).on('error', die);
   stdout.on('error', die);
-  // Terminals and systemd signal all processes of a node, which then still needs this one for its last entries.
+  // Terminals and systemd signal the whole process group, but the node needs this helper to archive its last entries.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => {});
   let heartbeatMs = -Infinity;
   const heartbeat = (): void => {

@@ -19,7 +19,7 @@ import {
 
 const MIN_RESERVED_INODES = 1000;
 const TEMPORARY = '.part-';
-/** A temporary file of this age was left by a crash. */
+/** A temporary file older than this is assumed to be left over from a crash. */
 const ABANDONED_MS = 86_400_000;
 const MAX_REMEMBERED_TEMPORARIES = 1000;
 const DIRECTORY_BUFFER_ENTRIES = 1024;
@@ -34,7 +34,7 @@ export class DirectoryObjects implements Objects {
   readonly #random: Pick<Random, 'uint32'>;
   readonly #space: DiskSpace;
   readonly #progressed: () => void;
-  /** Temporary files that listings have seen. `remove` deletes the abandoned ones, so a reader changes nothing. */
+  /** Temporary files found by listings. Only `remove` deletes abandoned files, so that readers never modify the archive. */
   readonly #temporaries = new Set<string>();
 
   /** `progressed` is called at each step of a listing or removal, which can take arbitrarily long. */
@@ -62,7 +62,7 @@ export class DirectoryObjects implements Objects {
     return listed;
   }
 
-  /** A directory is not sorted, so this reads all of it, but holds at most twice `limit` names. */
+  /** Returns the first `limit` names after `after`, sorted. Scans the whole directory, but holds at most twice `limit` names. */
   async #firstNames(directory: string, after: string, limit: number): Promise<string[]> {
     const path = this.#path(directory);
     let names: string[] = [];
@@ -117,7 +117,7 @@ export class DirectoryObjects implements Objects {
     await this.#publish(name, bytes, (temporary, path) => this.#files.rename(temporary, path));
   }
 
-  /** May use the reserve: the objects are small, and a full archive on the same disk must not prevent a failover. */
+  /** Skips the free-space check: the objects are small, and a full archive on the same disk must not prevent a failover. */
   async create(name: string, bytes: Uint8Array): Promise<boolean> {
     await this.#files.makeDirectory(this.#path(directoryOf(name)));
     let isCreated = true;
@@ -128,7 +128,7 @@ export class DirectoryObjects implements Objects {
     return isCreated;
   }
 
-  /** Writes a temporary file and lets `move` give it its name, so that no reader sees a part of the content. */
+  /** Writes a temporary file and calls `move` to rename it into place, so that readers never see partial content. */
   async #publish(
     name: string,
     bytes: Uint8Array,
@@ -152,7 +152,7 @@ export class DirectoryObjects implements Objects {
     await this.#files.syncDirectory(this.#path(directoryOf(name)));
   }
 
-  /** Creates the directory if it is missing. `share` is the fraction of the reserve that must stay free. */
+  /** Throws LIMIT unless `share` of the reserve stays free after writing `size` bytes. Creates the directory if it is missing. */
   async #checkSpace(directory: string, size: number, share: number): Promise<void> {
     const { freeBytes, totalBytes, freeInodes, totalInodes } = await this.#space(directory).catch(async () => {
       await this.#files.makeDirectory(directory);
@@ -186,7 +186,7 @@ export class DirectoryObjects implements Objects {
         if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
       }
     }
-    // An empty directory takes an inode, and appears in listings. This fails unless it is empty.
+    // Remove empty directories, which use an inode and appear in listings. rmdir fails harmlessly on the rest.
     for (const directory of new Set(all.map(directoryOf)))
       if (directory !== '') await rmdir(this.#path(directory)).catch(() => {});
   }

@@ -14,12 +14,12 @@ export interface Space {
 type Statfs = fs.StatsFs & { readonly frsize?: number };
 
 const USUAL_BLOCK_BYTES = 4096;
-/** virtiofs on a macOS host has the type of FUSE, and reports this transfer size. */
+/** The statfs type of FUSE. virtiofs on a macOS host reports this type, with the transfer size below. */
 const FUSE = 0x65735546;
 const VIRTIOFS_TRANSFER_BYTES = 1024 * 1024;
 const STAT_TIMEOUT_MS = 1000;
 
-/** The results of `askStat`, by device and transfer size. */
+/** Cached block sizes from the `stat` command, by device and transfer size. */
 const blockSizes = new Map<string, number>();
 
 /** The share of a disk that temporary files and archives leave free, because the log may need it. */

@@ -1,4 +1,4 @@
-/** Converts the errors of `node:fs`. */
+/** Converts the errors of `node:fs` to `FileError`. */
 
 import { codeOf, systemText } from './system-text.ts';
 import { FileError, type FileErrorCode } from './types.ts';

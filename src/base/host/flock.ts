@@ -25,7 +25,7 @@ export interface OpenedFile {
 interface LockingOpen {
   /** Flags of open(2) and of libuv, which `fs.constants` does not list. */
   readonly flags: number;
-  /** The error if another process has the lock. */
+  /** The error code that open returns if another process holds the lock. */
   readonly refusal: string;
   /** The number of attempts. Windows also denies access while a virus scanner reads the file. */
   readonly attempts: number;
@@ -34,7 +34,7 @@ interface LockingOpen {
 const LOCKING_OPEN: Readonly<Partial<Record<NodeJS.Platform, LockingOpen>>> = {
   // O_EXLOCK, which is the same lock as that of flock(2).
   darwin: { flags: 0x20 | constants.O_NONBLOCK, refusal: 'EAGAIN', attempts: 1 },
-  // UV_FS_O_EXLOCK: nobody else can open the file.
+  // UV_FS_O_EXLOCK: no other process can open the file.
   win32: { flags: 0x1000_0000, refusal: 'EBUSY', attempts: 10 },
 };
 /** Errors of file systems without locks. */
@@ -78,10 +78,10 @@ export async function openLocked(
   }
 }
 
-/** Errors when the program is missing or this process may not start it. */
+/** Error codes that mean the `flock` program is missing or this process may not start it. */
 const WITHOUT_PROGRAM: ReadonlySet<string> = new Set(['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED']);
 
-/** The program does not wait for the lock, so only a slow network file system can take longer. */
+/** The time limit for the `flock` program. It does not wait for the lock, so only a slow network file system can exceed this. */
 const TIMEOUT_MS = 10_000;
 
 /**

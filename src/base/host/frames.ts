@@ -36,7 +36,7 @@ function* parse<Header>(received: (header: Header, body: Uint8Array) => void): G
   }
 }
 
-/** A separate generator, so that an idle pipe does not retain the last body. */
+/** Parses a frame's header and body. This is a separate generator so that an idle pipe does not retain the last body. */
 function* parseRest<Header>(
   sizes: Buffer,
   received: (header: Header, body: Uint8Array) => void,

@@ -25,7 +25,7 @@ const EXIT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
 /** Makes glibc return the memory of large objects to the system when they are freed. */
 const ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
-/** What Node.js may need to start. The helper inherits no secrets and none of the application's preloaded modules. */
+/** Environment variables that Node.js may need to start. The helper inherits no secrets and no preloaded modules. */
 const INHERITED = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
 interface Call {
@@ -74,7 +74,7 @@ class Helper {
   readonly #calls = new Map<number, Call>();
   #child: Child | undefined;
   #state: 'starting' | 'running' | 'in-process' = 'starting';
-  /** Set after a timeout. The helper rejects calls until its hung ones have ended, so that those do not pile up. */
+  /** The error of a timeout. New calls are rejected with it until the hung calls have ended, so that calls do not pile up. */
   #hung: DqliteError | undefined = undefined;
   /** Resolves when the process has exited, and all calls that run in this process have returned. */
   #ended: Promise<void> = Promise.resolve();
@@ -104,13 +104,13 @@ class Helper {
     if (this.#state !== 'starting') this.#send(this.#lastId, call);
   }
 
-  /** Rejects the calls of one store, and stops unless another store is waiting. */
+  /** Rejects the pending calls of `owner`, and stops the helper unless another store has pending calls. */
   async release(owner: IsolatedDirectory, error: Error): Promise<void> {
     for (const [id, call] of this.#calls) if (call.owner === owner) this.#take(id)!.reject(error);
     if (this.#calls.size > 0) return;
     this.#stop(error);
     this.#forget();
-    // A thread that ends before its child leaves a zombie process.
+    // Wait for the child, because it would become a zombie process if this thread ended first.
     await within(this.#clock, EXIT_MS, this.#ended);
   }
 
@@ -151,7 +151,7 @@ class Helper {
     return call;
   }
 
-  /** Only this timer keeps the process alive, and only while calls wait. */
+  /** Restarts the request or idle timeout. Only this timer keeps the process alive, and only while calls are pending. */
   #restartTimer(): void {
     this.#timer?.cancel();
     const isWaiting = this.#calls.size > 0;
@@ -198,7 +198,7 @@ function startChild(directory: string): Child | undefined {
       stdio: ['pipe', 'pipe', 'ignore'],
       windowsHide: true,
     }) as Child;
-    // A missing `pid` or the `exit` event reports each failure.
+    // Ignore `error` events: every failure also shows as a missing `pid` or an `exit` event.
     child.on('error', () => {});
     if (child.pid === undefined) return undefined;
     for (const pipe of [child.stdin, child.stdout]) pipe.on('error', () => {}).unref();

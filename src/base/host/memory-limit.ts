@@ -36,7 +36,7 @@ function cgroupLimits(read: Read): number[] {
     for (const directory of ancestors(unescaped(point!), unescaped(top!), group)) {
       const files = isV2 ? ['memory.max', 'memory.high'] : ['memory.limit_in_bytes'];
       limits.push(...files.map(file => numberIn(read(directory, file))));
-      // This also covers the ancestors that a container cannot see. Version 2 has no such value.
+      // hierarchical_memory_limit also covers ancestors that a container cannot see. cgroup v2 has no such value.
       if (!isV2) limits.push(numberIn(read(directory, 'memory.stat'), /^hierarchical_memory_limit (\d+)$/m));
     }
   }
@@ -51,7 +51,7 @@ function ancestors(point: string, top: string, group: string): string[] {
   return [point, ...below.map((_, i) => path.join(point, ...below.slice(0, i + 1)))];
 }
 
-/** mountinfo has octal escapes for whitespace and backslashes. */
+/** Decodes the octal escapes that mountinfo uses for whitespace and backslashes. */
 const unescaped = (text: string): string =>
   text.replace(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(parseInt(code, 8)));
 

@@ -4,7 +4,7 @@ import { totalmem } from 'node:os';
 import { memoryLimit } from './memory-limit.ts';
 import type { Memory } from './types.ts';
 
-/** A lower result means that the process is already at its limit. */
+/** The lower bound for `usableMemory`. A smaller value would mean that the process is already at its limit. */
 const MIN_USABLE_BYTES = 64 * 2 ** 20;
 
 /** Returns the bytes that the machine has, or that the container, the service or the process may use. */

@@ -4,12 +4,12 @@ import { promises as dns } from 'node:dns';
 import net from 'node:net';
 import { isServiceName, parseAddress } from './address.ts';
 
-/** See `Host.serversAt`. */
+/** Resolves an address to the servers behind it. See `Host.serversAt`. */
 export function serversAt(address: string): Promise<readonly string[]> | undefined {
   const parsed = parseAddress(address);
   if (parsed.kind !== 'tcp' || net.isIP(parsed.host) !== 0 || parsed.host === 'localhost') return undefined;
   const found = isServiceName(address) ? targetsOf(address) : machinesOf(address, parsed);
-  // Connecting to the unresolved address then fails with an error that explains what is wrong with the name.
+  // If DNS fails, return the address as is. Connecting to it then reports what is wrong with the name.
   return found.catch(() => [address]);
 }
 
@@ -18,10 +18,10 @@ async function targetsOf(service: string): Promise<string[]> {
   return records.length === 0 ? [service] : records.map(({ name, port }) => `${name}:${port}`).toSorted();
 }
 
-/** The name comes first, because user-supplied certificates list host names, not IP addresses. */
+/** Returns the address, then its IP addresses if it has several. The name is first because certificates list host names. */
 async function machinesOf(address: string, { host, port }: { host: string; port: number }): Promise<string[]> {
   const all = await dns.lookup(host, { all: true });
-  // A machine usually has one address of each family.
+  // Use one address family only, because a single machine usually has both an IPv4 and an IPv6 address.
   const families = [4, 6].map(family => all.filter(one => one.family === family).map(one => one.address));
   const several = families.find(({ length }) => length > 1) ?? [];
   return [address, ...several.toSorted().map(ip => (net.isIPv6(ip) ? `[${ip}]:${port}` : `${ip}:${port}`))];

@@ -9,7 +9,7 @@ import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './typ
 
 /** While a socket holds at most this many unsent bytes, they are copied, so that the sender may continue at once. */
 const MAX_COPIED = 64 * 1024;
-/** Larger writes go through the stream. */
+/** The largest write that may bypass the stream through `directWrite`. */
 const MAX_DIRECT = 64 * 1024;
 
 export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'client' | 'defect'> {
@@ -34,7 +34,7 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #copies: boolean;
   readonly #keeps: boolean;
   #handlers: ConnectionHandlers | undefined = undefined;
-  /** Set for a plain socket once it is connected. */
+  /** Writes directly to the socket's descriptor. Set only for a connected socket without TLS. */
   directWrite: DirectWrite | undefined = undefined;
   /**
    * Runs after each write, because Node emits `drain` only after a write that exceeds the high-water mark. Node also
@@ -44,7 +44,7 @@ export class NodeConnection implements Connection, OutboxMember {
   readonly #written = (error?: Error | null): void => {
     if (error || !this.#isHeld || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
     this.#isHeld = false;
-    // Otherwise `turnEnded` reports it.
+    // If bytes are still in the outbox, `turnEnded` calls `drained` instead.
     if (this.#waitingBytes === 0) this.#handlers?.drained();
   };
 
@@ -90,10 +90,10 @@ export class NodeConnection implements Connection, OutboxMember {
 
   send(bytes: Uint8Array, isAlone = false): boolean {
     if (this.#socket.destroyed) return true;
-    // A stream within this process could deliver the answer during the call.
+    // In-process streams always use the outbox, because a direct write could deliver the response during this call.
     const mayWait = !isAlone || this.#keeps;
     if (mayWait && !this.#isHeld && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
-      this.#outbox.add(this, bytes); // before counting them, because `add` may flush the bytes that wait
+      this.#outbox.add(this, bytes); // must precede the increment, because `add` may flush waiting bytes
       this.#waitingBytes += bytes.length;
       return true;
     }
@@ -107,7 +107,7 @@ export class NodeConnection implements Connection, OutboxMember {
   }
 
   #write(bytes: Uint8Array): boolean {
-    // After a partial write, the rest keeps all of the memory alive, but `pendingBytes` would count only that rest.
+    // Limit direct writes: the remainder of a partial write retains the whole buffer, which `pendingBytes` would miss.
     const written = bytes.length <= MAX_DIRECT ? (this.directWrite?.(bytes) ?? 0) : 0;
     if (written === bytes.length) return true;
     return this.#writeToStream(written === 0 ? bytes : bytes.subarray(written));

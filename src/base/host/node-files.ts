@@ -29,7 +29,7 @@ function call<T = void>(
   });
 }
 
-/** Renames or removes a file. */
+/** Runs a node:fs call that renames or removes a file, and retries it while the file is busy. */
 function change(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
   const attempt = (): Promise<void> =>
     new Promise((resolve, reject) => start(error => (error ? reject(error) : resolve())));
@@ -235,7 +235,7 @@ export class NodeFiles implements Files {
     wanted: readonly string[] | ((name: string) => boolean),
   ): Promise<Map<string, FileStamp>> {
     const stamps = new Map<string, FileStamp>();
-    // One at a time, so that the log's writes find a free thread.
+    // Stat the files sequentially, so that log writes still find a free thread in the pool.
     for (const name of typeof wanted === 'function' ? (await this.list(directory)).filter(wanted) : wanted) {
       const target = path.join(directory, name);
       try {

@@ -1,14 +1,14 @@
 /**
- * Locks a data directory for one process (design rules, "Directory lock"). The lock is C dqlite's own, an `flock` on
- * `dqlite-lock`. The kernel keeps it while the process is stopped, even in another container, and releases it when the
- * process ends.
+ * Locks a data directory for one process (design rules, "Directory lock"). The lock is the same as C dqlite's, an `flock` on
+ * `dqlite-lock`. The kernel keeps it while the process is stopped, even in another container, and releases it when the process
+ * ends.
  *
- * The file `dqlite-node-lock` names the owner. The owner holds an `flock` on this file too, in case somebody removes
- * `dqlite-lock`. Sometimes the kernel's locks prove nothing: if the owner is an earlier version that took none, if it ran
- * under another kernel (a shared directory, or before a reboot), or if there is no program `flock`. Then the content of
- * the file decides alone. An owner that ran before a reboot has ended, even if its process id is in use again, or the host
- * has another name. Without the program, /proc is searched too, but it does not show other containers: of their
- * processes, only a dqlite-node with another host name is detected.
+ * The file `dqlite-node-lock` identifies the owner. The owner holds an `flock` on this file too, in case `dqlite-lock` is
+ * removed. Kernel locks are inconclusive if the owner is an earlier version that took none, if it ran under another kernel (a
+ * shared directory, or before a reboot), or if the `flock` program is missing. In those cases only the file's content is used. An
+ * owner from before a reboot counts as dead, even if its process id is in use again or the host name has changed. Without the
+ * `flock` program, /proc is searched too. It does not show other containers, so the only process detected there is a dqlite-node
+ * with a different host name.
  */
 
 import { randomUUID } from 'node:crypto';
@@ -31,7 +31,7 @@ const LOCK_NAME = 'dqlite-node-lock';
 const C_LOCK_NAME = 'dqlite-lock';
 /** Error codes of file systems without hard links. */
 const WITHOUT_HARD_LINKS: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EINVAL']);
-/** A starting process may rename the lock file for a moment, while it replaces that of a dead process. */
+/** The delay before rechecking a missing lock file. A starting process may rename it briefly while replacing a stale file. */
 const ASIDE_MS = 50;
 
 /** The start time that marks a process as exited. */
@@ -74,8 +74,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     const isFlocked = result === 'refused' || (result === 'unavailable' && (await flockedBy(descriptor)) !== undefined);
     if (isFlocked) throw inUse(directory, await ownerOfFlock(root, descriptor, self));
     const lockPath = path.join(root, LOCK_NAME);
-    // C dqlite before 1.16.5 takes no lock, so search for its process. What is found may also be the owner of the lock
-    // file, which is checked below.
+    // C dqlite before 1.16.5 takes no lock, so search for a process that writes to the log. If that process owns the
+    // lock file, `takeLockFile` checks it below.
     const writer = await writerOf(root);
     const isOwner = writer !== undefined && parseOwner((await readText(lockPath)) ?? '')?.pid === writer;
     if (writer !== undefined && !isOwner) throw inUse(directory, cNode(writer));
@@ -91,7 +91,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   }
 }
 
-/** On Windows nobody could read a locked file, and an open one cannot be removed anyway. */
+/** Opens and locks the lock file. Windows takes no lock: it would block readers, and an open file cannot be removed there. */
 async function openLockFile(lockPath: string): Promise<number> {
   const { descriptor } = process.platform === 'win32' ? {} : await openLocked(lockPath, constants.O_RDWR);
   return descriptor ?? openFile(lockPath, 'r+');
@@ -134,7 +134,7 @@ class NodeLock implements DirectoryLock {
       const { ino } = await fs.stat(this.#file.path, { bigint: true });
       return ino === this.#file.inode;
     } catch (error) {
-      // Other errors do not show that the directory is gone.
+      // Only these error codes prove that the directory was removed.
       return !['ENOENT', 'ENOTDIR', 'ESTALE'].includes(codeOf(error));
     }
   }
@@ -311,7 +311,7 @@ function parseOwner(text: string): Owner | undefined {
       flock: value.flock === true,
     };
   } catch {
-    // Lock files are created complete, so this one belongs to no process.
+    // Lock files are created atomically, so a malformed file has no owner.
     return undefined;
   }
 }
@@ -324,13 +324,13 @@ function cNode(pid: number): string {
   return `a C dqlite node, process ${pid}`;
 }
 
-/** Describes the process that has the `flock`, as far as it can be found. */
+/** Describes the process that holds the `flock`, in as much detail as is available. */
 async function ownerOfFlock(root: string, descriptor: number | undefined, self: Owner): Promise<string> {
   const owner = parseOwner((await readText(path.join(root, LOCK_NAME))) ?? '');
   if (owner?.flock === true && (await isAlive(owner, self, path.join(root, LOCK_NAME))))
     return `process ${owner.pid} on host ${owner.host}`;
   const pid = descriptor && (await flockedBy(descriptor));
-  // dqlite-node takes the lock with the program `flock`, which has ended since. So a live process is a C node.
+  // dqlite-node locks through the `flock` program, which exits at once, so a live lock holder must be a C node.
   if (pid !== undefined && (await startTicksOf(pid)) !== undefined) return cNode(pid);
   return 'another process, possibly in another container';
 }

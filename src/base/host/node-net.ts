@@ -23,7 +23,7 @@ const SOCKET_OPTIONS = { noDelay: true, keepAlive: true, keepAliveInitialDelay: 
 /** Half-open: a client may close its sending side after its last request and still read the answers. */
 export const ACCEPT_OPTIONS: net.ServerOpts = { allowHalfOpen: true, ...SOCKET_OPTIONS };
 
-/** `address` is for the error message. Rejects with DqliteError IO. */
+/** Starts listening. `address` is used in the error message. Rejects with DqliteError IO. */
 export function listenOn(server: net.Server, target: net.ListenOptions, address: string): Promise<Listener> {
   const close = (): Promise<void> => {
     // `close` calls back only when all connections have ended, but the port is free immediately.

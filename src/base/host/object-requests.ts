@@ -32,7 +32,7 @@ export type ObjectFailure =
 /** `body` is the content of an object to write. */
 type Send = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<Result>;
 
-/** JSON has no Infinity. */
+/** Caps Infinity, which JSON cannot represent. */
 const finite = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
 
 export class RequestedObjects implements Objects {

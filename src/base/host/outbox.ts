@@ -32,7 +32,7 @@ export class Outbox {
   #memory: Uint8Array | undefined = undefined;
   #used = 0;
   #ranges: Range[] = [];
-  /** What the running flush has not written yet. */
+  /** The writes that the current flush has yet to perform. */
   readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
   /** The number of writes after which a socket still needed the memory. */
   #heldWrites = 0;
@@ -78,7 +78,7 @@ export class Outbox {
     const memory = this.#ranges.length > 0 ? this.#memory : undefined;
     if (memory !== undefined) {
       for (const { member, start, end } of this.#ranges) writes.push({ member, bytes: memory.subarray(start, end) });
-      // The response to such a request must not overwrite the bytes being written.
+      // Detach the buffer, so that messages added during the flush do not overwrite the bytes being written.
       this.#memory = undefined;
       this.#ranges = [];
       this.#used = 0;

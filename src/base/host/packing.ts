@@ -18,7 +18,7 @@ const TAG_BYTES = 16;
 const WINDOW_BITS = 22;
 /** A block of pages fits into one output buffer of this size, which saves a copy. */
 const MAX_CHUNK_BYTES = 272 * 1024;
-/** Incompressible content also gets a single output buffer, because several would wait for the garbage collector. */
+/** Extra output space, so that incompressible content fits into one buffer too. Additional buffers would linger as garbage. */
 const SLACK_BYTES = 16 * 1024;
 
 export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Uint8Array {
@@ -40,7 +40,7 @@ export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Ui
   return packed;
 }
 
-/** `name` is for error messages. Decryption tries each of `keys`. Throws DqliteError DAMAGED or CONFIGURATION. */
+/** Reverses `pack`, trying each of `keys`. `name` is used in error messages. Throws DqliteError DAMAGED or CONFIGURATION. */
 export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   const bytes = Buffer.from(packed.buffer, packed.byteOffset, packed.length);
   const damaged = (what: string): DqliteError => new DqliteError('DAMAGED', `${name} is damaged: ${what}`);
@@ -63,7 +63,7 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
   }
 }
 
-/** Smaller arrays may share a buffer with others, and are cheap to copy. */
+/** The smallest array worth transferring. Smaller arrays may share a pooled buffer, and are cheap to copy. */
 const MIN_TRANSFER_BYTES = 64 * 1024;
 
 /** Returns the buffers in a message that are worth transferring or freeing. */

@@ -5,7 +5,7 @@ import { SocketAddress } from 'node:net';
 import { endianness } from 'node:os';
 import path from 'node:path';
 
-/** A process can exit between any two calls. */
+/** Returns undefined if `read` throws, as it does when the inspected process has just exited. */
 function attempt<T>(read: () => T): T | undefined {
   try {
     return read();
@@ -53,7 +53,7 @@ export function findOpenFile(files: readonly string[]): { readonly file: string;
     const file = openFilesOf(pid).find(one => wanted.has(one));
     if (file !== undefined) return { file, pid };
   }
-  // Locks also reveal the processes of other users, and those that use another path.
+  // /proc/locks also reveals processes of other users, and processes that opened the file by another path.
   const byId = new Map(files.map(file => [attempt(() => lockIdOf(file)), file]));
   for (const [, pid, id] of textOf('/proc/locks').matchAll(/ (\d+) (\w+:\w+:\d+) /g)) {
     if (byId.has(id) && Number(pid) !== process.pid) return { file: byId.get(id)!, pid: Number(pid) };
@@ -72,7 +72,7 @@ export interface ListeningSocket {
   /** An IP address. */
   readonly host: string;
   readonly port: number;
-  /** As in `openFilesOf`. */
+  /** The socket's name as `openFilesOf` reports it: `socket:[inode]`. */
   readonly socket: string;
 }
 
@@ -85,7 +85,7 @@ function listenersIn(table: string): ListeningSocket[] {
   const buffer = Buffer.alloc(4096);
   let text = '';
   try {
-    // Listeners come first, and a busy server has thousands of connections after them.
+    // Stop after the listening sockets, which come first. A busy server has thousands of connections after them.
     for (let length = 1; length > 0 && !/:\w{4} (?!0A)\w\w /.test(text);) {
       length = readSync(descriptor, buffer);
       text += buffer.toString('latin1', 0, length);

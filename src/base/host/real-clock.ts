@@ -16,7 +16,7 @@ import type { Clock, Timer } from './types.ts';
 // These references are safe from fakes that are installed later. Fakes that are installed already need the fallbacks.
 const { setTimeout, clearTimeout, setImmediate } = timers;
 
-/** Vitest and Jest attach their clock or mark a mock. node:test marks its Date, and binds its timers. */
+/** Detects fakes: Vitest and Jest add a `clock` or mock property, and node:test marks its Date and binds its timers. */
 const isFake = (given: { readonly name: string }): boolean =>
   'clock' in given || '_isMockFunction' in given || 'isMock' in given || /^(?:bound |MockDate)/.test(given.name);
 
@@ -27,7 +27,7 @@ function nativeTimer(delayMs: number, callback: () => void, keepsProcess = false
   return { cancel: () => clearTimeout(timer) };
 }
 
-/** The idle timeout of a socket is a real timer. It never keeps the process alive, but an open message port does. */
+/** A timer built on a socket's idle timeout, which fake timers do not replace. An open message port keeps the process alive. */
 function socketTimer(delayMs: number, callback: () => void, keepsProcess = false): Timer {
   const port = keepsProcess ? new MessageChannel().port1 : undefined;
   port?.ref();

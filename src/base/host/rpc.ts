@@ -25,7 +25,7 @@ interface Call {
   readonly kind: 'call';
   readonly method: PropertyKey;
   readonly args: readonly unknown[];
-  /** Undefined if the caller expects no reply. Negative if it is blocked. */
+  /** Undefined if the caller expects no reply. Negative if the caller is blocked in `callSync`. */
   readonly id: number | undefined;
   /** Sent with the first blocking call. */
   readonly channel?: SyncChannel;
@@ -50,7 +50,7 @@ export class Rpc<Remote = object> {
   #inbox: SyncChannel | undefined = undefined;
   #outbox: SyncChannel | undefined = undefined;
 
-  /** `buffersIn` selects the buffers in arguments and results that are transferred. Port arguments always are. */
+  /** `buffersIn` selects the buffers in arguments and results to transfer. `MessagePort` arguments are always transferred. */
   constructor(port: ThreadPort, buffersIn?: (value: unknown) => readonly ArrayBuffer[]) {
     this.#port = port;
     this.#buffersIn = buffersIn;
@@ -96,8 +96,8 @@ export class Rpc<Remote = object> {
   }
 
   /**
-   * Blocks this thread until the reply arrives. `check` runs at least once a second until then, and throws to give up.
-   * It must have a time limit too, because a thread that fails to start or runs out of memory cannot report its exit.
+   * Blocks this thread until the reply arrives. `check` runs at least once a second until then, and throws to abort the wait.
+   * `check` must enforce a time limit, because a thread that fails to start or runs out of memory cannot report its exit.
    */
   callSync<Name extends keyof Remote>(
     check: (waitedMs: number, hasExited: boolean) => void,
@@ -118,7 +118,7 @@ export class Rpc<Remote = object> {
     }
   }
 
-  /** Runs the calls from `sendToBlocked`, up to the reply with this id. Drops the replies of calls that gave up. */
+  /** Runs pending calls from `sendToBlocked` until the reply with this id arrives. Drops replies to aborted calls. */
   poll(id?: number): Reply | undefined {
     for (;;) {
       const message = receiveMessageOnPort(this.#inbox!.port)?.message as RpcMessage | undefined;

@@ -13,7 +13,7 @@ export interface S3Url extends Settings {
 }
 
 export interface S3Address {
-  /** The URL of the bucket. Its path ends in a slash only if the host name has the bucket. */
+  /** The URL of the bucket. Its path ends in a slash only with virtual-hosted-style addressing. */
   readonly bucket: URL;
   readonly prefix: string;
   readonly region: string;
@@ -21,7 +21,7 @@ export interface S3Address {
 
 const invalid = (message: string, hint: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
 
-/** The path is taken literally, as Amazon's tools do. Throws DqliteError CONFIGURATION. */
+/** Parses an s3:// URL. Like Amazon's tools, it does not percent-decode the path. Throws DqliteError CONFIGURATION. */
 export function parseS3Url(url: string): S3Url {
   if (/^s3:\/\/[^/]*:.*@|^s3:\/\/[^/]*@/.test(url)) {
     throw invalid(
@@ -62,7 +62,7 @@ export function parseS3Url(url: string): S3Url {
   return { ...found, prefix: prefix === '' ? '' : `${prefix}/` };
 }
 
-/** `service` is `S3` or `STS`. Throws DqliteError CONFIGURATION. */
+/** Validates and parses an endpoint URL. `service` is `S3` or `STS`. Throws DqliteError CONFIGURATION. */
 export function endpointUrl(endpoint: string, service: string): URL {
   const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
   if (endpoint.includes('@'))
@@ -75,7 +75,7 @@ export function endpointUrl(endpoint: string, service: string): URL {
 export const amazonEndpoint = (service: string, region: string): string =>
   `https://${service}.${region}.amazonaws.com${region.startsWith('cn-') ? '.cn' : ''}`;
 
-/** Options take precedence over the parameters of the URL. Throws DqliteError CONFIGURATION. */
+/** Resolves the bucket URL, prefix and region. Options override URL parameters. Throws DqliteError CONFIGURATION. */
 export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Address {
   const parsed = parseS3Url(location.url);
   const { bucket, prefix } = parsed;
@@ -100,6 +100,6 @@ export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Addre
   return { bucket: new URL(`${url.protocol}//${host}${base}/`), prefix, region };
 }
 
-/** Encodes exactly as the signature does. Some servers verify it against the path as it was sent. */
+/** Percent-encodes a path segment exactly as request signing does, because some servers verify the path as it was sent. */
 export const encodeSegment = (text: string): string =>
   encodeURIComponent(text).replaceAll(/[!'()*]/g, mark => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`);

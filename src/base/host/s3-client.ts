@@ -1,4 +1,4 @@
-/** Signs requests to one bucket, retries what may succeed later, and explains what will not. */
+/** Signs and sends requests to one bucket, retries transient errors, and adds hints to permanent errors. */
 
 import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
@@ -13,7 +13,7 @@ import type { Clock, S3Keys, S3Location } from './types.ts';
 
 /** Pauses between attempts. After the last one the error is reported. */
 const PAUSES_MS = [200, 500, 1000, 2000, 4000];
-/** Hashing this much takes about a millisecond. The node serves its clients in between. */
+/** Bodies are hashed in slices of this size (about 1 ms each), so that the node can serve clients between slices. */
 const HASHED_BYTES = 256 * 1024;
 
 /** Errors with a status below 500 that the API reference tells clients to retry, or that damage in transit causes. */
@@ -49,13 +49,13 @@ export interface S3Request {
 }
 
 export interface S3Operation<T> extends S3Request {
-  /** For messages: "could not be ...". */
+  /** The past participle for the error message "could not be ...", such as "listed". */
   readonly done: string;
   /** Returns undefined for an error response. Throws an Error if the response is malformed, which is retried. */
   readonly parse: (response: HttpResponse) => T | undefined;
 }
 
-/** Returns the request as it is sent. `digests`: the headers with the hashes of its body. */
+/** Returns the signed HTTP request. `digests` contains the headers with the hashes of the body. */
 export function signedRequest(
   { bucket, region }: S3Address,
   { method, key, query, headers, body }: S3Request,
@@ -85,7 +85,7 @@ export function signedRequest(
   };
 }
 
-/** Object Lock and bulk deletes require Content-MD5. Some servers also reject an unsigned payload. */
+/** Returns the body's hash headers. Object Lock and bulk deletes need Content-MD5, and some servers reject unsigned bodies. */
 async function digestsOf(body: Uint8Array | undefined, clock: Clock): Promise<Record<string, string>> {
   if (body === undefined) return {};
   const [md5, sha256] = [createHash('md5'), createHash('sha256')];
@@ -112,12 +112,12 @@ export class S3Client {
     setMaxListeners(0, this.#closing.signal);
   }
 
-  /** Aborts all requests. One that is pausing between attempts fails after the pause. */
+  /** Aborts all requests. A request that is waiting to retry fails when its delay ends. */
   close(): void {
     this.#closing.abort(new DqliteError('CLOSED', `the archive ${this.#name} was closed`));
   }
 
-  /** Every request can be repeated, because a name always has the same content. Rejects with DqliteError. */
+  /** Sends a request with retries, which are safe because a name always has the same content. Rejects with DqliteError. */
   async run<T>(operation: S3Operation<T>): Promise<T> {
     const { done, parse, body } = operation;
     const digests = await digestsOf(body, this.#clock);

@@ -8,11 +8,11 @@ import type { Clock, S3Keys, S3KeySource } from './types.ts';
 const MARGIN_MS = 5 * 60_000;
 /** How long credentials without an expiry are used, and how long to wait after a failed renewal. */
 const RECHECK_MS = 10_000;
-/** Rejected requests do not cause more renewals than one in this time. */
+/** The minimum interval between renewals that rejected requests trigger. */
 const REJECTED_MS = 1000;
 const SOURCE_MS = 30_000;
 
-/** Accepts the field names of the AWS SDK too. The errors never contain a key. Throws DqliteError CONFIGURATION. */
+/** Validates credentials, also under the AWS SDK's field names. Throws DqliteError CONFIGURATION, which never quotes a key. */
 export function checkedKeys(value: unknown, origin: string): S3Keys {
   const fields = (value ?? {}) as Record<string, unknown>;
   const { id = fields['accessKeyId'], secret = fields['secretAccessKey'] } = fields;
@@ -44,17 +44,17 @@ export class KeyCache {
     this.#clock = clock;
   }
 
-  /** Waits for the source only if there are no valid credentials. Rejects with DqliteError. */
+  /** Returns valid credentials, and waits for a renewal only if none are cached. Rejects with DqliteError. */
   async get(): Promise<S3Keys> {
     const keys = this.#keys;
     if (this.#source === undefined) return keys!;
     if (keys === undefined || (keys.expires?.getTime() ?? Infinity) <= this.#clock.wallMs()) return this.#renew();
-    // If this fails until they expire, the request that then has to wait reports the error.
+    // Renew in the background. If renewal keeps failing, the first request after expiry reports the error.
     if (this.#clock.monotonicMs() >= this.#renewAtMs) this.#renew().catch(() => {});
     return keys;
   }
 
-  /** Returns whether credentials other than the rejected ones are available. Rejects with DqliteError. */
+  /** Renews credentials that the server rejected. Returns whether different credentials are available. Rejects with DqliteError. */
   async replace(rejected: S3Keys): Promise<boolean> {
     if (this.#source === undefined) return false;
     const nowMs = this.#clock.monotonicMs();

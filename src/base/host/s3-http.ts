@@ -5,13 +5,13 @@ import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage 
 import { request as httpsRequest } from 'node:https';
 import type { LookupFunction } from 'node:net';
 
-/** A request fails if no byte moves for this long. */
+/** A request fails if no data is sent or received for this long. */
 const SILENCE_MS = 20_000;
 const MAX_ERROR_BYTES = 64 * 1024;
 const MAX_MESSAGE_CHARACTERS = 200;
 
 export interface HttpRequest {
-  /** Only its protocol, host name and port count. */
+  /** The server to contact. Only the protocol, host name and port are used. */
   readonly origin: URL;
   readonly method: string;
   readonly path: string;

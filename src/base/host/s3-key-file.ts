@@ -19,7 +19,7 @@ const FIELDS: readonly (readonly [Field, RegExp])[] = [
 const fieldOf = (name: string): Field | undefined =>
   FIELDS.find(([, pattern]) => pattern.test(name.toLowerCase().replaceAll(/[^a-z0-9]/g, '')))?.[0];
 
-/** `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
+/** Reads credentials from a file. `profile` applies only to files with profiles. Throws DqliteError CONFIGURATION. */
 export function readKeyFile(file: string, profile: string | undefined): S3Keys {
   const text = fileText(file);
   const lines = valueLines(text).map(line => line.text);
@@ -65,7 +65,7 @@ function jsonSettings(file: string, text: string): Setting[] {
   try {
     JSON.parse(text, (name, value: unknown) => void (typeof value === 'string' && settings.push([name, value.trim()])));
   } catch {
-    // The parser's message would quote the file.
+    // Omit the parser's error, because its message could quote a key from the file.
     throw new DqliteError('CONFIGURATION', `${file} is not valid JSON`);
   }
   return settings;
@@ -83,14 +83,14 @@ function csvSettings(lines: readonly string[]): Setting[] | undefined {
   return complete.flatMap(row => names.map((name, i): Setting => [name, row[i] ?? '']));
 }
 
-/** Understands INI, YAML, and the assignments of sh, cmd and PowerShell. */
+/** Parses one name and value in the syntax of INI, YAML, sh, cmd or PowerShell. */
 function settingOf(line: string): Setting {
   const [, name = '', value = ''] =
     /^(?:(?:export|set|-)\s+|\$env:)?([\w -]+?)\s*[=:]\s*(.*?)(?:\s+;.*)?$/i.exec(withoutQuotes(line)) ?? [];
   return [name, withoutQuotes(value)];
 }
 
-/** Without a choice, returns the profile `default`, or else the first one with an access key. */
+/** Returns the lines of a profile. If `profile` is undefined, uses `default`, or else the first profile with an access key. */
 function sectionOf(file: string, lines: readonly string[], profile: string | undefined): readonly string[] {
   const sections = new Map<string, string[]>();
   let current: string[] = [];

@@ -38,10 +38,10 @@ export interface S3Options {
   readonly stsEndpoint?: string | undefined;
 }
 
-/** Kubernetes secrets often end in a newline, and `docker --env-file` keeps quotes. */
+/** Reads an environment variable, without the trailing newline of Kubernetes secrets or the quotes of `docker --env-file`. */
 const variable = (name: string): string | undefined => withoutQuotes(process.env[name] ?? '') || undefined;
 
-/** Fails at once if credentials are missing, but contacts no server. Throws DqliteError CONFIGURATION. */
+/** Combines options and environment, without network access. Throws DqliteError CONFIGURATION if credentials are missing. */
 export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3Location {
   const parsed = parseS3Url(url);
   const place = {
@@ -54,17 +54,17 @@ export function s3LocationOf(url: string, options: S3Options, clock: Clock): S3L
   const identity = webIdentityOf(place, options);
   if (identity !== undefined) {
     readToken(identity.tokenFile);
-    // Most programs never need `node:http`.
+    // Import lazily, because most applications never need `node:http`.
     return { ...place, keys: async () => (await import('./s3-web-identity.ts')).assumeRole(identity, clock) };
   }
   const { file, keys } = keysFrom(options.keysFile, options.profile);
   const first = [keys()];
-  // A pipe can be read only once.
+  // Reload only regular files, because a pipe can be read only once.
   const isReloaded = file !== undefined && statSync(file, { throwIfNoEntry: false })?.isFile() === true;
   return { ...place, keys: isReloaded ? () => first.pop() ?? keys() : first[0]! };
 }
 
-/** Returns undefined if other credentials take precedence. Throws DqliteError CONFIGURATION. */
+/** Returns the web identity settings, or undefined if other credentials take precedence. Throws DqliteError CONFIGURATION. */
 export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Options): WebIdentity | undefined {
   const { keysFile, profile, role = variable('AWS_ROLE_ARN') } = options;
   const isChosen = (options.tokenFile ?? options.role ?? options.stsEndpoint) !== undefined;
@@ -81,7 +81,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
   const { bucket, region } = addressOf(place);
   let endpoint = options.stsEndpoint ?? variable('AWS_ENDPOINT_URL_STS') ?? variable('AWS_ENDPOINT_URL');
   if (endpoint === undefined) {
-    // A token must not go to a party that it was not meant for, so the endpoint is not guessed.
+    // Never guess the STS endpoint of another provider, because the token could be sent to the wrong party.
     if (!/\.amazonaws\.com(?:\.cn)?$/.test(bucket.hostname)) {
       throw missing(`the STS endpoint of ${bucket.host}`, 'set --s3-sts-endpoint or AWS_ENDPOINT_URL_STS');
     }
@@ -92,7 +92,7 @@ export function webIdentityOf(place: Omit<S3Location, 'keys'>, options: S3Option
   return { tokenFile: path.resolve(tokenFile), role, sessionName, endpoint: endpointUrl(endpoint, 'STS') };
 }
 
-/** `keys` reads the file, or the environment without one, at each call. It throws DqliteError CONFIGURATION. */
+/** Selects the credentials file, or else the environment. `keys` rereads it on each call and throws DqliteError CONFIGURATION. */
 export function keysFrom(
   file: string | undefined,
   profile?: string,
@@ -101,7 +101,7 @@ export function keysFrom(
     variable(`AWS_${name}`),
   );
   const shared = profile !== undefined || id === undefined ? variable('AWS_SHARED_CREDENTIALS_FILE') : undefined;
-  // The program may change its working directory before the file is reloaded.
+  // Resolve the path now, because the working directory may change before the file is reloaded.
   const chosen = (file ?? shared) === undefined ? undefined : path.resolve((file ?? shared)!);
   return {
     file: chosen,

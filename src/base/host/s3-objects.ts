@@ -7,11 +7,11 @@ import type { ByteRange, Clock, ListedObject, ListOptions, Objects, S3Location }
 /** S3's limit for one listing and for one bulk delete. */
 const PAGE_KEYS = 1000;
 const PARALLEL_DELETES = 16;
-/** In a versioned bucket, long runs of delete markers produce pages without objects. */
+/** The limit for consecutive pages without new objects, which long runs of delete markers produce in a versioned bucket. */
 const MAX_IDLE_PAGES = 1000;
 
 interface Page {
-  /** The names are full keys. */
+  /** The objects on this page. Their names are full keys, including the prefix. */
   readonly objects: readonly ListedObject[];
   readonly isTruncated: boolean;
   readonly token: string | undefined;
@@ -44,7 +44,7 @@ export class S3Objects implements Objects {
       const query: Record<string, string> = { 'list-type': '2', prefix, delimiter: '/' };
       query['max-keys'] = String(Math.min(PAGE_KEYS, limit - found.size));
       if (token !== undefined) query['continuation-token'] = token;
-      // "0" follows "/", so this skips the content of a subdirectory.
+      // "0" sorts right after "/", so this skips the content of a subdirectory.
       else if (last !== '') query['start-after'] = prefix + last.replace(/\/$/, '0');
       const page = await this.#client.run({ method: 'GET', query, done: 'listed', parse: pageOf });
       const { size: before } = found;
@@ -113,7 +113,7 @@ export class S3Objects implements Objects {
     await this.#client.run({ method: 'PUT', key: this.#prefix + name, body, done: 'written', parse: acknowledged });
   }
 
-  /** The client retries after 409 and 500, which a server can send to the loser of a race. The retry then gets 412. */
+  /** Uses a conditional PUT. A server may answer the loser of a race with 409 or 500; the client retries and then gets 412. */
   create(name: string, body: Uint8Array): Promise<boolean> {
     return this.#client.run({
       ...{ method: 'PUT', key: this.#prefix + name, headers: { 'If-None-Match': '*' }, body, done: 'written' },
@@ -147,14 +147,14 @@ export class S3Objects implements Objects {
   }
 }
 
-/** A proxy whose backend is down also returns 404, but with its own error page. */
+/** Returns whether S3 reports a missing object. A proxy whose backend is down also returns 404, but with its own error page. */
 const isMissing = (response: HttpResponse): boolean =>
   response.status === 404 && (response.body.length === 0 || errorField(response, 'Code') === 'NoSuchKey');
 
 const isDenied = (response: HttpResponse): boolean =>
   response.status === 403 && errorField(response, 'Code') === 'AccessDenied';
 
-/** A web console or a login page at the endpoint answers 200 to everything, and stores nothing. */
+/** Returns true if S3 reports success. Rejects HTML, because a login page at the endpoint answers 200 but stores nothing. */
 const acknowledged = ({ status, body }: HttpResponse): true | undefined =>
   (status < 300 && !/<(?:Error|html|!doctype html)/i.test(body.toString())) || undefined;
 

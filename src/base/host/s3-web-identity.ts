@@ -10,7 +10,7 @@ import type { Clock, S3Keys } from './types.ts';
 
 export interface WebIdentity {
   readonly tokenFile: string;
-  /** Amazon needs one. Other servers may take it from the token. */
+  /** The ARN of the role. AWS requires it; other servers may derive the role from the token. */
   readonly role: string | undefined;
   readonly sessionName: string;
   readonly endpoint: URL;
@@ -26,7 +26,7 @@ export async function assumeRole(
   clock: Clock,
 ): Promise<S3Keys> {
   for (let attempt = 0; ; attempt++) {
-    // The kubelet rotates the token.
+    // Reread the token on each attempt, because the kubelet rotates it.
     const token = readToken(tokenFile);
     const form = new URLSearchParams({
       ...{ Action: 'AssumeRoleWithWebIdentity', Version: '2011-06-15', RoleSessionName: sessionName },
@@ -45,7 +45,7 @@ export async function assumeRole(
       TRANSIENT.test(errorField(outcome, 'Code') ?? '');
     const pauseMs = isTransient ? PAUSES_MS[attempt] : undefined;
     if (pauseMs === undefined) {
-      // A server may quote the token in its message.
+      // Redact the token, which a server may quote in its error message.
       const reason =
         typeof outcome === 'string'
           ? outcome

@@ -1,6 +1,6 @@
 /**
- * Lets a thread access archive directories through its parent thread. A thread that is terminated cannot reap a helper
- * process of its own (`isolated-directory.ts`), so each one would leave a zombie.
+ * Lets a thread access archive directories through its parent thread. A terminated thread cannot reap its helper process
+ * (`isolated-directory.ts`), which would then remain as a zombie.
  */
 
 import type { MessagePort } from 'node:worker_threads';
@@ -30,7 +30,7 @@ function bytesOfResult(value: unknown): ArrayBuffer[] {
   return bytes === undefined ? [] : [bytes.buffer as ArrayBuffer];
 }
 
-/** The parent's side. Returns a function that cancels the thread's requests. */
+/** Serves a child thread's directory requests in the parent thread. Returns a function that cancels those requests. */
 export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<Objects>): () => void {
   const stores = new Map<string, Promise<Objects>>();
   const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<Lender>({
@@ -51,7 +51,7 @@ export function shareDirectories(port: MessagePort, open: (directory: string) =>
   };
 }
 
-/** The thread's side. Returns a function that opens a directory. */
+/** Returns a function with which a child thread opens a directory through its parent thread. */
 export function useSharedDirectories(port: MessagePort): (directory: string) => Objects {
   const lender = new Rpc<Lender>({ post: port.postMessage.bind(port) });
   port.on('message', lender.receive);

@@ -21,7 +21,7 @@ export type StreamMessage =
   | { readonly kind: 'bytes'; readonly stream: number; readonly bytes: Uint8Array }
   /** Acknowledges `size` bytes. */
   | { readonly kind: 'taken'; readonly stream: number; readonly size: number }
-  /** The sender sends nothing more. */
+  /** The sender has finished writing (half-close). */
   | { readonly kind: 'end'; readonly stream: number }
   /** The stream is closed. No other message follows. */
   | { readonly kind: 'closed'; readonly stream: number; readonly reason: string | undefined };
@@ -51,7 +51,7 @@ class Receipts {
   }
 }
 
-/** The owning thread's side. */
+/** Forwards a stream that this thread owns to a `BorrowedStream` in another thread. */
 export class LentStream {
   readonly #id: number;
   readonly #stream: ByteStream;
@@ -61,7 +61,7 @@ export class LentStream {
   #ahead = 0;
   #isPaused = false;
 
-  /** `closed` is called when the stream is closed, and its number can be used again. */
+  /** `closed` is called when the stream has closed and its id can be reused. */
   constructor(id: number, stream: ByteStream, port: ThreadPort, closed: () => void) {
     this.#id = id;
     this.#stream = stream;
@@ -79,7 +79,7 @@ export class LentStream {
     };
     stream.on('close', end);
     if (stream.destroyed) nextTick(end);
-    // The application may have paused it.
+    // Resume the stream, because the application may have paused it.
     else stream.resume();
   }
 
@@ -123,7 +123,7 @@ export class LentStream {
   }
 }
 
-/** The borrowing thread's side. It is paused until `resume`. */
+/** A proxy for a stream that another thread owns (`LentStream`). It starts paused. */
 export class BorrowedStream implements ByteStream {
   /** The address of the other end, for log messages. */
   readonly peer: string;
@@ -152,8 +152,8 @@ export class BorrowedStream implements ByteStream {
   }
 
   /**
-   * The first `MAX_AHEAD_BYTES` do not count: they are on their way to the other thread. A socket does not count the
-   * bytes in the system's buffer either.
+   * Excludes the first `MAX_AHEAD_BYTES`, which are in transit to the other thread, just as a socket excludes the bytes in the
+   * kernel's buffer.
    */
   get writableLength(): number {
     return Math.max(0, this.#ahead - MAX_AHEAD_BYTES);
@@ -172,7 +172,7 @@ export class BorrowedStream implements ByteStream {
       return;
     }
     if (message.kind === 'end') this.#hasEnded = true;
-    // Bytes that were read before the end are still delivered, as a socket does. After an error they are dropped.
+    // Like a socket, still deliver buffered bytes after a clean end, but drop them after an error.
     if (message.kind === 'closed' && (message.reason !== undefined || !this.#hasEnded)) this.#close(message.reason);
     else this.#waiting.push(message);
     this.#deliver();

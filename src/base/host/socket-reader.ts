@@ -16,7 +16,7 @@ export interface SocketReader {
   accept(accepted: net.Socket, options: net.SocketConstructorOpts, received: Received): net.Socket;
 }
 
-/** Reads in Node's usual way: bytes come with the socket's event `data`. */
+/** Reads through Node's stream layer, which emits the bytes as `data` events. */
 export const streamReader: SocketReader = {
   forConnecting: () => ({}),
   accept: accepted => accepted.resume(),
@@ -34,9 +34,9 @@ function intoOneBuffer(received: Received): net.OnReadOpts {
 }
 
 /**
- * Reads into one buffer and passes the bytes to `received`, without the event `data`. A server cannot give `onread` to
- * the sockets that it accepts. So the handle of an accepted socket, which is a private field, moves to a new socket
- * that has the option. If there is no such field, the socket is read in the usual way.
+ * Reads into a shared buffer and passes the bytes to `received`, without `data` events. A server cannot set `onread` on the
+ * sockets that it accepts, so this moves an accepted socket's private handle to a new socket with that option. If the handle
+ * field is missing, it falls back to `streamReader`.
  */
 export const oneBufferReader: SocketReader = {
   forConnecting: received => ({ onread: intoOneBuffer(received) }),

@@ -9,7 +9,7 @@ import type net from 'node:net';
 /** Returns how many bytes the operating system has accepted. The caller passes the rest to the stream. */
 export type DirectWrite = (bytes: Uint8Array) => number;
 
-/** Other runtimes imitate the private fields of a socket, and their descriptors may block. */
+/** Direct writes are disabled on Bun and Deno, which imitate a socket's private fields but may use blocking descriptors. */
 const isNode = process.versions['bun'] === undefined && process.versions['deno'] === undefined;
 
 /** Returns undefined if the socket has no descriptor, as on Windows. The socket must be connected, and must not use TLS. */
@@ -17,12 +17,12 @@ export function directWriteTo(socket: net.Socket): DirectWrite | undefined {
   const descriptor = (socket as { _handle?: { fd?: unknown } | null })._handle?.fd;
   if (!isNode || typeof descriptor !== 'number' || descriptor < 0) return undefined;
   return bytes => {
-    // Bytes in the stream must go first. After the socket is closed, its descriptor may belong to another file.
+    // Do not overtake bytes queued in the stream, and do not write to a closed socket, whose descriptor may be reused.
     if (!socket.writable || socket.writableLength > 0) return 0;
     try {
       return fs.writeSync(descriptor, bytes, 0, bytes.length);
     } catch (error) {
-      // macOS reports ENOBUFS when the kernel is temporarily out of buffers. The stream waits in both cases.
+      // On EAGAIN or ENOBUFS (macOS is temporarily out of buffers), leave the bytes to the stream, which waits.
       const { code } = error as NodeJS.ErrnoException;
       if (code === 'EAGAIN' || code === 'ENOBUFS') return 0;
       socket.destroy(error as Error);

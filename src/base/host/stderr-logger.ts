@@ -30,14 +30,14 @@ export function stderrLogger(level: LogLevel, name?: string): Logger {
   };
 }
 
-/** Unlike `process.stderr.write`, this does not crash the process if stderr is a closed pipe. */
+/** Writes a line to stderr. Unlike `process.stderr.write`, this does not crash the process if stderr is a closed pipe. */
 function writeLine(line: string): void {
   let rest = Buffer.from(`${line}\n`);
   try {
     // A worker's `console` writes through the main thread, which the synchronous driver blocks.
     if (!isMainThread) rest = rest.subarray(writeSync(2, rest));
   } catch {
-    // The pipe is full or closed.
+    // The pipe is full or closed. Fall back to `console` below.
   }
   if (rest.length > 0) console.error('%s', rest.toString().slice(0, -1));
 }

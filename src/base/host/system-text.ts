@@ -7,12 +7,10 @@ export function codeOf(error: unknown): string {
   return isError(error) && 'code' in error && typeof error.code === 'string' ? error.code : '';
 }
 
-/**
- * Returns the system's text and code, without the call and the paths that Node adds. Callers name those where it helps.
- */
+/** Returns the operating system's error text and code, without the system call and paths that Node adds to the message. */
 export function systemText(error: unknown): string {
   if (!isError(error)) return String(error);
-  // A host name with several addresses, none of which could be connected to.
+  // Node throws AggregateError if connecting failed for every IP address of a host name.
   if (error instanceof AggregateError) return [...new Set(error.errors.map(systemText))].join(', ');
   const code = codeOf(error);
   if (code === 'EAI_AGAIN') return `temporary failure in name resolution (${code})`;

@@ -10,7 +10,7 @@ import { fileError } from './file-error.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
 const MIB = 1024 ** 2;
-/** Unlike an archive, a temporary file soon returns its space, so it may use more of a large disk. */
+/** Caps the disk reserve. Temporary files are short-lived, so they may use more of a large disk than an archive may. */
 const MAX_RESERVED_BYTES = 4096 * MIB;
 /** Free space is checked whenever a file has grown by this much. */
 const CHECK_BYTES = 4 * MIB;
@@ -18,7 +18,7 @@ const CHECK_BYTES = 4 * MIB;
 /** Returns the directory for temporary files of a process without a data directory: `TMPDIR`, or the system's default. */
 export const temporaryDirectory = (): string => os.tmpdir();
 
-/** Node closes the descriptors of a worker thread when the thread ends, so a terminated runner leaks no file. */
+/** An unlinked temporary file. Node closes a worker's descriptors when it exits, so a terminated thread leaks no file. */
 export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile {
   /** How much the file may grow without another check of the free space. */
   #allowedBytes = 0;
@@ -37,7 +37,7 @@ export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile
 
   close(): void {
     this.invalidate();
-    // The descriptor is released even if this fails, and nobody needs the content any more.
+    // Ignore errors: the descriptor is released anyway, and the content is no longer needed.
     try {
       fs.closeSync(this.handle.descriptor);
     } catch {}

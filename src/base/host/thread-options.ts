@@ -15,9 +15,9 @@ export interface NodeProcessOptions {
 /** Options that load modules, or name a file that may do so. */
 const LOADS =
   /^(?:--(?:import|require|loader|experimental-loader|experimental-config-file|experimental-default-config-file)|-r)$/;
-/** This option applies to a program given as a string. A thread starts from a file, so it rejects the option. */
+/** An option that applies only to source code passed as a string. A worker thread starts from a file and rejects it. */
 const IS_TEXT = '--input-type';
-/** Yarn's Plug'n'Play finds packages only with these modules, in threads too. */
+/** Matches the loaders of Yarn Plug'n'Play, which threads must keep in order to resolve packages. */
 const RESOLVES_PACKAGES = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
 
 /**
@@ -32,10 +32,7 @@ export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] |
   return kept.filter(({ name }) => process.allowedNodeEnvironmentFlags.has(name)).map(quoted);
 }
 
-/**
- * Returns the options without the process-wide one that a thread has rejected, or undefined if the error has another
- * cause.
- */
+/** Removes the process-wide option that made a worker fail to start. Returns undefined if the error has another cause. */
 export function withoutRefused(options: readonly string[], refusal: unknown): string[] | undefined {
   if (codeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
   const named = new Set(messageOf(refusal).match(/--?[\w-]+/g));
@@ -49,7 +46,7 @@ interface Option {
   readonly value: string | undefined;
 }
 
-/** A word that does not begin with `-` is the value of the option before it. */
+/** Groups words into options. A word that does not begin with `-` is the value of the preceding option. */
 function optionsIn(words: readonly string[]): Option[] {
   const options: Option[] = [];
   for (const word of words) {
@@ -76,7 +73,7 @@ function wordsOf(text: string): string[] {
 
 function quoted({ name, value }: Option): string {
   if (value === undefined) return name;
-  // Only long names take `=`.
+  // Only long options accept the `name=value` form.
   const text = `"${value.replaceAll(/["\\]/g, '\\$&')}"`;
   return name.startsWith('--') ? `${name}=${text}` : `${name} ${text}`;
 }

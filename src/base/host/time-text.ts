@@ -8,7 +8,7 @@ const UNIT_MS: Readonly<Record<string, number>> = { s: 1000, m: MINUTE_MS, h: 3_
 const DURATION =
   /(\d+(?:\.\d+)?|an?(?= )) ?(s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?)(?![a-z]) ?/giy;
 
-/** In minutes. Abbreviations with several meanings, such as CST, IST and BST, are left out. */
+/** UTC offsets of time zone abbreviations, in minutes. Ambiguous abbreviations, such as CST, IST and BST, are omitted. */
 const ZONES: Readonly<Record<string, number>> = {
   ...{ z: 0, ut: 0, utc: 0, gmt: 0, wet: 0, west: 60, cet: 60, cest: 120, eet: 120, eest: 180 },
   ...{ edt: -240, est: -300, cdt: -300, mdt: -360, mst: -420, pdt: -420, pst: -480 },
@@ -16,7 +16,7 @@ const ZONES: Readonly<Record<string, number>> = {
 const MONTHS = 'january february march april may june july august september october november december'.split(' ');
 
 const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? /i;
-/** What `date` prints: Dec 24 09:30:00 UTC 2026. */
+/** Matches the output of `date`, such as Dec 24 09:30:00 UTC 2026. */
 const YEAR_LAST = /^([a-z]+ \d\d?) (\d.*) (\d{4})$/i;
 const DATES = [
   /^(?<year>\d{4})[-/.](?<month>\d\d?)[-/.](?<day>\d\d?)(?!\d)/,
@@ -28,7 +28,7 @@ const CLOCKS = [
   /^(?:[T_:]|,? )?(?<hour>\d\d?):(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?(?: ?(?<half>[ap]m)\b)?/i,
   /^T(?<hour>\d\d)(?<minute>\d\d)(?:(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?/i,
 ];
-/** Go and JavaScript print the name of the zone after its offset. */
+/** Matches a UTC offset, optionally followed by the zone name that Go and JavaScript print. */
 const OFFSET = /^(?:utc|gmt)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [a-z]+| ?\(.*\)| ?\[.*\])?$/i;
 
 const TIME_FORMS = '2026-12-24T09:30, "2026-12-24 09:30:00 +0100" or @1798104600';
@@ -39,8 +39,8 @@ type Zone = (ms: number) => number;
 const localZone: Zone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
 
 /**
- * Parses a time, or the number of a log entry. A time without a zone is local time. `option` names the value in errors.
- * `skewMs`: how far the clock of whoever wrote the time may be ahead. Throws DqliteError USAGE.
+ * Parses a time or a log index. A time without a zone is local time. `option` names the value in error messages. `skewMs` is how
+ * far in the future a time may be, to allow for clock skew. Throws DqliteError USAGE.
  */
 export function parseRestorePoint(text: string, option: string, nowMs: number, skewMs = 0): Date | number {
   const word = normalized(text);
@@ -92,7 +92,7 @@ function take(patterns: readonly RegExp[], text: string): [Record<string, string
   return match === undefined ? [undefined, text] : [match.groups, text.slice(match[0].length)];
 }
 
-/** `nowMs`: set if a time of day alone is allowed, which means today. */
+/** Parses an absolute time to Unix milliseconds. If `nowMs` is set, a time of day without a date means today. */
 function absoluteMs(word: string, option: string, nowMs: number | undefined): number | undefined {
   if (/^@\d+(?:\.\d+)?$/.test(word)) return Math.round(Number(word.slice(1)) * 1000);
   if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
@@ -126,7 +126,7 @@ function midnightMs({ year, month, day }: Record<string, string | undefined>): n
     : MONTHS.findIndex(name => name.startsWith(month!.toLowerCase()));
   const date = new Date(0);
   date.setUTCFullYear(Number(year), index, Number(day));
-  // JavaScript interprets 31 February as a day in March.
+  // Reject dates that overflow the month: JavaScript would turn 31 February into a day in March.
   return date.getUTCMonth() === index && date.getUTCDate() === Number(day) ? date.getTime() : Number.NaN;
 }
 

@@ -2,7 +2,7 @@
 
 import type { Clock, Timer } from './types.ts';
 
-/** See `Clock.setTimer` for `keepsProcess`. */
+/** Resolves after `delayMs`. With `keepsProcess`, the pending timer keeps the process alive. */
 export function sleep(clock: Clock, delayMs: number, keepsProcess = false): Promise<void> {
   return new Promise(resolve => clock.setTimer(delayMs, resolve, keepsProcess));
 }

@@ -64,7 +64,7 @@ export interface File {
   /** Sets the size. Durable only after `sync`, even if the file was opened as durable. */
   truncate(size: number): Promise<void>;
   size(): Promise<number>;
-  /** Returns whether `path` still names this file, which has then not been removed, moved or replaced. */
+  /** Returns whether `path` still refers to this open file, that is, the file was not removed, moved or replaced. */
   isInPlace(): Promise<boolean>;
   /** Returns blocking access until `close`. It may be used while other operations are in progress. */
   blocking(): BlockingFile;
@@ -102,7 +102,7 @@ export interface Files {
   list(path: string): Promise<string[]>;
   /** Creates a directory and its parents, durably, if they do not exist. */
   makeDirectory(path: string): Promise<void>;
-  /** Renames a file, and replaces the one that has the new name. Durable after `syncDirectory`. */
+  /** Renames a file, replacing any existing file at `to`. Durable after `syncDirectory`. */
   rename(from: string, to: string): Promise<void>;
   /** Like `rename`, but rejects with EEXIST if the new name is taken. */
   renameToNew?(from: string, to: string): Promise<void>;
@@ -110,14 +110,14 @@ export interface Files {
   kindOf?(path: string): Promise<'file' | 'directory' | 'other' | undefined>;
   /** Returns the stamps of the files in a directory that have one of these names, or whose name passes the test. */
   stamps?(directory: string, wanted: readonly string[] | ((name: string) => boolean)): Promise<Map<string, FileStamp>>;
-  /** Durable after `syncDirectory`. */
+  /** Removes a file. Durable after `syncDirectory`. */
   remove(path: string): Promise<void>;
   /** Makes the files that were created, renamed or removed in a directory durable. */
   syncDirectory(path: string): Promise<void>;
   join(...parts: string[]): string;
-  /** Returns the free space on the file system of this directory. Undefined if the host cannot report it. */
+  /** Returns the free space on the file system of this directory. Hosts that cannot report it omit this method. */
   freeBytes?(path: string): Promise<number>;
-  /** Returns the total size of the files in a directory, without subdirectories. Undefined like `freeBytes`. */
+  /** Returns the total size of the files directly in a directory. Hosts that cannot report it omit this method. */
   usedBytes?(path: string): Promise<number>;
   /** Locks a data directory for this process. Rejects with DqliteError LOCKED, which names the owner. */
   lock(path: string): Promise<DirectoryLock>;
@@ -168,7 +168,7 @@ export interface AwsCredentials {
  */
 export type S3KeySource = () => S3Keys | AwsCredentials | Promise<S3Keys | AwsCredentials>;
 
-/** An object in a listing, or a subdirectory: then the name ends in a slash and the size is 0. */
+/** An object or subdirectory in a listing. A subdirectory's name ends in a slash, and its size is 0. */
 export interface ListedObject {
   /** Relative to the listed directory. */
   readonly name: string;
@@ -184,12 +184,12 @@ export interface ListOptions {
 
 export interface ByteRange {
   readonly offset: number;
-  /** At least 1. */
+  /** The number of bytes, at least 1. */
   readonly size: number;
 }
 
 export interface WriteOptions {
-  /** The write allows other objects to be removed, so a directory may use half of the space that it keeps free. */
+  /** Lets a directory store use half of its free-space reserve. Set for writes that allow other objects to be removed. */
   readonly mayUseReserve?: boolean | undefined;
 }
 
@@ -211,9 +211,9 @@ export interface Objects {
   /** Writes an object completely or not at all. When this resolves, it is durable and `bytes` may be freed. */
   write(name: string, bytes: Uint8Array, options?: WriteOptions): Promise<void>;
   /**
-   * Writes an object unless its name is taken, atomically. When this resolves, the object that has the name is durable.
-   * Returns false if the name was taken, possibly by an earlier attempt of this call, so only reading the object tells
-   * who created it. Some S3 servers ignore the condition, so a caller must verify that a second create returns false.
+   * Atomically writes an object unless the name exists. When this resolves, the object with that name is durable. Returns false
+   * if the name existed, possibly from an earlier attempt of this call, so the caller must read the object to learn who created
+   * it. Some S3 servers ignore the condition, so a caller must verify that a second create returns false.
    */
   create(name: string, bytes: Uint8Array): Promise<boolean>;
   /** Removes any number of objects, in any order. Missing ones are ignored. After a failure, some may be removed. */
@@ -222,7 +222,7 @@ export interface Objects {
   close?(): Promise<void>;
 }
 
-/** One end of a byte stream. Its handlers are never called from within a call of its methods. */
+/** One end of a byte stream. Its methods never call its handlers synchronously. */
 export interface Connection {
   /** The address of the other end, for log messages. */
   readonly peer: string;
@@ -230,7 +230,7 @@ export interface Connection {
   readonly kind?: PeerKind | undefined;
   /** The client's identity, for permission checks. Undefined if it is unknown. */
   readonly client?: string | undefined;
-  /** Set if the peer completed the TLS handshake but its certificate is not trusted: the reason to reject it. */
+  /** Why the peer must be rejected, if it completed the TLS handshake with an untrusted certificate. */
   readonly defect?: string | undefined;
   /** Bytes that were sent but that the operating system has not accepted yet. */
   readonly pendingBytes: number;
@@ -254,7 +254,7 @@ export interface ConnectionHandlers {
   received(bytes: Uint8Array): void;
   /** The operating system has accepted all bytes. */
   drained(): void;
-  /** The peer will send no more. It has closed the connection, or has half-closed it and still reads. */
+  /** The peer has finished sending. It has closed the connection, or has half-closed it and is still reading. */
   ended(): void;
   /** The connection is closed. No other call follows. */
   closed(error: Error | undefined): void;
@@ -271,8 +271,8 @@ export interface Listener {
 
 export interface Net {
   /**
-   * `host:port` (port 0: any free port), or `@name` for a Linux abstract socket (`@`: any name). Rejects with
-   * DqliteError.
+   * Listens on `host:port` (port 0 picks a free port) or on the Linux abstract socket `@name` (`@` generates a name). Rejects
+   * with DqliteError.
    */
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener>;
   connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection>;
@@ -348,7 +348,7 @@ export interface Credentials {
   server(): object;
   /** Returns options for `tls.connect` to a host. */
   client(host: string): object;
-  /** Returns whether others can accept the certificate when they dial this host. */
+  /** Returns whether peers that connect to `host` can accept this certificate. */
   mayServe(host: string): boolean;
   /** Identifies the peer of a `tls.TLSSocket`. Throws an Error with the reason if the peer must be rejected. */
   identify(socket: object): Pick<Connection, 'kind' | 'client'>;
@@ -396,7 +396,7 @@ export type ThreadMain = (port: ThreadPort, host: ThreadHost) => (message: unkno
 export interface ThreadProgram {
   /** The URL of the module that exports `main`. A new thread loads it. */
   readonly module: string;
-  /** The same function, for the simulator, which has one thread. */
+  /** The module's `main` function, which the single-threaded simulator calls directly. */
   readonly main?: ThreadMain;
   /** Whether the thread gets the lowest priority. Linux only. */
   readonly isBackground?: boolean;
@@ -404,7 +404,7 @@ export interface ThreadProgram {
   readonly hasSmallHeap?: boolean;
   /** Whether the thread keeps the process alive. By default it does not. */
   readonly keepsProcess?: boolean;
-  /** The thread accesses archive directories through the thread that starts it. Needed if `stop` ends it. */
+  /** Whether the thread accesses archive directories through its parent thread. Required if it will be ended by `stop`. */
   readonly borrowsDirectories?: boolean;
 }
 

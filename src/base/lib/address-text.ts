@@ -20,13 +20,13 @@ export function isSameAddress(a: string, b: string): boolean {
   return canonical !== undefined && canonical === canonicalAddress(b);
 }
 
-/** Returns undefined for anything but a TCP address. */
+/** Returns the normalized `host:port` of a TCP address, or undefined for any other address. */
 function canonicalAddress(address: string): string | undefined {
   const [, ipv6, name = ipv6, port = DEFAULT_PORT] = HOST_AND_PORT.exec(address) ?? [];
   return name === undefined || name.startsWith('@') ? undefined : `${canonicalHost(name)}:${Number(port)}`;
 }
 
-/** Returns the spelling that `known` has for an address, or else the address itself. Stored addresses never change. */
+/** Returns the equivalent address as spelled in `known`, or `address` if there is none, so that stored addresses never change. */
 export function knownSpelling(address: string, known: readonly ({ readonly address: string } | undefined)[]): string {
   const spellings = known.flatMap(one => (one !== undefined && isSameAddress(one.address, address) ? one.address : []));
   return spellings.includes(address) ? address : (spellings[0] ?? address);

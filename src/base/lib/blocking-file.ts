@@ -1,4 +1,4 @@
-/** Blocking access to an open file, from any thread of the process. `host` implements it, and `pages` uses it. */
+/** Blocking access to an open file, from any thread of the process. The host implements it, and page storage uses it. */
 
 /** Identifies an open file. It can be sent to another thread. */
 export interface FileHandle {

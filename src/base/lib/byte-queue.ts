@@ -98,10 +98,7 @@ export class ByteQueue {
     return bytes;
   }
 
-  /**
-   * Consumes a part of the next `size` bytes and returns it as a view: as much as the first chunk has. Returns
-   * undefined if the queue is empty.
-   */
+  /** Consumes up to `size` bytes from the first chunk, and returns them as a view. Returns undefined if the queue is empty. */
   takeSome(size: number): Uint8Array | undefined {
     const first = this.#blocks.peek();
     if (first === undefined || this.#size === 0) return undefined;

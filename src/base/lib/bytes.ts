@@ -58,7 +58,7 @@ export function textLength(bytes: Uint8Array, offset: number, end: number): numb
   return position === -1 || position >= end ? -1 : position - offset;
 }
 
-/** Receives each 64-bit value. Creating a view of a short message would cost more than reading it. */
+/** Scratch space for decoding 64-bit values. Creating a DataView per message would cost more than reading a short message. */
 const word = new DataView(new ArrayBuffer(WORD_SIZE));
 
 export class Reader {

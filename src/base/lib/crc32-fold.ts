@@ -14,14 +14,14 @@
 
 const BLOCK_SIZE = 16;
 const DEGREE = 137;
-/** Bytes per degree of Q in the first pass. More would leave much of a page, and with fewer, loads wait for stores. */
+/** Bytes per degree of Q in the first pass. A larger value leaves more of a page unfolded; a smaller one stalls loads. */
 const SCALE = 4;
 /** The exponents of the other terms of Q. */
 const TERMS = [84, 80, 70, 29, 8, 0];
 /** Blocks per loop iteration. At most 13, so that an iteration does not read what it writes. */
 const UNROLLED = 8;
 const STEP_SIZE = UNROLLED * BLOCK_SIZE;
-/** The size of a piece after the first pass, and after the second. */
+/** The size of the remaining data after the first pass, and after the second. */
 const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
 const FOLDED_SIZE = Math.ceil(DEGREE / BLOCK_SIZE) * BLOCK_SIZE;
 /** The maximum input per call. A typical log batch fits. */
@@ -46,10 +46,10 @@ interface WebAssemblyObject {
 }
 
 export class Fold {
-  /** For fewer bytes, tables are faster. */
+  /** The minimum input size. Table lookups are faster for shorter data. */
   static readonly MIN_SIZE: number = REST_SIZE + STEP_SIZE;
 
-  /** Has the same CRC as the last piece. */
+  /** The folded result, which has the same CRC as the input that `next` last consumed. */
   readonly folded: DataView;
   readonly #module: FoldModule;
   readonly #memory: Uint8Array;
@@ -74,13 +74,13 @@ export class Fold {
   }
 
   /**
-   * Folds a piece at the beginning of `bytes`, which must have at least `MIN_SIZE` bytes, and returns its size. `crc`:
-   * the CRC of the bytes before them.
+   * Folds a prefix of `bytes`, which must have at least `MIN_SIZE` bytes, and returns the size of that prefix. `crc` is the CRC
+   * of all preceding data.
    */
   next(bytes: Uint8Array, crc: number): number {
     const size = Math.min(bytes.length - (bytes.length % STEP_SIZE), MAX_SIZE);
     this.#memory.set(size === bytes.length ? bytes : bytes.subarray(0, size), DATA_AT);
-    // Adding the CRC of the previous bytes to the next four bytes has the same effect as the previous bytes themselves.
+    // XOR the preceding data's CRC into the first four bytes, which is equivalent to prepending that data.
     this.#view.setInt32(DATA_AT, this.#view.getInt32(DATA_AT) ^ crc);
     this.#module.fold(size - REST_SIZE);
     return size;
@@ -112,7 +112,7 @@ const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
 const at = (offset: number): number[] => [ALIGNMENT, ...unsigned(offset)];
 const blocksIn = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
 
-/** Adds to a block the removed data before it. Its address is `from` plus the local `base`. */
+/** Emits code that XORs a block with the earlier blocks that fold into it. The block is at `from` plus the local `base`. */
 function sum(base: number, from: number, scale: number): number[] {
   const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...at(offset)];
   return [...load(from), ...TERMS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
@@ -128,7 +128,7 @@ function remove(base: number, from: number, size: number, scale: number): number
   ]);
 }
 
-/** Moves the blocks that remain to `to`. Leaves zeros, so that they are not added to later ones. */
+/** Emits code that moves the remaining blocks to `to`, and zeroes the originals so that they do not fold into later blocks. */
 function keep(base: number, from: number, size: number, scale: number, to: number): number[] {
   return blocksIn(size).flatMap(block => [
     ...[LOCAL_GET, ZERO, ...sum(base, from + block, scale), ...STORE, ...at(to + block)],

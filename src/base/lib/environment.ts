@@ -7,7 +7,7 @@ import { withoutQuotes } from './user-text.ts';
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 
-/** A stray quote, a comment, or something that a shell would have expanded. */
+/** Matches a stray quote, a comment, or a `~` or `$VARIABLE` that a shell would have expanded. */
 const UNPROCESSED = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
 
 /** Returns the value of a variable. An empty one counts as unset. */

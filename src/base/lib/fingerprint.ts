@@ -1,4 +1,4 @@
-/** Returns a 64-bit hash of the bytes as text. It is not cryptographic. */
+/** Computes a non-cryptographic 64-bit hash of bytes, as a string. */
 export class Fingerprint {
   #length = 0;
   #a = 0x811c9dc5 | 0;

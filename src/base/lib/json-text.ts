@@ -17,7 +17,7 @@ export function ascii(writer: Writer, text: string): void {
   writer.offset = offset + text.length;
 }
 
-/** Appends a few bytes. For so few, a loop is faster than a native copy. */
+/** Appends a short byte array. At this size, a loop is faster than a native copy. */
 export function short(writer: Writer, piece: Uint8Array): void {
   const { length } = piece;
   writer.reserve(length);
@@ -78,7 +78,7 @@ export function real(writer: Writer, value: number): void {
   return ascii(writer, Object.is(value, -0) ? '-0.0' : `${value}.0`);
 }
 
-/** Appends a number of hundredths with one or two decimals: much faster than a string. */
+/** Appends `hundredths / 100` with one or two decimals. This is much faster than formatting a string. */
 function decimal(writer: Writer, hundredths: number): void {
   const rest = Math.abs(hundredths) % 100;
   const whole = (Math.abs(hundredths) - rest) / 100;

@@ -5,7 +5,7 @@ export function toJson(value: unknown, indent?: number): string {
   return JSON.stringify(value, (_key, part: unknown) => (typeof part === 'bigint' ? String(part) : part), indent);
 }
 
-/** `JSON.stringify` calls the method `toJSON` of an object. It is not enumerable, so that nothing else sees it. */
+/** A non-enumerable `toJSON` method that converts an object's bigint properties to strings. */
 const ALL_AS_TEXT: PropertyDescriptor = {
   value(this: object): object {
     const entries = Object.entries(this).map(([key, value]: [string, unknown]) => {

@@ -1,7 +1,7 @@
 /** Patterns of database names: `*` matches any number of characters, and `?` matches one. */
 
 const MAX_PATTERN_LENGTH = 511;
-/** The databases with permissions, epochs and replicated files begin with this. */
+/** The name prefix of the internal databases that hold permissions, epochs and replicated files. */
 const INTERNAL_PREFIX = 'dqlite-node-';
 
 /** Returns what is wrong with a pattern, or undefined. */
@@ -10,14 +10,14 @@ export function patternError(pattern: unknown): string | undefined {
   return `"match" must be a pattern of database names with 1 to ${MAX_PATTERN_LENGTH} characters, such as "tenant-*"`;
 }
 
-/** Returns a test for names. Internal databases match only if the pattern spells out their prefix. */
+/** Returns a predicate for database names. Internal databases match only if the pattern starts with their prefix. */
 export function nameMatcher(pattern: string): (name: string) => boolean {
   const wanted = Array.from(pattern);
   const allowsInternal = pattern.startsWith(INTERNAL_PREFIX);
   return name => (allowsInternal || !name.startsWith(INTERNAL_PREFIX)) && matches(wanted, Array.from(name));
 }
 
-/** Backtracks only to the last `*`. A regular expression could take exponential time. */
+/** Matches a glob pattern, backtracking only to the last `*`. A regular expression could take exponential time. */
 function matches(pattern: readonly string[], name: readonly string[]): boolean {
   let [p, n, star, resume] = [0, 0, -1, 0];
   while (n < name.length) {
@@ -30,5 +30,5 @@ function matches(pattern: readonly string[], name: readonly string[]): boolean {
   return p === pattern.length;
 }
 
-/** The message of the error for a database that must exist. */
+/** Returns the error message for a database that does not exist. */
 export const missingText = (name: string): string => `the database ${JSON.stringify(name)} does not exist`;

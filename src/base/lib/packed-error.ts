@@ -14,7 +14,7 @@ export interface PackedError {
   readonly cause?: PackedError | undefined;
 }
 
-/** Converts an error. Anything else that was thrown becomes an error with its text. */
+/** Converts an error to a plain object. Any other thrown value becomes an error with that value as its message. */
 export function packError(error: unknown): PackedError {
   if (!(error instanceof Error)) {
     return { isDqliteError: false, message: String(error), stack: undefined, fields: {} };

@@ -36,7 +36,7 @@ export class Queue<T> {
 
   shift(): T | undefined {
     if (this.length === 0) return undefined;
-    // The usual case. Setting the length of an array to 0 takes five times as long.
+    // Fast path for a single item: `pop` is five times as fast as setting the array's length to 0.
     if (this.#items.length === 1) return this.#items.pop();
     const item = this.#items[this.#head];
     this.#items[this.#head] = undefined;

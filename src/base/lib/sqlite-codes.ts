@@ -113,7 +113,7 @@ export const SQLITE_IOERR_LEADERSHIP_LOST = 10506;
 export const SQLITE_PERM_FENCED = 10243;
 /** Only in dqlite-node: an administrator has frozen the database. The statement had no effect. */
 export const SQLITE_READONLY_FROZEN = 10248;
-/** The same two codes in dqlite servers before 1.0. */
+/** The codes for NOT_LEADER and LEADERSHIP_LOST in dqlite servers before 1.0. */
 export const LEGACY_IOERR_NOT_LEADER = 8202;
 export const LEGACY_IOERR_LEADERSHIP_LOST = 8458;
 

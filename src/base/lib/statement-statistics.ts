@@ -35,7 +35,7 @@ export interface StatementStatistics extends DatabaseStatistics {
   /** The 99th percentile of the execution time. It is at most 19 % too high. */
   readonly p99Ms: number;
   readonly maxMs: number;
-  /** Only with `explain`. */
+  /** The query plan and index advice. Present only if the filter sets `explain`. */
   readonly explanation?: Explanation;
 }
 
@@ -69,7 +69,7 @@ export interface StatisticsFilter {
   readonly database?: string | undefined;
   /** Only the statement with this `id`. */
   readonly id?: string | undefined;
-  /** The largest values come first. The default is `executionMs`. `totalMs` adds both waits to it. */
+  /** The metric to sort by, in descending order. The default is `executionMs`. `totalMs` also includes lock and commit waits. */
   readonly sort?: StatisticsOrder | undefined;
   /** The maximum number of statements. The default is 50. */
   readonly limit?: number | undefined;

@@ -7,7 +7,7 @@ export function witnessLocationError(location: string): string | undefined {
   if (location.length > MAX_LENGTH || /\p{Cc}|^\s|\s$/u.test(location)) {
     return `invalid witness location: expected one line of at most ${MAX_LENGTH} characters, without surrounding spaces`;
   }
-  // The location appears in logs and in the status, so this message does not repeat it.
+  // Reject credentials, because the location appears in logs and status reports. The message must not quote them.
   if (/^\w+:\/\/[^/]*:.*@|^\w+:\/\/[^/]*@|endpoint=[^&]*@/.test(location)) {
     return 'the witness location contains credentials: give them to each node instead (docs/operations/s3.md)';
   }

@@ -11,7 +11,7 @@ import type { Scheduler } from './scheduler.ts';
 const WALL_START_MS = 1_767_225_600_000;
 /** Node's shortest timer. */
 const TIMER_MIN_MS = 1;
-/** Rounding errors of added fractions are smaller than this. */
+/** The tolerance for floating-point rounding errors in sums of simulated times. */
 const ROUNDING_MS = 1e-3;
 
 export class SimulatedClock implements Clock {
@@ -46,7 +46,7 @@ export class SimulatedClock implements Clock {
     this.#wallOffsetMs += byMs;
   }
 
-  /** Ends the process. */
+  /** Disables all timers and deferred callbacks, as the end of the process does. */
   stop(): void {
     this.#stopped = true;
   }

@@ -25,7 +25,7 @@ export interface ConnectionOwner {
   readonly windowBytes: number;
   /** Runs a callback as the next event, unless the process has ended. */
   soon(run: () => void): void;
-  /** Returns whether the machine has power. It answers even if the process has ended. */
+  /** Returns whether the machine has power. Works even after the process has ended. */
   isUp(): boolean;
   closed(end: SimulatedConnection): void;
 }
@@ -47,12 +47,12 @@ export class SimulatedConnection implements Connection {
   kind: PeerKind | undefined = undefined;
   readonly #owner: ConnectionOwner;
   readonly #connects: boolean;
-  /** Leads to the other end. */
+  /** The link to the other end. */
   readonly #wire: Wire;
   #other: SimulatedConnection | undefined = undefined;
   #handlers: ConnectionHandlers | undefined = undefined;
 
-  /** Sent, but not accepted by the system. Copies are made with constructors, because `slice` of a Buffer is a view. */
+  /** Sent data that the system has not accepted yet. Copy it with a constructor, because `Buffer.slice` returns a view. */
   readonly #held: Held[] = [];
   #heldBytes = 0;
   /** The number of bytes that the system has accepted and the other end has not read. */
@@ -218,7 +218,7 @@ export class SimulatedConnection implements Connection {
   #deliverSoon(): void {
     if (this.#deliveryScheduled || this.#arrived.length === 0) return;
     this.#deliveryScheduled = true;
-    // Sometimes deliver although `pause` is called in the meantime, because real bytes may also have been read already.
+    // Sometimes deliver even if `pause` is called first, as a real socket does with bytes that it has already read.
     const read = !this.#paused && this.#owner.random.chance(0.5);
     this.#owner.soon(() => {
       this.#deliveryScheduled = false;

@@ -1,7 +1,7 @@
 /**
- * The processor of a simulated machine, as the event loop of its process uses it. Callbacks run one after the other in
- * the order of Node's loop: due timers, then disk and network events, then deferred callbacks. They take no time unless
- * `costMs` says so. None runs while the machine is paused.
+ * The CPU of a simulated machine, modeled as the event loop of its process. Callbacks run sequentially in the order of Node's
+ * loop: due timers, then disk and network events, then deferred callbacks. Each callback takes `costMs`, which is 0 by default.
+ * No callback runs while the machine is paused.
  */
 
 import type { Scheduler } from './scheduler.ts';

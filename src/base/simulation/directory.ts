@@ -12,7 +12,7 @@
 import type { SeededRandom } from '../lib/random.ts';
 import type { FileContent } from './file-content.ts';
 
-/** Names with their new content, which change together. `undefined` removes a name. */
+/** An atomic update of one or more names, each with its new content. `undefined` removes the name. */
 type Change = readonly (readonly [name: string, content: FileContent | undefined])[];
 
 export type ContentMap = (content: FileContent) => FileContent;

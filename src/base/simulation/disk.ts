@@ -61,7 +61,7 @@ export class Disk {
   }
 }
 
-/** Makes one result per file, because one file can have two names after an interrupted rename. */
+/** Caches the result for each file, because a file can have two names after an interrupted rename. */
 function memoized(make: ContentMap): ContentMap {
   const made = new Map<FileContent, FileContent>();
   return content => {

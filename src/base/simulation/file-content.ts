@@ -34,7 +34,7 @@ interface Version {
 /** A sector whose newest bytes are not durable yet. */
 interface Sector {
   platter: Uint8Array;
-  /** At least one version, oldest first. The system shows the last one. */
+  /** The unsynced versions, oldest first. There is at least one, and reads return the last. */
   versions: Version[];
 }
 
@@ -50,7 +50,7 @@ const SURVIVALS: readonly Survival[] = ['none', 'all', 'prefix', 'any', 'any'];
 let createdCount = 0;
 
 export class FileContent {
-  /** Like an inode number. A copy has another one. */
+  /** Identifies the file, like an inode number. A clone gets a new identity. */
   readonly identity: string = String(++createdCount);
   /** All bytes from `#size` on are 0. */
   #bytes = new Uint8Array(0);
@@ -105,7 +105,7 @@ export class FileContent {
     for (const [number, sector] of this.#sectors) this.#settleSector(number, sector, sequence);
   }
 
-  /** A durable write has succeeded. */
+  /** Records a successful durable write. */
   wroteDurably(sequence: number, offset: number, size: number): void {
     if (size === 0) return;
     const end = offset + size;
@@ -117,7 +117,7 @@ export class FileContent {
     }
   }
 
-  /** A sync or durable write has failed. Later syncs skip the changes up to this one. */
+  /** Records a failed sync or durable write. Later syncs skip the changes up to `sequence`. */
   syncFailed(sequence: number): void {
     for (const { versions } of this.#sectors.values()) {
       for (const version of versions) if (!version.cut && version.sequence <= sequence) version.forgotten = true;
@@ -203,7 +203,7 @@ export class FileContent {
     if (last !== -1) this.#drop(number, sector, last);
   }
 
-  /** Makes the version at this position durable, and forgets it and the older ones. */
+  /** Makes the version at this position durable, and removes it and all older versions from the unsynced list. */
   #drop(number: number, sector: Sector, position: number): void {
     sector.platter = sector.versions[position]!.bytes;
     sector.versions = sector.versions.slice(position + 1);
@@ -228,7 +228,7 @@ function endSector(end: number): number {
   return Math.ceil(end / SECTOR_SIZE);
 }
 
-/** Returns how many changes survive, of `count`. They are always the first ones. */
+/** Returns how many of `count` changes survive. The surviving changes are always the earliest. */
 function chosen(count: number, survival: Survival, random: SeededRandom): number {
   if (survival === 'none') return 0;
   return survival === 'all' ? count : random.below(count + 1);

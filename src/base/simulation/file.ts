@@ -1,4 +1,4 @@
-/** An open file of a simulated process. Asserts that its user follows the rules, such as one operation at a time. */
+/** An open file of a simulated process. Asserts that callers follow the `File` contract, such as one operation at a time. */
 
 import { assert } from '../lib/assert.ts';
 import type { BlockingFile } from '../lib/blocking-file.ts';

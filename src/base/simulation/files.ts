@@ -41,7 +41,7 @@ export interface SimulatedFilesOptions {
   readonly random?: SeededRandom;
   /** With a scheduler, operations take time: `latencyMs`, half of it before they take effect. */
   readonly scheduler?: Scheduler;
-  /** Delivers the results to the process. */
+  /** The CPU that runs the completion callbacks of operations. */
   readonly processor?: SimulatedCpu;
   readonly latencyMs?: (kind: OperationKind, size: number) => number;
 }
@@ -52,7 +52,7 @@ type Outcome<Result> =
 
 export class SimulatedFiles implements Files, Performer {
   readonly disk: Disk;
-  /** Resolves when the operation of `stopAt` is called. */
+  /** Resolves when the process reaches the operation that `stopAt` selected. */
   readonly stopped: Promise<void>;
   readonly #options: SimulatedFilesOptions;
   readonly #random: SeededRandom;
@@ -87,7 +87,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.#lastOperation;
   }
 
-  /** The number of operations that an injected fault made fail. */
+  /** The number of operations that failed because of an injected fault. */
   get failureCount(): number {
     return this.#faults.failures;
   }
@@ -138,12 +138,12 @@ export class SimulatedFiles implements Files, Performer {
     return new SimulatedFiles({ ...this.#options, disk: this.disk.clone().disk });
   }
 
-  /** Kills the process. Returns the files for the next one, which finds everything that the system had accepted. */
+  /** Kills the process. Returns the files for the next process, which sees every write that the system had accepted. */
   kill(random: SeededRandom): SimulatedFiles {
     return new SimulatedFiles({ ...this.#options, disk: this.#diskLeft(random) });
   }
 
-  /** Cuts the power. Returns the files as this could leave them. Can be called again for other outcomes. */
+  /** Simulates a power failure and returns one possible state of the files. Call it again for other outcomes. */
   crash(random: SeededRandom): SimulatedFiles {
     return new SimulatedFiles({ ...this.#options, disk: this.#diskLeft(random).afterPowerFailure(random) });
   }
@@ -230,7 +230,7 @@ export class SimulatedFiles implements Files, Performer {
         const content = source.directory.get(source.name);
         if (content === undefined) throw simulatedError('ENOENT', from);
         const removal = [source.name, undefined] as const;
-        // Between two directorys, a power failure can keep either half of the change.
+        // In a rename across directories, a power failure can keep either half of the change.
         if (source.directory !== target.directory) source.directory.change([removal]);
         target.directory.change([...(source.directory === target.directory ? [removal] : []), [target.name, content]]);
       },
@@ -342,7 +342,7 @@ export class SimulatedFiles implements Files, Performer {
     };
     const { scheduler, processor } = this.#options;
     if (scheduler !== undefined) {
-      // The system carries out an operation, even if the process is busy. Only the result needs the process.
+      // The operation takes effect even if the process is busy. Only its completion callback waits for the CPU.
       const isResult = !atOnce && processor !== undefined;
       scheduler.schedule(delayMs, isResult ? () => processor.run('io', unlessHalted) : unlessHalted);
     } else if (atOnce) run();

@@ -36,7 +36,7 @@ export interface SimulatedHostOptions {
   readonly network?: SimulatedNetwork;
   /** The machine's name in the network. */
   readonly machine?: string;
-  /** What `objectsAt` opens for any location. Machines can share it. By default, each has a separate store. */
+  /** The object store that `objectsAt` opens for every location. Machines can share one; by default, each has its own. */
   readonly objects?: SimulatedObjects;
   /** The disk of the machine, such as a copy of another one. By default it is empty. */
   readonly disk?: Disk | undefined;
@@ -117,7 +117,7 @@ export class SimulatedHost implements Host {
     return this.#machine.objects.at(typeof location === 'string' ? location : location.url, this.clock);
   }
 
-  /** Simulated machines have no names. */
+  /** The simulator has no DNS, so each address stands only for itself. */
   serversAt(): undefined {}
 
   computedMs(): number {
@@ -128,7 +128,7 @@ export class SimulatedHost implements Host {
     return this.net.encrypted(options);
   }
 
-  /** Kills the process. Returns the host for the next one, which finds everything that the system had accepted. */
+  /** Kills the process. Returns the host for the next process, which sees every write that the system had accepted. */
   kill(): SimulatedHost {
     this.clock.stop();
     this.net.kill();

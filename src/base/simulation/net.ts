@@ -36,7 +36,7 @@ export interface Machines extends SimulatedRoutes {
   /** Cuts the power of a machine. */
   powerOff(machine: string): void;
   freePort(): number;
-  /** Returns false if another process listens there. */
+  /** Registers a listener for the address `key`. Returns false if another process already listens there. */
   listen(key: string, process: ListeningProcess): boolean;
   unlisten(key: string, process: ListeningProcess): void;
   listener(key: string): ListeningProcess | undefined;

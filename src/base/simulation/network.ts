@@ -100,7 +100,7 @@ export class SimulatedNetwork implements Machines {
     return this.#nextPort++;
   }
 
-  /** Returns false if another process listens there. */
+  /** Registers a listener for the address `key`. Returns false if another process already listens there. */
   listen(key: string, process: ListeningProcess): boolean {
     if (this.#listeners.has(key)) return false;
     this.#listeners.set(key, process);

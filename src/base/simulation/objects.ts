@@ -24,7 +24,7 @@ export interface ObjectFaults {
 
 export interface ObjectRequest {
   readonly kind: 'list' | 'read' | 'write' | 'create' | 'remove';
-  /** The directory or the objects. */
+  /** The directory to list, or the names of the affected objects. */
   readonly names: readonly string[];
   /** The location that the caller has opened. */
   readonly caller: string;
@@ -39,7 +39,7 @@ export class SimulatedObjects {
   faults: ObjectFaults = { failures: 0, listLagMs: 0 };
   /** Returns the time until a request takes effect. Called once for each request. */
   delayMs: (request: ObjectRequest) => number = () => this.#random.float() * REQUEST_MS;
-  /** Called when a request has taken effect. `size`: the bytes read, or the names listed. */
+  /** Called when a request has taken effect. `size` is the number of bytes read or names listed. */
   served: (request: ObjectRequest, size: number) => void = () => {};
   readonly #random: SeededRandom;
 

@@ -17,11 +17,11 @@ export interface DiskOperation<Result> {
   readonly path: string;
   /** The number of bytes to write. */
   readonly size?: number;
-  /** Takes effect. A write may get a smaller `size`, and then writes only a part. Throws FileError. */
+  /** Applies the operation to `place`. For a partial write, `size` is smaller than the full size. Throws FileError. */
   readonly begin: (place: DiskTarget, size: number) => Result;
-  /** The operation has succeeded: makes its result as durable as it promises. */
+  /** Called on success, to make the result durable if the operation promises that. */
   readonly resolved?: (result: Result) => void;
-  /** The operation has failed with EIO, and may have written something. */
+  /** Called when the operation has failed with EIO, possibly after a partial write. */
   readonly failed?: () => void;
 }
 
@@ -45,8 +45,8 @@ export interface Performer {
   perform<Result>(operation: DiskOperation<Result>): Promise<Result>;
   /** Counts a blocking operation. Returns an error code if it must fail. */
   nextFault(kind: OperationKind, path: string): DiskFault['code'] | undefined;
-  /** Counts a blocking read, and flips a bit of its result if that is due. */
+  /** Counts a blocking read, and flips a bit of its result if an injected fault applies. */
   afterRead(target: Uint8Array): void;
-  /** Gives a file a handle, by which the threads of the process find it. */
+  /** Assigns a handle to a file, so that the process's threads can access it. */
   share(path: string, file: Omit<BlockingFile, 'handle'>): BlockingFile;
 }

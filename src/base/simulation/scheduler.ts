@@ -1,9 +1,9 @@
 /**
- * Simulated time. Everything that takes time is an event in one queue, and time jumps from one event to the next.
- * Before the next event, all code that the last one has woken runs until it waits for another event: the queue of
- * promise callbacks is emptied. So a run depends only on the order of events, and the same seed gives the same run.
+ * Simulated time. Everything that takes time is an event in one queue, and time jumps from one event to the next. The microtask
+ * queue is drained between events, so all code woken by an event runs until it waits for another event. A run therefore depends
+ * only on the order of events, and the same seed produces the same run.
  *
- * This works only if nothing in the simulation waits for something real, such as a timer of Node, a file or a thread.
+ * This works only if nothing in the simulation waits for a real timer, file or thread.
  */
 
 import { assert } from '../lib/assert.ts';

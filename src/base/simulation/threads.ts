@@ -1,6 +1,6 @@
 /**
- * The threads of a simulated process. They all run on the simulation's one thread, but computing takes simulated time:
- * each clock read advances a thread's clock by `lookMs`, and delays its outgoing messages by as much.
+ * The threads of a simulated process. They all run on the simulation's one thread, but computing takes simulated time: each clock
+ * read advances a thread's clock by `clockReadMs`, and delays its outgoing messages by as much.
  */
 
 import { assert } from '../lib/assert.ts';

@@ -1,10 +1,9 @@
 /**
- * One direction of a TCP connection between two simulated machines. Messages arrive in order. While the network is
- * blocked, TCP retransmits at doubling intervals. So after an outage all messages wait for the next attempt, which may
- * take as long again as the outage.
+ * One direction of a TCP connection between two simulated machines. Messages arrive in order. While the network is blocked, TCP
+ * retransmits at doubling intervals. After an outage, all messages wait for the next retransmission, which can add a delay as
+ * long as the outage itself.
  *
- * Acknowledgements in the other direction are assumed to arrive. So if only one direction is blocked, the other one
- * still carries data.
+ * Acknowledgments are assumed to arrive, so blocking one direction does not affect data in the opposite direction.
  */
 
 import type { Scheduler } from './scheduler.ts';
@@ -15,7 +14,7 @@ export interface SimulatedRoutes {
   isBlocked(from: string, to: string): boolean;
 }
 
-/** Linux's intervals: the first one while connecting, the first one of an open connection, and the longest one. */
+/** Linux's retransmission intervals: the initial one for connecting, the initial one for data, and the maximum. */
 const CONNECT_RETRY_MS = 1000;
 const FIRST_RETRY_MS = 200;
 const LONGEST_RETRY_MS = 120_000;

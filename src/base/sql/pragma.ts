@@ -2,7 +2,7 @@
 
 import { firstWords, type Word } from './words.ts';
 
-/** All parts are unquoted and folded. */
+/** A parsed PRAGMA statement. All parts are unquoted and in lower case. */
 export interface Pragma {
   readonly schema: string | undefined;
   readonly name: string;
@@ -10,10 +10,10 @@ export interface Pragma {
   readonly value: string | undefined;
 }
 
-/** One more than in the longest form, `EXPLAIN QUERY PLAN PRAGMA schema . name ( - 1 )`. */
+/** One more than the word count of the longest form, `EXPLAIN QUERY PLAN PRAGMA schema . name ( - 1 )`. */
 const MAX_WORDS = 12;
 
-/** A number token may also be malformed, such as `1x`. */
+/** Matches a valid number. The tokenizer also emits malformed number tokens, such as `1x`. */
 const NUMBER = /^(?:0x[\da-f]+|(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?)$/;
 
 const isName = (word: Word | undefined): word is Word =>

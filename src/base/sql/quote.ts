@@ -24,6 +24,6 @@ const NON_ASCII = /[\u0080-\uffff]/;
 export const fold = (name: string): string =>
   NON_ASCII.test(name) ? name.replaceAll(/[A-Z]+/g, letters => letters.toLowerCase()) : name.toLowerCase();
 
-/** Like `fold`, but returns capitals. `toUpperCase` would turn the name `ſelect` into a keyword. */
+/** Like `fold`, but converts to upper case. `toUpperCase` would turn the name `ſelect` into a keyword. */
 export const foldUpper = (word: string): string =>
   NON_ASCII.test(word) ? word.replaceAll(/[a-z]+/g, letters => letters.toUpperCase()) : word.toUpperCase();

@@ -5,7 +5,7 @@ import { statementWords } from './words.ts';
 
 export class SavepointStack {
   #hasBegin = false;
-  /** Outermost first. */
+  /** The names of the open savepoints, outermost first. */
   #names: string[] = [];
 
   /** Whether the statements so far have left a transaction open. An error may have ended it since. */
@@ -13,7 +13,7 @@ export class SavepointStack {
     return this.#hasBegin || this.#names.length > 0;
   }
 
-  /** Must be called after each successful statement. */
+  /** Updates the stack. Must be called after each successful statement. */
   ran(sql: string, { kind }: Pick<StatementText, 'kind'>): void {
     if (kind === 'begin') this.#hasBegin = true;
     else if (kind === 'commit' || kind === 'rollback') this.clear();

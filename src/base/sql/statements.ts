@@ -8,16 +8,13 @@ import { foldUpper } from './quote.ts';
 import { tokenAt, type Token } from './tokens.ts';
 
 /**
- * What is known from the beginning of a statement. The first semicolon ends a statement, except in a trigger, whose
- * body contains semicolons. A trigger ends with a semicolon, END and another semicolon. These are the states of
- * SQLite's `sqlite3_complete` (complete.c).
+ * The state of the scanner that finds the end of a statement, as in SQLite's `sqlite3_complete` (complete.c). The first semicolon
+ * ends a statement, except in a trigger, whose body contains semicolons. A trigger ends with a semicolon, END and another
+ * semicolon.
  */
 export type Stage = 'none' | 'explain' | 'create' | 'trigger' | 'trigger;' | 'trigger;end' | 'other';
 
-/**
- * Returns the stage after a token that is neither a space nor a comment. `end`: the token is the semicolon that ends
- * the statement.
- */
+/** Returns the state after a token that is not a space or comment, or `end` if the token is the statement's final semicolon. */
 export function stageAfter(stage: Stage, text: string, token: Token): Stage | 'end' {
   if (token.kind === 'semicolon') {
     if (stage === 'none') return 'none';
@@ -46,7 +43,7 @@ function afterWord(stage: Exclude<Stage, 'other' | 'trigger'>, word: string): St
   }
 }
 
-/** The effect of a statement on its transaction. `change`: it changes and counts rows. */
+/** The type of a statement. `change` stands for INSERT, REPLACE, UPDATE and DELETE, which report a row count. */
 export type StatementKind =
   | 'begin'
   | 'commit'
@@ -59,10 +56,7 @@ export type StatementKind =
   | 'change'
   | 'other';
 
-/**
- * Returns the kind of a statement from its first word in capitals. For `rollback` the caller must check whether TO
- * follows.
- */
+/** Returns the kind of a statement from its upper-case first word. For `rollback`, the caller must check whether TO follows. */
 export function kindOfVerb(verb: string): StatementKind {
   return KINDS.get(verb) ?? 'other';
 }
@@ -91,7 +85,7 @@ const TRANSACTION_CONTROL = new Set<StatementKind>([
   'release',
 ]);
 
-/** Returns whether a statement begins, ends or marks a transaction. */
+/** Returns whether a statement is BEGIN, COMMIT, ROLLBACK or a savepoint operation. */
 export function isTransactionControl({ kind }: Pick<StatementText, 'kind'>): boolean {
   return TRANSACTION_CONTROL.has(kind);
 }
@@ -159,8 +153,8 @@ class Scan {
   /** Handles the words outside parentheses that matter after the first word. */
   #word(start: number, end: number, isBehindClose: boolean): void {
     if (this.#verb === 'WITH') {
-      // Each common table expression ends with a parenthesis. The word after the last one begins the statement itself.
-      // NOT, MATERIALIZED and AS come before that.
+      // The main statement begins after the closing parenthesis of the last common table expression. Other words that
+      // can follow a parenthesis, such as AS, are ignored.
       if (isBehindClose) {
         const word = foldUpper(this.#sql.slice(start, end));
         if (READS.has(word) || kindOfVerb(word) === 'change') this.#setVerb(word);

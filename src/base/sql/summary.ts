@@ -5,7 +5,7 @@ import { kindOfVerb } from './statements.ts';
 import { tokensOf } from './tokens.ts';
 
 const OTHER_VERBS: ReadonlySet<string> = new Set(['CREATE', 'ALTER', 'DROP', 'ANALYZE', 'REINDEX']);
-/** An object name follows these words, possibly after some words of `BETWEEN`. */
+/** Keywords that precede an object name, possibly with `MODIFIERS` in between. */
 const BEFORE_NAMES: ReadonlySet<string> = new Set([
   ...['FROM', 'JOIN', 'INTO', 'UPDATE', 'TABLE', 'INDEX', 'VIEW', 'TRIGGER', 'PRAGMA'],
 ]);
@@ -15,7 +15,7 @@ const MAX_LENGTH = 255;
 
 function isVerb(word: string, previous: string): boolean {
   if (word === 'SELECT') return true;
-  // Elsewhere it is a function or an action: replace(a, b), ON DELETE, DO UPDATE.
+  // In other positions, the word is a function or a clause, as in replace(a, b), ON DELETE or DO UPDATE.
   if (!['', ';', ')', 'EXPLAIN', 'PLAN'].includes(previous)) return false;
   return OTHER_VERBS.has(word) || ['change', 'pragma', 'vacuum'].includes(kindOfVerb(word));
 }

@@ -31,7 +31,7 @@ type Fts5Option = (typeof FTS5_OPTIONS)[number];
 
 interface Fts5Argument {
   readonly text: string;
-  /** Undefined for a column. */
+  /** The name of the option, or undefined if the argument declares a column. */
   readonly option: Fts5Option | undefined;
   /** The value of an option, without quotes and folded. */
   readonly value: string;
@@ -47,7 +47,7 @@ function moduleWords(sql: string): Word[] {
 /** Returns the module's folded name, or undefined if the statement does not create a virtual table. */
 export const moduleOf = (sql: string): string | undefined => moduleWords(sql)[0]?.name;
 
-/** Returns no arguments for other modules. Valid FTS5 arguments contain no parentheses outside of quotes. */
+/** Returns the arguments of an FTS5 table, or none for other modules. Valid arguments contain no unquoted parentheses. */
 export function fts5Arguments(sql: string): Fts5Argument[] {
   const [module, , ...rest] = moduleWords(sql);
   if (module?.name !== 'fts5') return [];
@@ -70,8 +70,8 @@ export const optionOf = (sql: string, name: Fts5Option): string | undefined =>
   fts5Arguments(sql).findLast(({ option }) => option === name)?.value;
 
 /**
- * Returns the folded names of the shadow tables that a copyable virtual table creates. `pragma_table_list` goes by the
- * suffix alone, so it also reports an application's table `x_content` that the FTS5 table `x` only indexes.
+ * Returns the folded names of the shadow tables that a copyable virtual table creates. `pragma_table_list` checks only the
+ * suffix, so it would also report an application's table `x_content` that the FTS5 table `x` merely indexes.
  */
 export function shadowTables(name: string, sql: string): string[] {
   const module = moduleOf(sql) ?? '';

@@ -9,9 +9,9 @@ import { tokensOf, type Token } from './tokens.ts';
 
 /** A token that is neither a space nor a comment. */
 export interface Word extends Pick<Token, 'kind' | 'start' | 'end'> {
-  /** As written. */
+  /** The token as written in the SQL. */
   readonly text: string;
-  /** Without quotes, and folded. Strings count too, because SQLite accepts a string where it expects a name. */
+  /** The text, unquoted and case-folded. Strings are unquoted too, because SQLite accepts a string where it expects a name. */
   readonly name: string;
   /** `name` if the token is not quoted, and otherwise empty. Operators and punctuation count as keywords. */
   readonly keyword: string;

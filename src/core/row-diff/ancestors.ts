@@ -6,11 +6,11 @@ import { compareKeys, isKnownOrder, readKey, type Field } from './record.ts';
 import type { DiffTable } from './schema.ts';
 import { MalformedPageError, type Pausable } from './view.ts';
 
-/** Interior pages are kept for the next search, up to this number. */
+/** The maximum number of interior pages cached between searches. */
 const MAX_KEPT_PAGES = 1024;
 
 export class Ancestors {
-  /** Every page above one that `find` has found. */
+  /** The ancestors of all pages that `find` has located. */
   readonly pages: Set<number> = new Set();
   readonly #file: BtreeFile;
   readonly #hints: PageHints;

@@ -15,7 +15,7 @@ type Link = TreePage | number;
 export class Chains {
   /** The first page of each chain that `find` has found. */
   readonly heads: Set<number> = new Set();
-  /** The B-tree pages that have the rows of these chains. */
+  /** The B-tree pages that contain the rows that own these chains. */
   readonly owners: Set<number> = new Set();
   readonly #file: BtreeFile;
   readonly #hints: PageHints;
@@ -24,7 +24,7 @@ export class Chains {
   /** The pages of the chains that have been found. */
   readonly #found = new PageSet();
   readonly #scanned = new PageSet();
-  /** What the scanned pages point to. Unlike the shared hints, no other diff overwrites this. */
+  /** Maps each overflow page to the scanned page that points to it. Unlike the shared hints, other diffs cannot overwrite this. */
   readonly #certain = new PageHints();
 
   constructor(file: BtreeFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
@@ -34,7 +34,7 @@ export class Chains {
     this.#ancestors = ancestors;
   }
 
-  /** Turns the pointers of a page into hints. */
+  /** Records a hint for each overflow page that `page` points to, and returns those pages. */
   *learn(page: number): Pausable<number[]> {
     const targets = (yield* this.#pointers(page)).targets.filter(
       target => target > 0 && target <= this.#file.view.size,
@@ -50,8 +50,8 @@ export class Chains {
   }
 
   /**
-   * Follows a chain back to its row. Free pages keep their old pointers, so a chain counts only if it ends in a table,
-   * or if none of its pages is free. The first test needs only hints. The second, `mayScan`, reads the whole freelist.
+   * Follows a chain back to its row. Free pages keep stale pointers, so a chain is valid only if it leads to a table, or if none
+   * of its pages is free. The first check needs only hints. The second (`mayScan`) reads the whole freelist.
    */
   *#trace(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);
@@ -94,7 +94,7 @@ export class Chains {
     return targets.includes(page) ? link : undefined;
   }
 
-  /** Scans outward, because SQLite tends to allocate a row's pages close together. */
+  /** Finds the page that points to `page` by scanning outward, because SQLite tends to allocate a row's pages close together. */
   *#scanFor(page: number): Pausable<Link | undefined> {
     const known = yield* this.#hinted(page);
     if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
@@ -112,7 +112,7 @@ export class Chains {
   }
 }
 
-/** The free pages of a database. Reads the list only as far as a question requires. */
+/** The free pages of a database. The freelist is read lazily, only as far as each lookup requires. */
 export class Freelist {
   readonly #file: BtreeFile;
   readonly #pages = new PageSet();

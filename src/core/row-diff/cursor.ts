@@ -7,7 +7,7 @@ import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
 interface Frame {
   readonly page: TreePage;
-  /** The interior pages of an index alternate between children and cells, so each of both is a step there. */
+  /** The position within the page. On an interior index page, steps alternate between children and cells. */
   step: number;
 }
 
@@ -18,11 +18,11 @@ function stepsOf({ isLeaf, hasRowids, count }: TreePage): number {
 
 export class TreeCursor {
   readonly file: BtreeFile;
-  /** The root page of a subtree, a row, or undefined at the end of the tree. */
+  /** The current item: the root page number of a subtree, a row's cell, or undefined at the end of the tree. */
   item: number | Cell | undefined;
   readonly #hasRowids: boolean;
   readonly #frames: Frame[] = [];
-  /** A tree uses each page once. This bounds the work on a malformed tree, whose pages can repeat. */
+  /** How many more pages the walk may visit. This bounds the work on a malformed tree, whose pages can repeat. */
   #pagesLeft: number;
 
   constructor(file: BtreeFile, root: number, hasRowids: boolean) {
@@ -67,7 +67,7 @@ export class TreeCursor {
     return record;
   }
 
-  /** Like `take`, without the large values. */
+  /** Like `take`, but leaves large values in their overflow pages. */
   *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
     const cell = this.item as Cell;
     this.#use(cell.page, this.file.chainLength(cell));

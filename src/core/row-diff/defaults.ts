@@ -1,6 +1,6 @@
 /**
- * Evaluates column defaults. ALTER TABLE ... ADD COLUMN does not rewrite rows, so SQLite supplies the default whenever it
- * reads an older one. It permits only literals, signs and casts there.
+ * Evaluates column defaults. ALTER TABLE ... ADD COLUMN does not rewrite rows, so SQLite supplies the default whenever it reads
+ * an older row. Such a default may contain only literals, signs and casts.
  */
 
 import { decodeHex, decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -33,7 +33,7 @@ function textOf(value: Exclude<FieldValue, null>): string {
   return typeof value === 'number' && Number.isInteger(value) ? value.toFixed(1) : String(value);
 }
 
-/** Text that does not begin with a number counts as 0. */
+/** Converts a value to a number. Text that does not begin with a number counts as 0. */
 function numberOf(value: Exclude<FieldValue, null>): bigint | number {
   if (typeof value === 'bigint' || typeof value === 'number') return value;
   return exact(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
@@ -96,7 +96,7 @@ function evaluate([first, ...rest]: readonly SqlTerm[], affinity: Affinity): Fie
   return withAffinity(unquoted(first.text), affinity);
 }
 
-/** The result is meaningless for other expressions, but a column that has one is stored in every row. */
+/** Evaluates a constant default. The result for any other expression is never used, because every row stores that column. */
 export function defaultOf(expression: readonly SqlTerm[], affinity: Affinity): Field {
   const value = evaluate(expression, affinity);
   return typeof value === 'string' ? { text: encodeUtf8(value) } : value;

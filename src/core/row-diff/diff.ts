@@ -1,6 +1,6 @@
 /**
- * Compares the rows of two versions of a database. It walks both versions of each table in key order, and skips the
- * subtrees that they share. The work follows the number of changed pages, and the memory does not depend on the rows.
+ * Compares the rows of two versions of a database. It walks both versions of each table in key order, and skips the subtrees that
+ * they share. The time is proportional to the number of changed pages, and memory use is independent of the row count.
  */
 
 import { TreeCursor } from './cursor.ts';
@@ -17,7 +17,7 @@ import { Chains, Freelist } from './chains.ts';
 export interface DiffOptions {
   /** Selects the tables to compare. The default is all, including shadow tables and internal ones. */
   readonly tables?: (table: DiffTable) => boolean;
-  /** Saves work if the diffs of one database share it. */
+  /** Page locations from earlier diffs. Sharing one instance among the diffs of a database saves work. */
   readonly hints?: PageHints;
 }
 
@@ -49,7 +49,7 @@ class TableSide extends TreeCursor {
   }
 }
 
-/** Makes `after` refer to the large values of `before` that it has too. */
+/** Replaces each unchanged large value of `after` with the same object from `before`. */
 function* shareLargeValues({ large: before }: DiffRow, { large: after }: DiffRow): Pausable<void> {
   if (before === undefined || after === undefined) return;
   for (const [column, value] of after.values.entries()) {
@@ -100,7 +100,7 @@ function* merge(old: TableSide, now: TableSide, affected: Affected): Changes {
 
 const orderOf = ({ withoutRowid, orders }: DiffTable): string => JSON.stringify([withoutRowid, orders]);
 
-/** A rebuilt table can have the same records and another primary key. Renaming or dropping a column keeps the key. */
+/** Compares primary keys by field position or by name, so that renaming or dropping a column does not count as a new key. */
 function hasSameKey(old: DiffTable, now: DiffTable): boolean {
   const keyOf = ({ key, columns }: DiffTable, by: 'field' | 'name'): string => key.map(i => columns[i]![by]).join('\0');
   return keyOf(old, 'field') === keyOf(now, 'field') || keyOf(old, 'name') === keyOf(now, 'name');
@@ -134,23 +134,24 @@ export function* diffRows(before: Version, after: Version, changed: PageNumbers,
         yield* merge(new TableSide(oldFile!, old), new TableSide(newFile!, now), affected);
       continue;
     }
-    // SQLite cannot write to a table whose collation is unknown. Only an import replaces it, root included.
+    // SQLite cannot write to a table with an unknown collation. Only an import can change it, which rewrites its root
+    // page.
     if (old?.sql === now.sql && old.root === now.root && !changed.has(now.root)) continue;
     if (old !== undefined) yield* remainingRows(new TableSide(oldFile!, old), 'before');
     yield* remainingRows(new TableSide(newFile!, now), 'after');
   }
 }
 
-/** For pages that both versions use. Either response may be a false positive, which costs only a comparison. */
+/** Reports whether a subtree or overflow chain may differ between the versions. A false positive costs only a comparison. */
 interface Affected {
   subtree(root: number): boolean;
   chain(head: number): boolean;
 }
 
-/** Below this number, locating the changed pages costs little. */
+/** With fewer changed pages than this, locating them is cheap, so the database never counts as rewritten. */
 const MIN_REWRITTEN_PAGES = 256;
 
-/** After a VACUUM or an import, comparing the wanted tables in full costs less than locating every page. */
+/** Returns whether nearly all pages changed, as after VACUUM or an import. A full comparison is then cheaper than locating each. */
 function isRewritten({ view }: BtreeFile, changed: PageNumbers): boolean {
   let count = 0;
   for (const page of changed) if (page <= view.size) count++;
@@ -158,8 +159,8 @@ function isRewritten({ view }: BtreeFile, changed: PageNumbers): boolean {
 }
 
 /**
- * If a subtree or a chain differs between the versions, the first page that differs is in both of them, below the same
- * pages. It is therefore enough to locate the changed pages in the new version, whose tables are `tables`.
+ * Locates the changed pages in the new version, whose tables are `tables`. The old version need not be searched: if a subtree or
+ * chain differs, its first differing page has the same ancestors in both versions.
  */
 function* findAffected(
   [before, after]: readonly [BtreeFile, BtreeFile],

@@ -20,7 +20,7 @@ export function endOfVarint(bytes: Uint8Array, at: number): number {
   return last + 1;
 }
 
-/** For sizes and serial types, which are far below 2^53 unless the page is malformed. */
+/** Decodes a varint for a size or serial type, which is far below 2^53 unless the page is malformed. */
 export function varint(bytes: Uint8Array, at: number, end: number): number {
   let value = 0;
   for (let i = at; i < end; i++) value = value * 128 + (bytes[i]! & 127);
@@ -87,7 +87,7 @@ export class TreePage {
     if (this.#pointers + 2 * this.count > usable) throw new MalformedPageError(number, 'it has too many cells');
   }
 
-  /** The interior pages of a table with rowids hold only keys. */
+  /** False for the interior pages of a rowid table, which hold only keys. */
   get hasPayloads(): boolean {
     return this.isLeaf || !this.hasRowids;
   }
@@ -149,7 +149,7 @@ export const rowidOf = ({ page, start }: Cell): bigint => rowidAt(page.bytes, en
 export const isSameCell = (a: Cell, b: Cell): boolean =>
   a.end - a.start === b.end - b.start && isSameRange(a.page.bytes, a.start, b.page.bytes, b.start, a.end - a.start);
 
-/** A view together with the layout that its header describes. */
+/** A `PageView` together with the page layout from the database header. */
 export class BtreeFile {
   readonly view: PageView;
   readonly header: Uint8Array;
@@ -190,7 +190,7 @@ export class BtreeFile {
     return payload;
   }
 
-  /** Only databases with `auto_vacuum` have pointer maps. */
+  /** Returns whether the page is a pointer map. Only databases with `auto_vacuum` have them. */
   isPointerMap(page: number): boolean {
     if (page < 2 || readUint32(this.header, 52) === 0) return false;
     const map = page - ((page - 2) % (Math.floor(this.usable / 5) + 1));
@@ -198,15 +198,15 @@ export class BtreeFile {
   }
 
   /**
-   * Whether a page in use is an overflow page. Such a page begins with the number of the next one. In databases above
-   * 128 GiB, that number can look like the type of a B-tree page, so the cells decide.
+   * Returns whether a non-free page is an overflow page, which begins with the number of the next page. In databases above 128
+   * GiB, that number can look like a B-tree page type, so the page is then parsed to check for valid cells.
    */
   looksLikeOverflow(page: number, bytes: Uint8Array): boolean {
     if (page === 1 || readUint32(bytes, 0) > this.view.size || this.isPointerMap(page)) return false;
     return !TreePage.hasTreeType(page, bytes) || !this.parse(page, bytes)?.tree.count;
   }
 
-  /** Returns a B-tree page with its overflow chains. Returns undefined for any other content, as free pages have. */
+  /** Parses a B-tree page and lists its overflow chains. Returns undefined for other content, such as that of a free page. */
   parse(page: number, bytes: Uint8Array): { tree: TreePage; chains: number[] } | undefined {
     if (!TreePage.hasTreeType(page, bytes) || this.isPointerMap(page)) return undefined;
     try {

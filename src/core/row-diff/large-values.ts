@@ -1,6 +1,6 @@
 /**
- * Leaves the large values of a row in their overflow pages, so that the memory for a row does not depend on its size.
- * Only a view with a `stream` gets such rows.
+ * Leaves the large values of a row in their overflow pages, so that the memory for a row does not depend on its size. This
+ * applies only to views that have a `stream`.
  */
 
 import { Writer } from '../../base/lib/bytes.ts';
@@ -63,15 +63,15 @@ class PayloadReader {
   }
 }
 
-/** As `decodeUtf8`, this keeps a byte order mark and replaces invalid sequences. */
+/** Creates a decoder that, like `decodeUtf8`, keeps a byte order mark and replaces invalid sequences. */
 const newDecoder = (): InstanceType<typeof TextDecoder> => new TextDecoder('utf-8', { ignoreBOM: true });
 
 const encoder = new TextEncoder();
-/** Enough for the text of one page of any size, if each byte is replaced. */
+/** A buffer large enough for the text of the largest page, even if every byte becomes a 3-byte replacement character. */
 const scratch = new Uint8Array(3 * 65_536);
 const encodedBytes = (text: string): number => encoder.encodeInto(text, scratch).written;
 
-/** A text or blob in the pages of a version. That version must stay readable for as long as the value is used. */
+/** A text or blob that is read lazily from its pages. The database version must stay readable while the value is in use. */
 export class LargeValue {
   readonly isText: boolean;
   /** The size in bytes. For a text, that is after invalid sequences are replaced. */
@@ -86,7 +86,7 @@ export class LargeValue {
     this.isText = isText;
   }
 
-  /** Moves `reader` past the value. */
+  /** Creates a value at the position of `reader`, and advances `reader` past it. */
   static *read(reader: PayloadReader, size: number, isText: boolean): Pausable<LargeValue> {
     const value = new LargeValue(reader.copy(), size, isText);
     const decoder = newDecoder();
@@ -98,7 +98,7 @@ export class LargeValue {
     return value;
   }
 
-  /** `other` must be from another stream. */
+  /** Compares the stored bytes of two values. `other` must use a different `PageStream`. */
   *equals(other: LargeValue): Pausable<boolean> {
     if (other.isText !== this.isText || other.#storedBytes !== this.#storedBytes) return false;
     const theirs = other.#start.copy();
@@ -112,7 +112,7 @@ export class LargeValue {
     });
   }
 
-  /** Yields the value in slices of `size` stored bytes: strings for a text. Throws if a page is unreadable. */
+  /** Yields the value in slices of `size` stored bytes, as strings if it is text. Throws if a page is unreadable. */
   *slices(size: number): Generator<string | Uint8Array, void> {
     const reader = this.#start.copy();
     const decoder = this.isText ? newDecoder() : undefined;
@@ -132,7 +132,7 @@ export class LargeValue {
 export interface SplitRecord {
   /** The record, with NULL in place of each large value. */
   readonly record: Uint8Array;
-  /** By field. */
+  /** The large values, by field index. */
   readonly large: Map<number, LargeValue>;
 }
 
@@ -160,7 +160,7 @@ export function* splitRecord(
     if (type < FIRST_BLOB || size <= LARGE_VALUE_BYTES || key.includes(field)) yield* reader.scan(size, append);
     else {
       large.set(field, yield* LargeValue.read(reader, size, type % 2 === 1));
-      // A padded varint of 0 keeps the size of the header.
+      // Replace the serial type with 0 (NULL), padded so that the header keeps its size.
       record.bytes.fill(0x80, at, end - 1)[end - 1] = 0;
     }
     rest -= size;

@@ -23,7 +23,7 @@ export interface Layout {
   /** The primary key, as indexes into `columns`. Empty if the table has none. */
   readonly key: readonly number[];
   readonly withoutRowid: boolean;
-  /** The order of the leading fields that identify a row of a WITHOUT ROWID table. */
+  /** The collation and direction of each key field of a WITHOUT ROWID table. */
   readonly orders: readonly KeyOrder[];
 }
 
@@ -58,7 +58,7 @@ function definitionOf([name, ...terms]: readonly SqlTerm[]): Definition {
   return { name: nameOf(name), type, hasIntegerType, constraints: terms.slice(typeTerms.length) };
 }
 
-/** The last COLLATE clause counts. */
+/** Returns the collation of the last COLLATE clause, which overrides earlier clauses. */
 function collationIn(terms: readonly SqlTerm[]): string | undefined {
   const position = terms.findLastIndex(term => isKeyword(term, 'collate'));
   return position === -1 ? undefined : fold(nameOf(terms[position + 1]));
@@ -75,7 +75,7 @@ function columnKeys(column: Definition): Key[] {
     if (!isKeyword(term, 'primary', 'unique')) return [];
     const isPrimary = isKeyword(term, 'primary');
     const isDescending = isPrimary && isKeyword(terms[i + 2], 'desc');
-    // "INTEGER PRIMARY KEY DESC" is no alias of the rowid, unlike the same key in a table constraint.
+    // A column declared "INTEGER PRIMARY KEY DESC" is not a rowid alias, unlike the same key in a table constraint.
     const isIntegerKey = isPrimary && column.hasIntegerType && !isDescending;
     return [{ isPrimary, isIntegerKey, parts: [keyPart(column, undefined, isDescending)] }];
   });
@@ -103,8 +103,8 @@ const isSamePart = (a: KeyPart, b: KeyPart | undefined): boolean =>
   a.column === b?.column && a.collation === b.collation;
 
 /**
- * Returns the leading fields of a WITHOUT ROWID table. Equivalent constraints share the index of the first one, with its
- * sort order. An integer key gets its index last.
+ * Returns the key fields of a WITHOUT ROWID table as stored. SQLite merges equivalent constraints into the index of the first,
+ * with that constraint's sort order. The index for an integer primary key is created last.
  */
 function storedKey(primary: Key, keys: readonly Key[]): KeyPart[] {
   const isEquivalent = ({ parts }: Key): boolean =>
@@ -114,7 +114,7 @@ function storedKey(primary: Key, keys: readonly Key[]): KeyPart[] {
 }
 
 function defaultExpression(constraints: readonly SqlTerm[]): readonly SqlTerm[] {
-  // A foreign key can have the action SET DEFAULT.
+  // Skip the DEFAULT in a foreign key's SET DEFAULT action.
   const position = constraints.findLastIndex(
     (term, i) => isKeyword(term, 'default') && !isKeyword(constraints[i - 1], 'set'),
   );

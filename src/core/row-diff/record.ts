@@ -9,7 +9,7 @@ export type FieldValue = null | bigint | number | string | Uint8Array;
 export type Field = null | bigint | number | { readonly text: Uint8Array } | Uint8Array;
 
 export interface KeyOrder {
-  /** In lower case. */
+  /** The name of the collation, in lower case. */
   readonly collation: string;
   readonly isDescending: boolean;
 }
@@ -19,7 +19,7 @@ const REAL = 7;
 const ZERO = 8;
 export const FIRST_BLOB = 12;
 
-/** Returns undefined for a serial type that does not exist. */
+/** Returns the size in bytes of a serial type, or undefined if the type is invalid. */
 export const sizeOfField = (type: number): number | undefined =>
   type >= FIRST_BLOB ? Math.floor((type - FIRST_BLOB) / 2) : FIXED_SIZES[type];
 
@@ -82,7 +82,7 @@ function binary(a: Uint8Array, b: Uint8Array): number {
 
 const lower = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
 
-/** Like SQLite, this compares no characters after a NUL. */
+/** The NOCASE collation. Like SQLite, it compares no characters after a NUL. */
 function nocase(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < a.length && i < b.length; i++) {
     const difference = lower(a[i]!) - lower(b[i]!);
@@ -115,7 +115,7 @@ function compareFields(a: Field, b: Field, collation: string): number {
   return Number(a > (b as number)) - Number(a < (b as number));
 }
 
-/** Orders two keys of a WITHOUT ROWID table. Each order must be known. */
+/** Compares two keys of a WITHOUT ROWID table. Every collation in `orders` must be built in. */
 export function compareKeys(a: readonly Field[], b: readonly Field[], orders: readonly KeyOrder[]): number {
   for (const [i, { collation, isDescending }] of orders.entries()) {
     const order = compareFields(a[i] ?? null, b[i] ?? null, collation);

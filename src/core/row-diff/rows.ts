@@ -17,7 +17,7 @@ export interface DiffRow {
 }
 
 export interface LargeValues {
-  /** For each of the table's `columns`. A value that an update has not changed is the same object in both rows. */
+  /** The large value, if any, of each of the table's `columns`. An unchanged value is the same object before and after an update. */
   readonly values: (LargeValue | undefined)[];
   /** The size of the complete record. */
   readonly recordBytes: number;

@@ -20,7 +20,7 @@ export interface DiffTable extends Layout {
 
 export interface DiffSchema {
   readonly cookie: number;
-  /** By name. Virtual tables have no rows of their own, and are left out. */
+  /** The tables by name. Virtual tables are omitted, because they store no rows themselves. */
   readonly tables: ReadonlyMap<string, DiffTable>;
 }
 
@@ -45,11 +45,11 @@ function shadowNames(name: string, sql: string): string[] {
   return suffixes.map(suffix => `${fold(name)}_${suffix}`);
 }
 
-/** Reuses the layouts of an `earlier` schema for the tables that have not changed. Throws DqliteError for UTF-16. */
+/** Reads the schema, and reuses the layouts of unchanged tables from `earlier`. Throws DqliteError for a UTF-16 database. */
 export function* readSchema(view: PageView, earlier?: DiffSchema): Pausable<DiffSchema> {
   if (view.size === 0) return EMPTY.schema;
   const file = yield* BtreeFile.open(view);
-  // Only C dqlite creates such databases.
+  // Only C dqlite creates UTF-16 databases.
   if (isUtf16(file.header))
     throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but only UTF-8 is supported');
   const rows: { name: string; root: number; sql: string }[] = [];

@@ -14,7 +14,7 @@ export interface PageView {
 export interface PageStream {
   /** Returns false to pause a diff before it reads a page. */
   mayRead(): boolean;
-  /** The bytes are valid until the next call. This also works after the diff has ended. */
+  /** Returns a page's bytes, which are valid until the next call. This also works after the diff has ended. */
   page(page: number): Uint8Array;
 }
 

@@ -52,22 +52,22 @@ export const STMT_MAY_WRITE = 16;
 /** The statement is a pragma. SQLite may already determine its result when it compiles. */
 export const STMT_PRAGMA = 32;
 
-/** What the statement writes is in the client's temporary tables: it does not need the write lock of the database. */
+/** The statement writes only to the client's temporary tables, so it does not need the database's write lock. */
 export const STMT_ONLY_TEMPORARY = 64;
 
-/** The statement uses random numbers: it returns something else each time. */
+/** The statement uses random numbers, so its result is not deterministic. */
 export const STMT_RANDOM = 128;
 
-/** The statement reads a full-text table, or checks the whole database: it always runs on a runner. */
+/** The statement reads a full-text table or checks the whole database, so it always runs on a runner thread. */
 export const STMT_LONG = 256;
 
-/** The statement adds a definition to the schema of the database, or changes one. */
+/** The statement creates or alters a table, index, view or trigger. */
 export const STMT_DEFINES = 512;
 
-/** The statement changes a setting of the connection that `SqlConnection.flags` has, or one that changes no results. */
+/** The statement changes a connection setting that is stored in `SqlConnection.flags` or does not affect results. */
 export const STMT_SETTING = 1024;
 
-/** The statement checks the database, and would report a page that it could not read as damage. */
+/** The statement is an integrity check, which would report an unreadable page as corruption. */
 export const STMT_CHECK = 2048;
 
 /** The statement may change rows of other tables by the actions of foreign keys, such as ON DELETE CASCADE. */
@@ -79,10 +79,10 @@ export const STMT_EDITS_SCHEMA = 8192;
 /** The statement reads `sqlite_stmt` or a pragma table, whose rows can differ between connections. */
 export const STMT_INTROSPECTS = 16_384;
 
-/** Allows such statements on a connection. SQLite ignores this pragma, as it does all unknown ones. */
+/** The pragma that allows schema edits on a connection. SQLite itself ignores it, like every unknown pragma. */
 const SCHEMA_EDITS = 'dqlite_writable_schema';
 
-/** Flags that do not matter for where an autocommit write runs. */
+/** Flags that do not affect which connection runs an autocommit write. */
 export const HARMLESS_FLAGS: number = STMT_RANDOM | STMT_LONG | STMT_CHECK | STMT_KEY_ACTION;
 
 /** Actions that write nothing, or whose schema does not matter. */
@@ -109,7 +109,7 @@ const DENIED_PRAGMAS: ReadonlySet<string> = new Set([
   'busy_timeout',
   'read_uncommitted',
   'locking_mode',
-  // These act on the whole process, or reach outside the database:
+  // These pragmas affect the whole process, or reach outside the database:
   'hard_heap_limit',
   'soft_heap_limit',
   'temp_store_directory',
@@ -123,7 +123,7 @@ const READ_ONLY_PRAGMAS: ReadonlySet<string> = new Set([
   'page_size',
   'synchronous',
   'wal_autocheckpoint',
-  // These change where memory outside of the limits is used:
+  // These pragmas could make SQLite use memory that the limits do not cover:
   'temp_store',
   'cache_spill',
   'default_cache_size',
@@ -158,7 +158,7 @@ const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
 /** Pragmas that read the whole database. */
 const CHECKS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
 
-/** Settings in `SqlConnection.flags`, and the size of the page cache. */
+/** Settings that can move between connections: those in `SqlConnection.flags`, and the page cache size. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'cache_size',
   'defer_foreign_keys',
@@ -200,7 +200,8 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_READ:
       return table(heap, first, schema, STICKY);
     case ACTION_INSERT:
-      // For `CREATE TRIGGER temp.name` on a table of main, only the new row of the schema shows that it is temporary.
+      // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary
+      // trigger.
       return isTemp(heap, schema) && lowercase(heap, first) === 'sqlite_temp_master'
         ? TEMPORARY
         : table(heap, first, schema, TEMPORARY);
@@ -237,7 +238,7 @@ export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, va
   return isOn(lowercase(heap, value));
 }
 
-/** Replaces `authorize` for changes while the schema is unprotected. Only the text of definitions may change. */
+/** Replaces `authorize` for row changes while the schema is writable. Allows only updates of `sqlite_master.sql`. */
 export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Authorization {
   const isAllowed =
     action === ACTION_UPDATE && lowercase(heap, name) === 'sqlite_master' && lowercase(heap, column) === 'sql';
@@ -267,7 +268,7 @@ function pragma(name: string, value: string | undefined): Authorization {
   if (name === 'journal_mode') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
   if (name === 'delete_database') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
-  // Its value has a meaning only on one connection.
+  // `data_version` values are comparable only within one connection.
   if (name === 'data_version') return STICKY;
   if (value === undefined || STATELESS_PRAGMAS.has(name)) return PRAGMA;
   return PORTABLE_SETTINGS.has(name) ? SETTING : STICKY;
@@ -282,9 +283,9 @@ function cacheBytes(value: string): number {
   return number >= 0 ? number * 4096 : -number * 1024;
 }
 
-/** `temporary`: the verdict for a temporary table. */
+/** Authorizes access to a table. `temporary` is the result to return for a temporary table. */
 function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Authorization): Authorization {
-  // Make a string only for names that begin with S or P. Most tables have other names, and need no string.
+  // Decode the name only if it begins with S or P, which avoids creating a string for most tables.
   const c = heap.bytes[name]! | 0x20;
   if (c === 0x73 || c === 0x70) {
     const text = lowercase(heap, name);
@@ -292,7 +293,7 @@ function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Authorizat
     if (text === 'pragma_optimize') return MAY_WRITE;
     if (text.startsWith('pragma_') && CHECKS.has(text.slice('pragma_'.length))) return CHECK;
     if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return INTROSPECTS;
-    // ALTER TABLE ... RENAME reads it to find temporary views and triggers that it must change.
+    // ALTER TABLE ... RENAME reads this table to find temporary views and triggers that it must change.
     if (text === 'sqlite_temp_master') return SESSION;
   }
   return isTemp(heap, schema) ? temporary : ALLOWED;

@@ -35,7 +35,7 @@ export interface BoundedFunctionsOptions {
   readonly maxPatternLength: number;
   /** Returns whether the statement may continue. */
   readonly mayContinue: () => boolean;
-  /** Receives errors that should be impossible. */
+  /** Called with unexpected errors, which indicate a bug. */
   readonly failed: (error: unknown) => void;
 }
 
@@ -77,7 +77,7 @@ export class BoundedFunctions {
       if (isShort || patternSize > this.#options.maxPatternLength) return original(context, count, values);
       try {
         const rules = this.#rules(context, count === 3 ? this.#heap.uint32(values + 8) : undefined);
-        // SQLite's own function reports the error in the arguments.
+        // For an invalid ESCAPE argument, let SQLite's built-in function report the error.
         if (rules === undefined) return original(context, count, values);
         this.#match(context, pattern, this.#heap.uint32(values + 4), rules);
       } catch (error) {

@@ -66,8 +66,8 @@ import { Budget } from './temp-file.ts';
 import type { Pointer } from './internals/wasm.ts';
 
 /**
- * `shared`: for autocommit reads of all clients. Statements that use or change the state of a connection do not compile
- * there. `session`: for one client.
+ * A `shared` connection runs autocommit reads for all clients, and rejects statements that use or change connection state. A
+ * `session` connection is dedicated to one client.
  */
 export type ConnectionRole = 'shared' | 'session';
 
@@ -79,8 +79,8 @@ export interface ClientCounters {
 }
 
 /**
- * The cache for temporary tables, as large as SQLite's usual one. The default of this build, 16 MiB, would take too
- * much of the shared heap.
+ * The cache size for temporary tables, which is SQLite's usual default. This build's default of 16 MiB would take too much of the
+ * shared heap.
  */
 const TEMP_CACHE_KIB = 2000;
 
@@ -90,7 +90,7 @@ const TEMP_CACHE_KIB = 2000;
  */
 const MAX_LOOKASIDE_CONNECTIONS = 128;
 
-/** This build of SQLite treats UTF-16 texts as UTF-8. It would fail, or write a schema that cannot be read. */
+/** The error message for UTF-16 databases. This SQLite build reads UTF-16 as UTF-8, and would fail or corrupt the schema. */
 const UTF16 =
   'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
   '.dump | sqlite3 new.db) and import it under another name';
@@ -119,7 +119,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #changes: Pointer;
   readonly #totalChanges: Pointer;
   readonly #analysis: StatementAnalysis;
-  /** Internal SQL is running, so the authorizer is bypassed. */
+  /** Whether internal SQL is running, which bypasses the authorizer. */
   #trusted = true;
   #compiling = false;
   #isCompilingEdit = false;
@@ -132,10 +132,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #virtualTables = new VirtualTables();
   #virtualTablesProbe: SqlStatement | undefined = undefined;
   readonly #savepoints = new Map<keyof typeof SAVEPOINT, SqlStatement>();
-  /**
-   * The statements that were compiled here and not finalized. SQLite has more, which virtual tables finalize
-   * themselves.
-   */
+  /** The open statements compiled through this class. Virtual tables compile and finalize additional statements themselves. */
   readonly statements: Set<SqlStatement> = new Set();
   /** Whether the connection is closed. Its statements are then invalid. */
   closed = false;
@@ -223,7 +220,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return this.sqlite.exports.sqlite3_txn_state(this.pointer, this.sqlite.mainSchema) === TXN_WRITE;
   }
 
-  /** The settings of the connection that are flags, such as `foreign_keys`. They are valid for other connections too. */
+  /** SQLite's bit flags for connection settings, such as `foreign_keys`. They can be copied to another connection. */
   get flags(): number {
     return this.sqlite.heap.uint32(this.pointer + this.sqlite.quoteFlags!.offset);
   }
@@ -236,7 +233,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return readCounter(this.sqlite.heap, this.#changes);
   }
 
-  /** Continues with a client's counters, because other connections have run some of its statements. */
+  /** Loads a client's counters into this connection, because other connections have run some of its statements. */
   continueCounting(client: ClientCounters): void {
     writeCounter(this.sqlite.heap, this.#changes, client.changes);
     writeCounter(this.sqlite.heap, this.#totalChanges, client.totalChanges);
@@ -335,7 +332,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return { statement, tail: offset + end - text };
   }
 
-  /** Limits the values that statements can touch, in bytes. The limit `maxValueBytes` applies in any case. */
+  /** Limits the size of values that statements can read or write, in bytes. `maxValueBytes` is always an upper bound. */
   limitValues(maxBytes: number = Infinity): void {
     const limit = Math.min(maxBytes, this.sqlite.limits.maxValueBytes);
     this.sqlite.exports.sqlite3_limit(this.pointer, LIMIT_LENGTH, limit);
@@ -366,8 +363,8 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /**
-   * Compiles a statement that defines one of SQLite's own tables, with authorization. The text must not come from a
-   * client: for others, these tables and the schema can only be changed by SQLite itself.
+   * Compiles a statement that defines one of SQLite's internal tables, with authorization. `sql` must not come from a client,
+   * because this lifts the protection of those tables and of the schema.
    */
   prepareReserved(sql: string): SqlStatement {
     this.readSchema();
@@ -423,10 +420,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     if (code !== SQLITE_OK) throw this.error(code);
   }
 
-  /**
-   * Ends a read transaction that is not needed. A rolled back statement on an R-Tree leaves one open, which SQLite ends
-   * only with the next statement.
-   */
+  /** Ends a leftover read transaction. A rolled-back statement on an R-Tree leaves one open until the next statement runs. */
   endAccess(): void {
     if (this.autocommit && this.file.lock !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
   }
@@ -463,10 +457,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.#isCompilingEdit && isChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
-    // A table such as `pragma_user_version` reads page 1, and has no flag if only USING or NATURAL JOIN names its columns.
+    // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their
+    // columns.
     if (action === ACTION_PRAGMA && !this.#compiling) this.file.sawEverything();
-    // Statements that SQLite runs for its own purposes (FTS5, VACUUM) are compiled while another one steps. None of
-    // them changes a setting of the connection, so such a change is denied.
+    // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
+    // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;
     if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#noteFullText(first);
     return this.#analysis.add(verdict, action, first, schema, trigger);
@@ -481,12 +476,13 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   error(code: number): SqlError {
     const { exports, heap, vfs } = this.sqlite;
     const primary = code & 0xff;
-    // Other errors have nothing to do with the recorded cause, which SQLite has handled by itself.
+    // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from
+    // it.
     const ofCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
     const isLate = vfs.cause === TOO_SLOW;
     const cause = ofCallback ? vfs.cause : undefined;
     vfs.cause = undefined;
-    // The allocation was rejected because of the time limit.
+    // A commit or an allocation was rejected because the time limit had expired.
     if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
       return new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     if (code === SQLITE_NOMEM) return new SqlError(code, 'out of memory');
@@ -496,7 +492,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return new SqlError(code, message, exports.sqlite3_error_offset(this.pointer));
   }
 
-  /** Releases everything in the page store, without a call into the broken instance. */
+  /** Releases this connection's resources in the page store without calling into the broken WASM instance. */
   abandon(): void {
     this.closed = true;
     this.file.drop();
@@ -523,11 +519,11 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readSchema(): void {
     const cookie = this.file.schemaCookie;
     if (cookie === this.#schemaCookie || this.#trusted) return;
-    // SQLite compares only the cookie.
+    // SQLite compares only the cookie, so force a reparse if the schema generation has changed.
     const { schemaGeneration } = this.file;
     if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.forgetSchema();
     this.#schemaGeneration = schemaGeneration;
-    // Outside of a transaction, each read resets `defer_foreign_keys`. The client did not ask for this one.
+    // Outside a transaction, any read resets `defer_foreign_keys`, so restore the flag after this internal read.
     const deferred = this.flags & FLAG_DEFER_FOREIGN_KEYS;
     this.#schemaProbe ??= this.prepareInternal('SELECT 1 FROM sqlite_schema LIMIT 0');
     const code = this.#schemaProbe.step();
@@ -544,7 +540,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     return this.#statistics !== this.#readStatistics();
   }
 
-  /** Like SQLite, treats statistics that cannot be read as missing. */
+  /** Returns a digest of the ANALYZE statistics. Like SQLite, treats unreadable statistics as missing. */
   #readStatistics(): string {
     try {
       const probe = this.prepareInternal(STATISTICS);
@@ -582,7 +578,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       try {
         this.execute(sql);
       } catch (error) {
-        // The check itself reports what is wrong with the table.
+        // Ignore the error: the integrity check will report what is wrong with the table.
         if (!(error instanceof SqlError)) throw error;
       }
     }

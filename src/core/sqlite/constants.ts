@@ -1,4 +1,4 @@
-/** Numbers of SQLite's C interface (sqlite3.h). */
+/** Constants of SQLite's C interface (sqlite3.h). */
 
 /** The lock levels of a file, in ascending order. */
 export const LOCK_NONE = 0;
@@ -11,7 +11,7 @@ export const OPEN_TEMP_DB = 0x200;
 /** The rollback journal, and the journal of statements and savepoints. */
 export const OPEN_JOURNALS: number = 0x800 | 0x2000;
 
-/** The file control that comes with each commit. */
+/** The file control operation that SQLite sends on each commit. */
 export const FCNTL_COMMIT_PHASETWO = 22;
 
 /**
@@ -47,7 +47,7 @@ export const STATUS_MEMORY_USED = 0;
 /** For `sqlite3_db_status`: return the bytes of the page caches, the parsed schema, and the compiled statements. */
 export const DBSTATUS_MEMORY: readonly number[] = [1, 2, 3];
 export const DBSTATUS_SCHEMA = 2;
-/** For `sqlite3_db_status`: returns whether foreign keys are violated that are checked at the commit. */
+/** For `sqlite3_db_status`: returns whether any deferred foreign key constraint is violated. */
 export const DBSTATUS_DEFERRED_FKS = 10;
 
 /** Flags for SQL functions: UTF-8, and SQLITE_INNOCUOUS, which allows them in views and triggers. */
@@ -68,7 +68,7 @@ export const STMTSTATUS_REPREPARE = 5;
 /** Bytes of memory that a statement uses. */
 export const STMTSTATUS_MEMUSED = 99;
 
-/** What an authorizer callback is asked about, and its return values. */
+/** The authorizer callback's return value that rejects a statement. The action codes follow. */
 export const AUTHORIZER_DENY = 1;
 /** CREATE INDEX, TABLE, TRIGGER and VIEW, and ALTER TABLE. */
 export const ACTIONS_THAT_DEFINE: readonly number[] = [1, 2, 7, 8, 26];

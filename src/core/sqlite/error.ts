@@ -4,7 +4,7 @@ export class SqlError extends Error {
   readonly code: number;
   /** The byte offset of the error in the SQL text; -1 if there is none. */
   readonly offset: number;
-  /** Rows that the statement changed before the error stay changed (FAIL). */
+  /** Whether rows that the statement changed before the error were kept, as with ON CONFLICT FAIL. */
   keptRows = false;
 
   constructor(code: number, message: string, offset = -1) {
@@ -15,8 +15,8 @@ export class SqlError extends Error {
 }
 
 /**
- * After a trap or a stack overflow inside WASM, the state of the instance is unknown. Its connections are lost. The
- * pages are not, because they are outside of it (design rules, "Broken WASM instances").
+ * Thrown after a trap or stack overflow in WASM, which leaves the instance in an unknown state. Its connections are lost, but the
+ * pages survive, because they are stored outside the instance (design rules, "Broken WASM instances").
  */
 export class InstanceBroken extends Error {
   override readonly name = 'InstanceBroken';

@@ -29,20 +29,18 @@ export class MainFile {
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */
   hasWritePermit = false;
-  /** Whether the transaction writes without the write permit (`hasWritePermit`). */
+  /** Whether the transaction writes without the write permit, so that its changes cannot be published. */
   isPrivate = false;
   lock = 0;
   pin: Pin | undefined = undefined;
   set: WriteSet | undefined = undefined;
-  /**
-   * Whether a write of this transaction was rejected. SQLite now rolls back, and writes pages that will never be read.
-   */
+  /** Whether a write of this transaction was rejected. SQLite then rolls back, and the VFS ignores its further page writes. */
   doomed = false;
   /** The version that this connection has published; 0 if none. The engine resets it before a statement. */
   published = 0;
   /**
-   * No uncommitted version after this one has changed a page that SQLite has read or written here, except page 1. It
-   * never decreases, because SQLite and its virtual tables cache what they have read.
+   * An upper bound on the uncommitted versions that changed a page (other than page 1) that this connection has read or written.
+   * It never decreases, because SQLite and its virtual tables cache what they have read.
    */
   newestSeen = 0;
   /** Whether SQLite has the file open. */
@@ -62,8 +60,8 @@ export class MainFile {
   }
 
   /**
-   * Identifies the schema of the version that is read, or of the transaction as far as SQLite has written it. SQLite's
-   * cookie is in the low 32 bits. The generation is above them, because a recreated database reuses cookies.
+   * Identifies the schema that the connection sees, including any page 1 that its transaction has written. The low 32 bits are
+   * SQLite's cookie. The higher bits are the schema generation, because a recreated database reuses cookies.
    */
   get schemaCookie(): number {
     const written = this.set?.firstPage;
@@ -77,7 +75,7 @@ export class MainFile {
 
   /** Must be called when SQLite reads a page of an uncommitted version. */
   sawPage(page: number, version: number): void {
-    // Page 1 changes whenever the size or the free list does.
+    // Ignore page 1, which changes whenever the database size or the freelist does.
     if (page === 1 || version <= this.newestSeen) return;
     this.newestSeen = Math.max(this.newestSeen, this.store.unchangedSince?.(page, version) ?? version);
   }
@@ -102,13 +100,14 @@ export class MainFile {
   }
 
   /**
-   * Makes the transaction the newest version. Returns undefined, or why that is impossible. Throws if the page file
-   * fails. In both cases the connection must be closed, because SQLite cannot roll back any more.
+   * Publishes the transaction as the newest version. Returns an error message on failure, or throws if the page file fails. After
+   * either failure the connection must be closed, because SQLite can no longer roll back.
    */
   publish(set: WriteSet, pin: Pin): string | undefined {
     const { store } = this;
     if (set.pageCount === 0) {
-      // Only counters changed. But SQLite has already marked its page cache with the next version, so do not reuse that.
+      // Only the change counters differ. Skip a version number, because SQLite has already tagged its page cache with
+      // it.
       store.skipVersion();
     } else {
       const { firstPage } = set;

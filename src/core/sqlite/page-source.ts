@@ -3,7 +3,7 @@
 import { SQLITE_IOERR_SHORT_READ, SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, present } from '../pages/index.ts';
 
-/** The content never changes. Methods may block. They throw SqlError, whose message the client receives. */
+/** Immutable database pages. Methods may block. They throw SqlError, whose message is sent to the client. */
 export interface PageSource {
   pageCount(): number;
   /** Returns a page in its stored form, as a view that is valid until the next call. */

@@ -1,6 +1,6 @@
 /**
- * LIKE and GLOB with the same results as SQLite (`patternCompare` in func.c). This version can be interrupted. SQLite's
- * own would run for hours on large texts and patterns. Invalid UTF-8 is allowed, and a NUL ends text and pattern.
+ * An interruptible LIKE and GLOB with the same results as SQLite's `patternCompare` (func.c), which can run for hours on large
+ * inputs. Invalid UTF-8 is allowed, and a NUL terminates the text or pattern.
  */
 
 import { characterEnd, codePoint } from './string-search.ts';
@@ -12,13 +12,13 @@ export interface PatternRules {
   readonly matchOne: number;
   /** The character that begins a set: `[` for GLOB; 0 for LIKE. */
   readonly matchSet: number;
-  /** The character after which the next one has no special meaning; 0 if there is none. */
+  /** The ESCAPE character, which makes the next character literal; 0 if there is none. */
   readonly escape: number;
   /** Whether upper and lower case are equal for the letters A to Z. */
   readonly ignoresCase: boolean;
 }
 
-/** An element of the pattern that matches one character: the character's number, a set, or `ANY`. */
+/** A pattern element that matches one character: a code point, a character set, or `ANY`. */
 type Token = number | CharacterSet;
 
 interface CharacterSet {
@@ -28,7 +28,7 @@ interface CharacterSet {
 
 const ANY = -1;
 
-/** After this many steps, about a millisecond, `mayContinue` is called. */
+/** The number of steps between calls of `mayContinue`: about a millisecond of work. */
 const STEPS = 2 ** 18;
 /** Searching this many bytes for the first character of a segment takes as long as one step. */
 const BYTES_PER_STEP = 8;
@@ -163,10 +163,7 @@ const CARET = 0x5e;
 const CLOSING = 0x5d;
 const HYPHEN = 0x2d;
 
-/**
- * Parses the set that begins at `start`. `end`: the position of its closing bracket. Returns undefined if there is
- * none.
- */
+/** Parses the character set that begins at `start`. `end` is its closing bracket. Returns undefined if it is unterminated. */
 function setAt(codes: readonly number[], start: number): { set: CharacterSet; end: number } | undefined {
   const ranges: [number, number][] = [];
   let i = start;

@@ -1,6 +1,6 @@
 /** What a statement's result depends on. The VFS fills it while it is set as `Vfs.readSet`. */
 
-/** Beyond 256 MiB of pages, a list costs more memory than the runs that it saves are worth. */
+/** Track at most 256 MiB of pages. A longer list would cost more memory than skipping query reruns is worth. */
 const MAX_PAGES = 65_536;
 
 export interface Dependencies {
@@ -10,7 +10,7 @@ export interface Dependencies {
   readonly usedClock: boolean;
 }
 
-/** SQLite does not call the VFS for a page in its cache, so the cache must be empty when the statement starts. */
+/** Records the pages that a statement reads. SQLite's page cache must start empty, because cache hits bypass the VFS. */
 export class ReadSet {
   readonly #pages = new Set<number>();
   usedClock = false;

@@ -1,4 +1,4 @@
-/** Errors of SQL functions that are implemented here. */
+/** Reports errors from SQL functions that are implemented in JavaScript. */
 
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import type { WasmInstance } from './internals/instance.ts';

@@ -39,7 +39,7 @@ export function sizeRefusal(set: WriteSet, limits: Readonly<PageLimits>, maxPage
   if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
     return refusal(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
-  // All these pages must also fit in the log.
+  // Check the free disk space periodically, because all changed pages must also fit in the log.
   if (pageCount % CHECK_PAGES !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
   return refusal(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
 }

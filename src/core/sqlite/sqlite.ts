@@ -27,16 +27,16 @@ import type { Exports, Pointer } from './internals/wasm.ts';
 /** The maximum size of a LIKE or GLOB pattern, in bytes. SQLite's recursive matcher overflows the stack at 24 kB. */
 export const MAX_PATTERN_LENGTH = 1000;
 
-/** These virtual tables compile any text, and pragmas act while they are compiled. So no connection has them. */
+/** Virtual tables that are removed from every connection: they compile arbitrary SQL, and pragmas take effect when compiled. */
 const UNWANTED_MODULES = ['bytecode', 'tables_used'];
 
-/** A connection, as its instance sees it. */
+/** The methods that a `Sqlite` instance calls on its open connections. */
 export interface OpenConnection {
   /** Returns the authorizer's decision. */
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number;
   /** Frees SQLite's nonessential memory. */
   shrink(): void;
-  /** Releases everything in the page store, without a call into the broken instance. */
+  /** Releases the connection's resources in the page store without calling into the broken WASM instance. */
   abandon(): void;
   close(): void;
 }
@@ -73,24 +73,22 @@ export type TimeoutScope = 'nothing' | 'memory' | 'pages';
 export interface TimeLimits {
   /** How long each compilation and each step may run; 0 means no limit. */
   readonly maxStepMs: number;
-  /** The time for the first step, if that is less. */
+  /** A shorter time limit for the first step. Defaults to `maxStepMs`. */
   readonly grantedMs?: number | undefined;
-  /** If undefined, the enclosing setting applies. */
+  /** Which operations fail after the time limit. If undefined, the setting of the enclosing `limited` call applies. */
   readonly refusal?: TimeoutScope | undefined;
 }
 
 /** The size of the scratch memory, which is never freed. It is enough for most parameters and SQL texts. */
 const SCRATCH_SIZE = 64 * 1024;
-/** SQLite checks the clock far more often than this, unless the process is stopped. */
+/** A gap this long between clock checks means that the process was suspended, because SQLite checks far more often. */
 const STOPPED_MS = 200;
 /**
  * After a denied allocation, SQLite gets a grace period to roll back or to continue without the memory. The grace
  * period is the time limit divided by this number.
  */
 const GRACE_DIVISOR = 4;
-/**
- * SQLite calls the progress handler after this many instructions of its virtual machine. That costs nothing measurable.
- */
+/** The number of virtual machine instructions between calls of the progress handler. At this rate, its cost is negligible. */
 export const PROGRESS_OPCODES = 1000;
 
 /** The seed size of SQLite's random number generator. */
@@ -136,11 +134,11 @@ export class Sqlite {
   #grantedMs = 0;
   /** The CPU time of this thread when the current read first passed its deadline. */
   #computedMs: number | undefined = undefined;
-  /** A client statement is compiling or running, so allocations fail after the deadline. */
+  /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
   isLimited: boolean = false;
-  /** Allocations fail after the deadline. */
+  /** Whether the current `TimeoutScope` makes allocations fail after the deadline. */
   #refusesMemory = true;
-  /** The time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
+  /** Whether the time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
   timedOut: boolean = false;
   /** The time of the last clock check during a statement. */
   clockCheckedMs: number = 0;
@@ -155,7 +153,7 @@ export class Sqlite {
   #text: Uint8Array | undefined = undefined;
   #textPointer: Pointer = 0;
 
-  /** For callers that replace an instance later, outside the failed call. */
+  /** Creates an instance asynchronously, for callers that replace a broken instance after the failed call has returned. */
   static async create(environment: SqliteEnvironment, limits: SqliteLimits): Promise<Sqlite> {
     return new Sqlite(environment, limits);
   }
@@ -179,7 +177,7 @@ export class Sqlite {
     this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
     this.nullCallback = instance.install(() => {}, 'v(pip)');
     this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
-    // SQLite may have ignored a failure that the time limit caused. Such a change must not commit.
+    // Veto the commit after a timeout, because SQLite may have ignored the failure that the time limit caused.
     this.commitCallback = instance.install((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
     const failed = (error: unknown): void => {
       this.vfs.defect = error;
@@ -231,7 +229,7 @@ export class Sqlite {
     return { wallMs: environment.wallMs(), seed };
   }
 
-  /** Runs `work` so that SQL functions see the time and the random numbers of a moment. */
+  /** Runs `work` with a fixed current time and random seed for SQL functions, so that a statement can be replayed. */
   at<T>(timeAndSeed: TimeAndSeed, work: () => T): T {
     this.vfs.timeAndSeed = timeAndSeed;
     // Without arguments, this makes SQLite reseed its generator.
@@ -282,7 +280,7 @@ export class Sqlite {
     vfs.cause = undefined;
     this.timedOut = false;
     const startMs = this.#grant(grantedMs);
-    // Overwriting the total keeps nested calls from counting twice.
+    // Assign the total instead of adding to it, so that nested calls do not count their time twice.
     const beforeMs = timed?.computedMs ?? 0;
     try {
       return work(startMs);
@@ -329,7 +327,7 @@ export class Sqlite {
     return this.clockCheckedMs;
   }
 
-  /** Returns memory for `size` bytes, for a call that copies them at once. Then call `giveScratch`. */
+  /** Returns temporary memory for `size` bytes, for a call that copies them at once. Release it with `releaseScratch`. */
   takeScratch(size: number): Pointer {
     if (size <= SCRATCH_SIZE) return this.#scratch;
     const pointer = this.exports.sqlite3_malloc(size);
@@ -342,9 +340,9 @@ export class Sqlite {
   }
 
   /**
-   * Copies a text from `offset` on, with a NUL after it, into the heap. Valid until the next use of scratch memory. A
-   * long text is kept until `dropText`, because a script is compiled statement by statement. Copying 4 MB for each
-   * statement took seven seconds.
+   * Copies SQL text from `offset` on into the heap, NUL-terminated. The copy is valid until the next use of scratch memory. A
+   * long script stays cached until `dropText`, because it is compiled statement by statement, and copying 4 MB for each statement
+   * would take seven seconds.
    */
   takeText(text: Uint8Array, offset: number): Pointer {
     const size = text.length - offset;
@@ -390,9 +388,9 @@ export class Sqlite {
   }
 
   /**
-   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A quick
-   * read is extended if the machine was busy, and other statements only if the process or machine was suspended.
-   * Time spent waiting for the disk is never excused. `pauseMs` is the time since the last clock check.
+   * Extends the deadline and returns true if the statement is late only because this thread was not scheduled. A read with a
+   * shortened limit (`grantedMs`) is extended if the machine was busy, and other statements only if the process or machine was
+   * suspended. Disk waits never extend the deadline. `pauseMs` is the time since the last clock check.
    */
   #hasWaited(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
@@ -431,7 +429,7 @@ export class Sqlite {
   }
 }
 
-/** TypeScript's libraries for Node do not have `WebAssembly.RuntimeError`. */
+/** Detects a WASM trap by name, because TypeScript's libraries for Node do not declare `WebAssembly.RuntimeError`. */
 function isTrap(error: unknown): boolean {
   return error instanceof Error && error.name === 'RuntimeError';
 }

@@ -20,7 +20,7 @@ import type { Sqlite } from './sqlite.ts';
 const MAX_CHAIN = 250;
 const MAX_NESTED_BYTES = 1000 * MAX_CHAIN;
 
-/** SQLite also reports several rows of VALUES as a SELECT. */
+/** A bit mask of the actions that read or change rows. SQLite also reports a multi-row VALUES as a SELECT. */
 const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
 
 export class StatementAnalysis {
@@ -46,7 +46,7 @@ export class StatementAnalysis {
     this.#isSharedConnection = isShared;
   }
 
-  /** STMT_* */
+  /** The statement's STMT_* flags. */
   get sqlFlags(): number {
     return this.#writesDatabase ? this.#sqlFlags & ~STMT_ONLY_TEMPORARY : this.#sqlFlags;
   }
@@ -93,7 +93,7 @@ export class StatementAnalysis {
     this.#changedTable = table;
   }
 
-  /** SQLite compiles triggers and foreign key actions recursively, inside the statement or trigger that fires them. */
+  /** Counts a table change, and checks the limits on the number and nesting depth of triggers and foreign key actions. */
   #hasTooManyTriggers(): boolean {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {
@@ -105,7 +105,7 @@ export class StatementAnalysis {
   }
 }
 
-/** How the names of tables end in which SQLite's modules keep the content of a virtual table. */
+/** Matches the names of shadow tables, in which SQLite's modules store the content of a virtual table. */
 const SHADOW = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
 
 /** Returns a row for each virtual table: its name, and whether it is a full-text table. */
@@ -114,7 +114,7 @@ export const VIRTUAL_TABLES = `SELECT lower(name), sql LIKE '%USING%fts%' FROM s
 
 /** The virtual tables that a connection has found in its schema. */
 export class VirtualTables {
-  /** Folded names. SQL's `lower()` folds like `fold`. */
+  /** The case-folded table names. SQL's `lower()` gives the same result as `fold`. */
   readonly #names = new Set<string>();
   readonly fullText: Set<string> = new Set();
 
@@ -128,7 +128,7 @@ export class VirtualTables {
     if (isFullText) this.fullText.add(name);
   }
 
-  /** Whether the content of a virtual table is in this table. Only SQLite changes it. */
+  /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
   isShadow(table: string): boolean {
     const name = SHADOW.exec(fold(table))?.[1];
     return name !== undefined && this.#names.has(name);

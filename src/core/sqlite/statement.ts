@@ -14,12 +14,12 @@ import type { StatementAnalysis } from './statement-analysis.ts';
 import type { Pointer } from './internals/wasm.ts';
 import type { Sqlite } from './sqlite.ts';
 
-/** Memory that statements use besides their instructions, for each column of the result, and for each instruction. */
+/** Estimated memory use of a statement: the fixed overhead, the size per result column, and the size per instruction. */
 const STATEMENT_BYTES = 1500;
 const COLUMN_BYTES = 400;
 const INSTRUCTION_BYTES = 34;
 
-/** The connection of a statement, as the statement sees it. */
+/** The members of a connection that its statements need. */
 export interface StatementOwner {
   readonly sqlite: Sqlite;
   /** The statements that were compiled and not finalized. */
@@ -28,7 +28,7 @@ export interface StatementOwner {
   activate(): void;
 }
 
-/** What a statement has cost. The counts are those of its latest execution so far. */
+/** The cost of a statement. The counts cover its latest execution, which may still be running. */
 export interface StatementWork {
   /** The time spent on compiling and running since the last report. */
   readonly computedMs: number;
@@ -43,19 +43,19 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly pointer: Pointer;
   /** The flags from the authorizer (STMT_*). */
   readonly sqlFlags: number;
-  /** Whether SQLite calls the statement read-only. Some pragmas write nevertheless (design rules, "Write tickets"). */
+  /** Whether SQLite reports the statement as read-only. Some pragmas write nevertheless (design rules, "Write tickets"). */
   readonly isReadOnly: boolean;
-  /** The statement may write to the database, and not only to temporary tables. */
+  /** Whether the statement needs the write lock, because it may write outside temporary tables. */
   readonly needsLock: boolean;
   readonly parameterCount: number;
   /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
   readonly insertsOneRow: boolean;
-  /** See `StatementWork`. `Sqlite.limited` adds to it. */
+  /** The time spent compiling and running since the last `takeWork`. `Sqlite.limited` adds to it. */
   computedMs = 0;
-  /** The engine caches here where the executions are counted. */
+  /** The engine's cached reference to the statistics entry that counts this statement's executions. */
   statistics: object | undefined = undefined;
   #isRunning = false;
-  /** SQLite's counters may be above zero. */
+  /** Whether SQLite's statement counters may hold counts that have not been collected yet. */
   #hasCounts = false;
   #rows = 0;
   #fullScanSteps = 0;
@@ -174,7 +174,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return heap.string(exports.sqlite3_bind_parameter_name(this.pointer, index));
   }
 
-  /** Returns about how many instructions the compiled statement has, from the memory that it uses. */
+  /** Estimates the number of instructions in the compiled statement from its memory use. */
   get programSize(): number {
     const bytes = this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_MEMUSED, 0);
     return Math.max(10, Math.ceil((bytes - STATEMENT_BYTES - COLUMN_BYTES * this.columnCount) / INSTRUCTION_BYTES));
@@ -189,7 +189,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     return this.connection.sqlite.exports.sqlite3_column_count(this.pointer);
   }
 
-  /** Changes when SQLite compiles the statement again. Then the columns may have other names and types. */
+  /** The number of times that SQLite has recompiled the statement. A recompilation can change column names and types. */
   get generation(): number {
     return this.connection.sqlite.exports.sqlite3_stmt_status(this.pointer, STMTSTATUS_REPREPARE, 0);
   }

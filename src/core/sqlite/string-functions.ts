@@ -31,7 +31,7 @@ export class StringFunctions {
   readonly #mayContinue: () => boolean;
   readonly #functions: readonly (readonly [name: Pointer, argumentCount: number, callback: Pointer, flags: number])[];
 
-  /** `failed` receives errors that should be impossible. */
+  /** `onInternalError` is called with unexpected errors, which indicate a bug. */
   constructor(
     instance: WasmInstance,
     maxValueBytes: number,
@@ -70,7 +70,7 @@ export class StringFunctions {
       define('randomblob', 1, (context, [value]) => {
         const size = Math.max(1, Number(this.#exports.sqlite3_value_int64(value!)));
         this.#give(context, size, false, bytes => {
-          // SQLite's own random numbers can be replayed (`Moment`), but are slow for large values.
+          // SQLite's generator can be replayed from a seed (`TimeAndSeed`), but is slow for large values.
           if (size <= MAX_REPEATED_BYTES || isReplayable()) this.#exports.sqlite3_randomness(size, bytes.byteOffset);
           else environment.fillRandom(bytes);
         });
@@ -102,7 +102,7 @@ export class StringFunctions {
     return places.map(([pointer, length]) => this.#heap.bytes.subarray(pointer, pointer + length));
   }
 
-  /** Returns a value of `size` bytes to SQLite, which `fill` writes. */
+  /** Sets the function's result to a text or blob of `size` bytes, whose content `fill` writes. */
   #give(context: Pointer, size: number, isText: boolean, fill: (bytes: Uint8Array) => void): void {
     const exports = this.#exports;
     if (size > this.#maxValueBytes) return exports.sqlite3_result_error_toobig(context);

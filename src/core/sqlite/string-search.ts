@@ -3,7 +3,7 @@
  * invalid bytes.
  */
 
-/** For each prefix of the pattern, returns the length of the longest shorter prefix that it ends with. */
+/** Returns the KMP failure function: for each prefix of the pattern, the length of its longest proper prefix that is also a suffix. */
 function bordersOf(pattern: Uint8Array): Int32Array {
   const borders = new Int32Array(pattern.length);
   for (let i = 1, length = 0; i < pattern.length; i++) {
@@ -14,10 +14,7 @@ function bordersOf(pattern: Uint8Array): Int32Array {
   return borders;
 }
 
-/**
- * Returns the first offset of a pattern, which must not be empty; -1 if there is none. `isText`: only offsets where a
- * character begins count.
- */
+/** Returns the first offset of a non-empty pattern, or -1. With `isText`, a match must begin at a character boundary. */
 export function indexOf(text: Uint8Array, pattern: Uint8Array, isText: boolean): number {
   const borders = bordersOf(pattern);
   for (let i = 0, length = 0; i < text.length; i++) {
@@ -59,7 +56,7 @@ export function replaceAll(
   return count;
 }
 
-/** Returns whether a byte continues a character of several bytes. */
+/** Returns whether a byte is a UTF-8 continuation byte. */
 export function continues(byte: number | undefined): boolean {
   return byte !== undefined && (byte & 0xc0) === 0x80;
 }
@@ -72,12 +69,12 @@ export function characterEnd(text: Uint8Array, offset: number): number {
 }
 
 const REPLACEMENT = 0xfffd;
-/** The bits of a first byte from 0xc0 on that belong to the character, even for bytes that are invalid in UTF-8. */
+/** The payload bits of each UTF-8 lead byte from 0xc0 on, including lead bytes that are invalid in UTF-8. */
 const LEADING_BITS = Uint8Array.from({ length: 64 }, (_, i) =>
   i < 32 ? i : i < 48 ? i - 32 : i < 56 ? i - 48 : i < 60 ? i - 56 : i < 62 ? i - 60 : 0,
 );
 
-/** Returns the number of the character from `offset` to `end`; U+FFFD if it is invalid. */
+/** Returns the code point of the character from `offset` to `end`, or U+FFFD if it is invalid. */
 export function codePoint(text: Uint8Array, offset: number, end: number): number {
   const first = text[offset]!;
   if (first < 0xc0) return first;

@@ -11,7 +11,7 @@ import type { Pointer } from './internals/wasm.ts';
 
 const DETERMINISTIC = 0x800;
 const ANY_ARGUMENT_COUNT = -1;
-/** SQLite's messages for a new definition and for a stored one. */
+/** Matches SQLite's errors for an undefined function, in a new statement or in the stored schema. */
 const MISSING = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
 
 /**

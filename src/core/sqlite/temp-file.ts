@@ -8,7 +8,7 @@ import type { FileError, TemporaryFile } from '../../base/host/types.ts';
 
 const CHUNK_SIZE = 64 * 1024;
 
-/** A limit for memory and the amount in use. The memory also counts for the parent. */
+/** Tracks memory use against a limit. Reserved bytes also count against the parent budget. */
 export class Budget {
   readonly limit: number;
   readonly #parent: Budget | undefined;
@@ -33,7 +33,7 @@ export class Budget {
   }
 }
 
-/** A budget of several threads together. Each has its own place in `used`, which counts chunks. */
+/** A budget shared by several threads. Each thread counts its chunks in its own slot of the shared array `used`. */
 export class SharedBudget extends Budget {
   readonly #used: Int32Array;
   readonly #slot: number;
@@ -63,9 +63,9 @@ export class SharedBudget extends Budget {
 export interface Spill {
   /** Only this many bytes at the start of each file stay in memory. */
   readonly afterBytes: number;
-  /** Set if temporary tables must stay in memory, because a client can keep them for any length of time. */
+  /** Keeps temporary tables in memory instead of spilling them, because a client can keep them for any length of time. */
   readonly excludesTables?: boolean;
-  /** Throws FileError. */
+  /** Creates the spill file. Throws FileError. */
   open(): TemporaryFile;
 }
 
@@ -74,7 +74,7 @@ export const isFileError = (error: unknown): error is FileError => error instanc
 /** Marks a chunk that is in the spill file, at its own offset. */
 const ON_DISK = Symbol('on disk');
 
-/** Chunks of zeros. Each open interactive transaction needs one for its journal, and allocating it would be slow. */
+/** A pool of zeroed chunks. Each open interactive transaction needs a chunk for its journal, and allocating is slow. */
 const spareChunks: Uint8Array[] = [];
 const MAX_SPARE_CHUNKS = 64;
 
@@ -87,7 +87,7 @@ export class TempFile {
   /** Why spilling a new chunk failed. All later chunks stay in memory. */
   spillFailure: FileError | undefined = undefined;
   size = 0;
-  /** No write has touched a byte from here on. A failed write can leave bytes beyond `size`. */
+  /** The offset from which all bytes are still zero. It can exceed `size` after a failed write. */
   #zerosFrom = 0;
   readonly isJournal: boolean;
 
@@ -144,7 +144,7 @@ export class TempFile {
       (this.#chunks[index] = spareChunks.pop() ?? new Uint8Array(CHUNK_SIZE)).set(piece, offset % CHUNK_SIZE);
       return true;
     }
-    // Temporary tables can use up the budget, and must not block all writes.
+    // The budget is exhausted. Let a journal spill early, so that large temporary tables cannot block all writes.
     return this.isJournal && afterBytes < this.#budget.limit && this.#spills(index, piece, offset);
   }
 
@@ -181,7 +181,7 @@ export class TempFile {
     this.size = size;
   }
 
-  /** Never throws. */
+  /** Frees the file's memory and disk space. Never throws. */
   close(): void {
     this.#disk?.close();
     this.#disk = undefined;

@@ -2,9 +2,9 @@
 
 /** The slots of a counter array. All values are in KiB. */
 export const TRAFFIC = {
-  /** Read from the database. */
+  /** KiB read from the database. */
   read: 0,
-  /** Written to the database. */
+  /** KiB written to the database. */
   written: 1,
   /** Written to temporary files: sort runs, journals and the copy that VACUUM makes. */
   temporary: 2,

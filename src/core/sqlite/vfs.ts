@@ -130,11 +130,11 @@ export class Vfs {
   hasPublished: boolean = false;
   /** Whether the running statement has waited for the disk. That time counts toward its limit. */
   hasWaited: boolean = false;
-  /** An exception in a callback, which should be impossible. */
+  /** An unexpected exception in a callback, which indicates a bug. */
   defect: unknown = undefined;
   /** If set, reads and writes are counted here (`TRAFFIC`). */
   traffic: Uint32Array | undefined = undefined;
-  /** Only for tests. */
+  /** A hook with which tests observe callbacks or make them fail. */
   fault: VfsFault | undefined = undefined;
 
   constructor(instance: WasmInstance, environment: SqliteEnvironment) {
@@ -169,11 +169,9 @@ export class Vfs {
     });
   }
 
-  /** Returns whether the running statement must end, and notes why. */
+  /** Returns whether the running statement has exceeded its time limit, and if so, sets `cause`. */
   isLate: () => boolean = () => false;
-  /**
-   * Whether reading a page fails when the statement is late (`TimeoutScope`).
-   */
+  /** Whether page reads fail once the statement has exceeded its time limit (`TimeoutScope`). */
   stopsReads: boolean = false;
   #reads = 0;
 
@@ -216,7 +214,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       let file: MainFile | TempFile;
       if (isMain) {
-        // `Connection` sets `opening` before it opens its own file. Without it, a client has tried to ATTACH a named
+        // `SqlConnection` sets `opening` before it opens its database. If it is unset, a client tried to ATTACH a named
         // file.
         if (this.opening === undefined || name === 0) return SQLITE_CANTOPEN;
         file = this.opening;
@@ -259,7 +257,7 @@ export class Vfs {
       const offset = Number(offset64);
       const fault = this.fault?.('read', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
-      // A statement that is late must still be able to roll back, if that is quick.
+      // Never fail reads of an in-memory journal, so that a statement that timed out can still roll back.
       const mayStop = this.stopsReads && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
       if (mayStop && ++this.#reads % READS_PER_CHECK === 0 && this.isLate()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
@@ -455,7 +453,7 @@ export class Vfs {
   #access(flags: number, out: Pointer): number {
     const fault = this.fault?.('access', flags, true);
     if (fault !== undefined) return fault;
-    // SQLite never finds a journal to roll back: a transaction that was not published has changed nothing.
+    // Report that no journal exists: an unpublished transaction has changed nothing, so there is nothing to roll back.
     return this.#heap.setUint32(out, 0);
   }
 

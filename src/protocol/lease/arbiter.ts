@@ -6,13 +6,13 @@
 import type { ApplicationStatus, Renewal } from './messages.ts';
 import type { LeaseTimes } from './times.ts';
 
-/** The committed row of an application. */
+/** The committed record of which machine holds an application's lease. */
 export interface Assignment {
   /** 0 before the first start. */
   readonly epoch: number;
   /** The node address of the holder, or of the last holder. */
   readonly address: string;
-  /** The holder's id. Empty if nobody holds the lease. */
+  /** The id of the supervisor that holds the lease. Empty if the lease is vacant. */
   readonly supervisor: string;
 }
 
@@ -25,7 +25,7 @@ export class Arbiter {
   readonly #name: string;
   readonly #times: LeaseTimes;
   readonly #startMs: number;
-  /** By node address. */
+  /** The latest report from each supervisor, by node address. */
   readonly #heard = new Map<string, Heard>();
   /** The epoch whose holder has failed the connection check. */
   #deadEpoch = 0;
@@ -99,7 +99,7 @@ export class Arbiter {
     }
     const last = this.#heard.get(current.address)?.renewal;
     const stays = state === 'released' && last?.stays === true;
-    // After a loss, the leader's machine saves a leadership transfer.
+    // If the holder was lost, prefer the leader's machine, which avoids a leadership transfer.
     const preferred = [this.#movingTo, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
     const chosen = mayGrant ? this.#choose(preferred, current.address) : undefined;
     if (chosen === undefined && state === 'vacant') return undefined;
@@ -118,21 +118,21 @@ export class Arbiter {
     if (supervisor === '') return 'vacant';
     const holder = this.#heard.get(address)?.renewal;
     if (holder?.supervisor === supervisor) return holder.released >= epoch ? 'released' : 'held';
-    // Only one process can have the address.
+    // A different supervisor at the holder's address means that the holder's process has exited.
     if (holder !== undefined || epoch === this.#deadEpoch) return 'lost';
-    // A node that missed a whole election has already been silent for a long time.
+    // Use the shorter `graceMs` if the holder's node does not follow this leader: it was silent for a whole election.
     const { expireMs, graceMs } = this.#times;
     return nowMs - this.#startMs > (isFollowing ? expireMs : graceMs) ? 'lost' : 'held';
   }
 
-  /** Without a preference, machines take turns in the order of their addresses. */
+  /** Picks the first preferred machine that is on standby. Otherwise machines take turns in address order. */
   #choose(preferred: readonly (string | undefined)[], last: string): Renewal | undefined {
     const ready = this.#reports().filter(({ state }) => state === 'standby');
     const wanted = preferred.flatMap(address => ready.filter(report => report.address === address));
     return wanted[0] ?? ready.find(({ address }) => address > last) ?? ready[0];
   }
 
-  /** Returns undefined if no supervisor has reported recently. */
+  /** Returns the application's status, or undefined if no supervisor has reported recently. */
   status({ epoch, address, supervisor }: Assignment, nowMs: number): ApplicationStatus | undefined {
     this.#forgetSilent(nowMs);
     const reports = this.#reports();

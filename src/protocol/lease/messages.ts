@@ -3,9 +3,9 @@
 import { isApplicationName } from '../../base/lib/epoch.ts';
 
 /**
- * What a supervisor is doing. Only a machine in `standby` can get the lease. `running`: the application accepts
- * connections. `backoff`: it has failed on this machine recently, or the machine has an obstacle.
- * `leaving`: the supervisor is shutting down.
+ * A supervisor's state. Only a machine in `standby` can get the lease. In `running`, the application accepts connections. In
+ * `backoff`, it has recently failed on this machine, or an `obstacle` concern prevents it from running. In `leaving`, the
+ * supervisor is shutting down.
  */
 export type MachineState = 'standby' | 'starting' | 'running' | 'stopping' | 'backoff' | 'leaving';
 
@@ -23,19 +23,19 @@ export interface MachineStatus {
   readonly version?: string | undefined;
   /** A digest of the machine's `--replicate-files`. Missing without that option. */
   readonly files?: string | undefined;
-  /** Missing if the supervisor is older than version 0.8.0. */
+  /** How the machine runs the application. Missing if the supervisor is older than version 0.8.0. */
   readonly setup?: MachineSetup | undefined;
-  /** What endangers the application's data, or keeps it from running on this machine. Missing if there is nothing. */
+  /** Issues that endanger the application's data or prevent it from running on this machine. Missing if there are none. */
   readonly concerns?: readonly Concern[] | undefined;
 }
 
-/** Digests of how a machine runs the application. Setups match if `paths` and `command` are equal at one position. */
+/** Digests of how a machine runs the application. Two setups match if `paths` and `command` agree in absolute or relative form. */
 export interface MachineSetup {
   /** The database names of `--replicate`, and their exceptions in `--local`. */
   readonly databases: string;
   /** The working directory and the replicated paths: absolute, and relative to that directory. */
   readonly paths: readonly string[];
-  /** The application's command, in the same two forms. */
+  /** The application's command, with absolute paths and with paths relative to the working directory. */
   readonly command: readonly string[];
   /** Whether the application has run with these paths and this command, and has opened no unlisted database. */
   readonly isVerified: boolean;
@@ -52,7 +52,7 @@ export interface Concern {
 /** An application that `dqlite-node run` supervises, as the leader sees it. */
 export interface ApplicationStatus {
   readonly name: string;
-  /** Whether it runs on all machines. The lease then only permits a start. */
+  /** Whether the application runs on all machines (`--all`). The lease then only grants permission to start. */
   readonly isEverywhere: boolean;
   readonly epoch: number;
   /** The address of the node whose machine holds the lease. */
@@ -74,13 +74,13 @@ export interface Renewal extends MachineStatus {
   readonly isEverywhere: boolean;
   /** The supervisor has released all epochs up to this one. */
   readonly released: number;
-  /** Whether it wants the next epoch too, instead of giving another machine its turn. */
+  /** Whether the supervisor wants the next epoch too, instead of passing the lease to another machine. */
   readonly stays: boolean;
 }
 
 interface Move {
   readonly kind: 'move';
-  /** May be omitted if there is only one. */
+  /** The application to move. May be omitted if the cluster supervises only one application. */
   readonly application?: string | undefined;
   readonly address: string;
 }
@@ -116,7 +116,7 @@ export const withinLimits = ({ failure, version, concerns = [] }: Texts): Texts 
 
 const isText = (value: unknown, length = MAX_TEXT_LENGTH): boolean =>
   typeof value === 'string' && value !== '' && value.length <= length && !/\p{Cc}/u.test(value);
-/** A later version may add severities. They count as problems. */
+/** Accepts unknown severities, which a later version may add. They are treated as problems. */
 const isConcern = (value: Partial<Concern> | null): boolean =>
   isText(value?.severity) && isText(value?.message, MAX_MESSAGE_LENGTH);
 const isFlag = (value: unknown): boolean => typeof value === 'boolean';

@@ -3,15 +3,15 @@
 export interface LeaseTimes {
   /** How often each supervisor reports to the leader. */
   readonly renewMs: number;
-  /** After this silence of the holder, the leader checks whether its address still accepts connections. */
+  /** If the holder is silent for this long, the leader checks whether its address still accepts connections. */
   readonly suspectMs: number;
-  /** The timeout of that check. */
+  /** The timeout for the leader's connection attempt to a silent holder. */
   readonly probeMs: number;
-  /** How long a new leader waits for a holder whose node does not follow it. */
+  /** How long a new leader waits for a holder whose node has not acknowledged that leader. */
   readonly graceMs: number;
-  /** After this silence, the leader gives the lease to another machine. */
+  /** If the holder is silent for this long, the leader grants the lease to another machine. */
   readonly expireMs: number;
-  /** A holder that cannot renew for this long kills its application. It outlasts the slowest normal election. */
+  /** A holder that cannot renew for this long kills its application. This is longer than the slowest normal election. */
   readonly giveUpMs: number;
 }
 

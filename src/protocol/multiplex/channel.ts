@@ -66,7 +66,7 @@ export class Channel implements Connection {
     return this.#unsent.size;
   }
 
-  /** If this returns false, the caller must give up the memory: the socket may still need it after `drained`. */
+  /** Sends bytes. If this returns false, the caller must never reuse the buffer: the socket may need it even after `drained`. */
   send(bytes: Uint8Array): boolean {
     if (this.#state !== 'open') return true;
     const carrier = this.#carrier;
@@ -82,7 +82,7 @@ export class Channel implements Connection {
     return offset === bytes.length ? isReusable : this.#queue(bytes.subarray(offset)) && isReusable;
   }
 
-  /** Returns whether the bytes were copied. */
+  /** Queues bytes to send later. Returns whether they were copied. */
   #queue(bytes: Uint8Array): boolean {
     const isCopied = bytes.length <= MAX_COPIED_BYTES;
     const kept = isCopied ? smallBytes(bytes.length) : bytes;

@@ -10,15 +10,15 @@ export const MAX_PAYLOAD_BYTES: number = 64 * 1024;
 export const MAX_CHANNEL_ID = 0xffff_ffff;
 /** The credit with which a client starts on each channel. It is small because a server has many channels. */
 export const REQUEST_WINDOW_BYTES: number = 128 * 1024;
-/** The credit with which a server starts on each channel, and the most that either side may have. */
+/** A server's initial credit on each channel, and the maximum credit for either side. */
 export const MAX_WINDOW_BYTES: number = 1024 * 1024;
 
-/** A payload is copied if a view of it would keep a chunk alive that is this many times larger. */
+/** A payload is copied if its chunk is more than this many times larger, because a view would retain the whole chunk. */
 const MAX_WASTE = 4;
-/** Chunks up to this size share their memory with other chunks anyway. */
+/** Payloads in chunks up to this size are never copied, because such chunks come from a shared pool anyway. */
 const SMALL_CHUNK_BYTES = 4096;
 
-/** `value`: the payload size of DATA, or the amount of CREDIT, in bytes. */
+/** Writes a frame header. `value` is the payload size for DATA, or the granted bytes for CREDIT. */
 export function encodeHeader(header: Uint8Array, type: number, id: number, value: number): void {
   header[0] = id;
   header[1] = id >>> 8;
@@ -76,7 +76,7 @@ export class FrameReader {
   }
 }
 
-/** Receivers account only for the bytes that they get, so a small part must not keep a large chunk in memory. */
+/** Returns part of a chunk. A small part is copied, so that it does not retain memory that its receiver does not account for. */
 function partOf(chunk: Uint8Array, offset: number, size: number): Uint8Array {
   const part = chunk.subarray(offset, offset + size);
   if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_WASTE >= chunk.length) return part;

@@ -18,7 +18,7 @@ import {
   type FrameHandler,
 } from './frames.ts';
 
-/** No DATA is written while the socket has this many unsent bytes, so that other channels can get ahead of the rest. */
+/** DATA frames wait while the socket has this many unsent bytes, so that one large message cannot delay other channels. */
 const FULL_BYTES = 256 * 1024;
 /** Control frames are written even to a full socket. This limit stops a peer that provokes them without reading. */
 const MAX_PENDING_BYTES = 2 * FULL_BYTES;
@@ -45,12 +45,12 @@ export class Multiplexer implements Carrier, FrameHandler {
   #header = new Uint8Array(HEADER_BYTES);
   #lastId = 0;
   #isClosed = false;
-  /** The number of frames being read or written. Meanwhile, an in-process stream can deliver bytes synchronously. */
+  /** The nesting depth of frame reads and writes, during which an in-process stream can deliver bytes synchronously. */
   #depth = 0;
-  /** The number of such deliveries that wait for the next turn. */
+  /** The number of reentrant deliveries that were postponed to the next turn of the event loop. */
   #postponed = 0;
 
-  /** Without `server`, this is the client's end. It opens the channels, and closes the socket with the last one. */
+  /** Without `server`, this is the client's end, which opens channels and closes the socket when the last channel closes. */
   constructor(socket: Connection, clock: Clock, server?: ChannelServer) {
     this.socket = socket;
     this.#clock = clock;
@@ -186,7 +186,7 @@ export class Multiplexer implements Carrier, FrameHandler {
   }
 
   writeControl(type: number, id: number, value: number): void {
-    // The socket's `closed` event then closes the channels.
+    // Disconnect a peer that is not reading. The socket's `closed` event then closes the channels.
     if (this.socket.pendingBytes > MAX_PENDING_BYTES) this.#closeSocket();
     if (this.#isClosed) return;
     this.#depth++;

@@ -34,48 +34,48 @@ export const requestType = {
   transfer: 17,
   describe: 18,
   weight: 19,
-  /** These two only in dqlite-node. */
+  /** dqlite-node extensions that configure the witness and exchange its state. */
   witness: 228,
   witnessSync: 229,
-  /** These two only in dqlite-node, for servers that have granted the feature `fencing`. */
+  /** dqlite-node extensions that require the feature `fencing`. */
   epoch: 230,
   lease: 231,
-  /** Only in dqlite-node, for servers that have granted the feature `multiplex`. */
+  /** A dqlite-node extension that requires the feature `multiplex`. */
   multiplex: 232,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that reads a database's committed log commands. */
   log: 235,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that reads or resets statement statistics. */
   statistics: 237,
-  /** Only in dqlite-node. C dqlite answers that it does not know this type. */
+  /** A dqlite-node extension that bootstraps a cluster. C dqlite rejects it as an unknown request type. */
   found: 240,
-  /** Only in dqlite-node, for servers that have granted the feature `report`. */
+  /** A dqlite-node extension that requires the feature `report`. */
   report: 241,
-  /** Only in dqlite-node, between members. */
+  /** A dqlite-node extension with which a member forwards HTTP requests to the leader. */
   http: 242,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that asks the leader for a read index. */
   readIndex: 243,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that reads or changes client permissions. */
   rights: 244,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that lists the databases. */
   databases: 245,
-  /** Only in dqlite-node, for servers that have granted the feature `uploads`. */
+  /** A dqlite-node extension that requires the feature `uploads`. */
   upload: 246,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that verifies the archive against the databases. */
   prove: 247,
-  /** Only in dqlite-node, for servers that have granted the feature `changes`. */
+  /** A dqlite-node extension that requires the feature `changes`. */
   changes: 248,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension that subscribes a mirror to a database. */
   follow: 249,
-  /** These three only in dqlite-node, for servers that have granted the feature `receipts`. */
+  /** Three dqlite-node extensions that require the feature `receipts`. */
   session: 250,
   tag: 251,
   outcome: 252,
-  /** These two only in dqlite-node, for servers that have granted the feature `watch`. */
+  /** Two dqlite-node extensions that require the feature `watch`. */
   watch: 253,
   retain: 254,
-  /** Only in dqlite-node, for servers that have granted the feature `forks`. */
+  /** A dqlite-node extension that requires the feature `forks`. */
   fork: 239,
-  /** Only in dqlite-node, for servers that have granted the feature `live`. */
+  /** A dqlite-node extension that requires the feature `live`. */
   live: 238,
 } as const;
 
@@ -89,26 +89,21 @@ export const EXTENSION_ID = 0x2b65_646f_6e6c_7164n; // "dqlnode+"
 
 /** Features of dqlite-node that client and server can agree on, as bits. */
 export const feature = {
-  /**
-   * Rows have values as they are stored, and the declared types of their columns. Text values may contain NUL, also in
-   * parameters.
-   */
+  /** Rows contain values as stored, plus the declared column types. Text may contain NUL, in rows and in parameters. */
   storedValues: 1,
-  /** A name in double quotes must exist. Otherwise it would be a string. */
+  /** A double-quoted name that matches no column is an error instead of a string literal. */
   strictNames: 2,
   /** WELCOME contains the identity of the server's cluster. */
   clusterId: 4,
   /** The server supports REPORT. */
   report: 8,
-  /** A FAILURE states whether rows stay changed that the statement changed before its error. */
+  /** A FAILURE response reports whether the changes that the statement made before its error were kept. */
   keptRows: 16,
-  /**
-   * The server reads its own copy of the database for this client, whether it leads or not. It rejects everything else.
-   */
+  /** The server reads from its local replica for this client, even as a follower, and rejects everything except reads. */
   localReads: 32,
   /** The server supports UPLOAD. */
   uploads: 64,
-  /** The server runs queries while the responses to those before them wait for other voters. */
+  /** The server runs pipelined queries while earlier responses are still waiting for a quorum. */
   readsAhead: 128,
   /** The flags of OPEN are the time in milliseconds that writes wait for the lock. */
   lockTimeout: 256,
@@ -150,17 +145,17 @@ export const MAX_LIVE_BYTES: number = 257 * 1024;
 export const uploadOption = {
   /** The chunk is the last one of the file. */
   last: 1,
-  /** The file takes the place of all that the database has. Otherwise the database must be empty. */
+  /** The file replaces the database's entire content. Without this option, the database must be empty. */
   replace: 2,
 } as const;
 
 /** The options of a COPY response, as bits. */
 export const mirrorOption = {
-  /** The copy has the state of one moment, with this message and those before it. */
+  /** This message completes an update: once it is applied, the mirror is consistent. */
   last: 1,
-  /** The schema may be another one although its cookie is the same. */
+  /** The schema may have changed even if the schema cookie has not. */
   newSchema: 2,
-  /** The message lists the changed pages, and contains only some pages. */
+  /** The message lists all changed pages, but includes the content of only some of them. */
   partial: 4,
 } as const;
 
@@ -177,14 +172,14 @@ export const sessionOption = {
 
 /** What an OUTCOME response states about a tagged request. */
 export const outcomeState = {
-  /** It was not committed, and never will be. */
+  /** The request was not committed, and never will be. */
   absent: 0,
   committed: 1,
-  /** The server lacks the receipts of that time. */
+  /** The server has no receipts for that period, so the outcome is unknown. */
   forgotten: 2,
 } as const;
 
-/** Two types have two forms each. The client knows from its request which one to expect. */
+/** The response type codes. Codes 1 and 3 each have two formats, and the request determines which format to expect. */
 export const responseType = {
   failure: 0,
   server: 1,
@@ -199,21 +194,21 @@ export const responseType = {
   empty: 8,
   files: 9,
   metadata: 10,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: the response to LOG. */
   log: 235,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: a JSON response, such as a node's status report. */
   report: 240,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: the response to READINDEX. */
   readIndex: 241,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: changed pages for a mirror, in response to FOLLOW. */
   copy: 242,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: the response to TAG. */
   tagged: 243,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: the response to OUTCOME. */
   outcome: 244,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: a change feed event, in response to WATCH. */
   event: 245,
-  /** Only in dqlite-node. */
+  /** A dqlite-node extension: a result of a live query. */
   live: 246,
 } as const;
 
@@ -229,13 +224,13 @@ export const valueType = {
   unixtime: 9,
   iso8601: 10,
   boolean: 11,
-  /** Only in dqlite-node: text that has a NUL, with its length like a BLOB. */
+  /** A dqlite-node extension: text that contains NUL, length-prefixed like a BLOB. */
   countedText: 12,
 } as const;
 
 export type ValueType = (typeof valueType)[keyof typeof valueType];
 
-/** All eight bytes of the word that ends a ROWS body have this value. No row can begin with it. */
+/** The byte that fills the last word of a ROWS body. No row can begin with either value. */
 export const rowsMarker = {
   /** The result is complete. */
   done: 0xff,
@@ -243,7 +238,7 @@ export const rowsMarker = {
   part: 0xee,
 } as const;
 
-/** The roles in the client protocol. The raft configuration has other numbers for them. */
+/** The role numbers of the client protocol. They differ from the role numbers in the Raft configuration. */
 export const clientRole = { voter: 0, standby: 1, spare: 2 } as const;
 
 export type ClientRole = (typeof clientRole)[keyof typeof clientRole];

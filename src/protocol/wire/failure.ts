@@ -1,8 +1,8 @@
 /**
- * Decodes FAILURE messages (wire spec sections 4.2 and 4.3). Usually the body has a code and a message. But if a query
- * fails after its first row, C servers put code and message behind the rows that they have already written. So the body
- * is read from its end. Only the last word of the message has a NUL, so the message begins after the last NUL before
- * that word. The word before the message is the code, whose highest byte is always 0.
+ * Decodes FAILURE messages (wire spec sections 4.2 and 4.3). Usually the body has a code and a message. If a query fails after
+ * its first row, however, C servers append the code and message to the rows already written, so the body is parsed backward. Only
+ * the message's last word contains a NUL, so the message begins after the last NUL before that word. The word before the message
+ * is the code, whose highest byte is always 0.
  */
 
 import { DecodeError, Reader, WORD_SIZE, decodeUtf8, pad8, textLength } from '../../base/lib/bytes.ts';
@@ -10,14 +10,11 @@ import { DecodeError, Reader, WORD_SIZE, decodeUtf8, pad8, textLength } from '..
 export interface WireFailure {
   readonly code: number;
   readonly message: string;
-  /**
-   * Rows that the statement changed before its error stay changed. Only servers that have granted the feature state
-   * this.
-   */
+  /** Set if the changes that the statement made before its error were kept. Requires the feature `keptRows`. */
   readonly keptRows?: true;
 }
 
-/** The schema of a FAILURE for a statement that has changed rows which stay. */
+/** The schema number of a FAILURE response whose statement's changes were kept. */
 export const KEPT_ROWS_SCHEMA = 1;
 
 /** Throws `DecodeError` if the body does not end with a code and a text. */

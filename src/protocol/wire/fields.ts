@@ -33,14 +33,11 @@ export interface FieldTypes {
   word: number;
   /** A word at the end of the body, which may be missing. */
   optionalWord: number | undefined;
-  /**
-   * The identity of a cluster, as 32 hexadecimal digits. In the message it has 16 bytes at the end, which may be
-   * missing.
-   */
+  /** A cluster id as 32 hexadecimal digits. On the wire, it is an optional 16 bytes at the end of the message. */
   clusterId: string | undefined;
-  /** A text that is decoded: an address or a message. */
+  /** Text that is decoded as UTF-8, such as an address or a message. */
   text: string;
-  /** A text that stays as bytes, whatever its encoding is: SQL or a name. */
+  /** Text that is kept as raw bytes regardless of its encoding, such as SQL or a name. */
   textBytes: Uint8Array;
   parameters: ParameterTuple;
   /** The schema from the message's header, for messages whose sender chooses it. */
@@ -52,7 +49,7 @@ export interface FieldTypes {
   files: readonly DumpedFile[];
   /** The rest of the body as bytes. */
   rest: Uint8Array;
-  /** Zeros in the message, which the JavaScript type does not have. */
+  /** Zero padding on the wire, which is omitted from the decoded message. */
   unused32: undefined;
   unused64: undefined;
 }
@@ -65,7 +62,7 @@ export interface FieldCodec<T> {
   schemaOf?(value: T): number;
 }
 
-/** Numbers above 2^53 are rounded. That does no harm: no valid number is so large. */
+/** Decodes a 64-bit word. Values above 2^53 are rounded, which is harmless because no valid value is that large. */
 function decodeWord(reader: Reader, name: string): number {
   const low = reader.uint32(name);
   return low + reader.uint32(name) * 2 ** 32;
@@ -82,7 +79,7 @@ function encodeText(writer: Writer, value: string): void {
   writeText(writer, encodeUtf8(value));
 }
 
-/** The count may be wrong, so memory is allocated only for items that exist. */
+/** Decodes a counted list. The count is untrusted, so the array grows per decoded item instead of being preallocated. */
 function decodeList<T>(reader: Reader, name: string, decodeItem: () => T): T[] {
   const count = decodeWord(reader, name);
   const items: T[] = [];

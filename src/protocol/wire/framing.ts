@@ -148,16 +148,13 @@ export class FrameParser {
 /** `aborted`: the server has rolled the transaction back, and rejects statements until ROLLBACK. */
 export type TransactionStatus = 'idle' | 'open' | 'aborted';
 
-/** By code. 0 means that the message does not report the status. */
+/** The transaction statuses, indexed by wire code. Code 0 means that the message reports no status. */
 const STATUSES = [undefined, 'idle', 'open', 'aborted'] as const;
 const STATUS_OFFSET = 6;
 
 const transactionStatusOf = (code: number): TransactionStatus | undefined => STATUSES[code];
 
-/**
- * The transaction status in the header of a message (wire spec section 1.4).
- * Sets the status in the headers of the complete messages that `writer` contains, starting at offset `from`.
- */
+/** Sets the transaction status (wire spec section 1.4) in the header of each complete message in `writer` from offset `from` on. */
 export function setTransactionStatus({ view, offset }: Writer, status: TransactionStatus, from = 0): void {
   const code = STATUSES.indexOf(status);
   for (let start = from; start < offset; start += WORD_SIZE * (1 + view.getUint32(start, true))) {

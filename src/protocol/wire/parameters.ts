@@ -1,8 +1,8 @@
 /**
- * Parameter tuples: the values at the end of EXEC, QUERY, EXEC_SQL and QUERY_SQL (wire spec sections 2.3 and 2.6). They
- * are decoded in two steps, because a server treats errors differently. Types and count are decoded with the other
- * fields: an error closes the connection. The values are decoded later, when they are bound: an error is answered with
- * FAILURE. A tuple refers to the message and copies nothing.
+ * Parameter tuples: the values at the end of EXEC, QUERY, EXEC_SQL and QUERY_SQL (wire spec sections 2.3 and 2.6). They are
+ * decoded in two steps, because a server handles their errors differently. The count and types are decoded with the other fields,
+ * and an error there closes the connection. The values are decoded when they are bound, and an error there causes a FAILURE
+ * response. A tuple is a view of the message and copies nothing.
  */
 
 import { assert } from '../../base/lib/assert.ts';
@@ -13,7 +13,7 @@ import { ValueCursor, type WireValue, writeValue } from './values.ts';
 /** A client cannot send UNIXTIME as a parameter. */
 export type ParameterValue = Exclude<WireValue, { readonly type: typeof valueType.unixtime }>;
 
-/** The largest number of parameters in schema 0. dqlite 1.11.1 understands only this schema. */
+/** The maximum number of parameters in message schema 0, the only schema that dqlite 1.11.1 supports. */
 const MAX_SCHEMA_0_COUNT = 255;
 
 /** The count or the types of a tuple do not fit into the message. */

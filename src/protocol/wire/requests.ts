@@ -24,10 +24,10 @@ const requestFields = {
   execSql: { database: 'word', sql: 'textBytes', parameters: 'parameters' },
   querySql: { database: 'word', sql: 'textBytes', parameters: 'parameters' },
   interrupt: { database: 'word' },
-  // C dqlite sends no identity of its cluster, and ignores it.
+  // C dqlite does not send the `cluster` field, and ignores it when it receives it.
   connect: { id: 'uint64', address: 'text', cluster: 'clusterId' },
   add: { id: 'uint64', address: 'text' },
-  // Without a role this is the PROMOTE request of old clients, which means voter.
+  // Without `role`, this is the PROMOTE request of old clients, which assigns the voter role.
   assign: { id: 'uint64', role: 'optionalWord' },
   remove: { id: 'uint64' },
   dump: { name: 'textBytes' },
@@ -43,20 +43,20 @@ const requestFields = {
   epoch: { epoch: 'text' },
   /** Renews the lease of an application, or moves it. `json`: `LeaseRequest`. */
   lease: { json: 'text' },
-  /** Turns the connection into a socket for channels. Their frames follow. */
+  /** Switches the connection to multiplexing. Channel frames follow this request. */
   multiplex: { unused: 'unused64' },
   /** Asks for the committed commands of a database after the entry with this index and term. */
   log: { cluster: 'text', index: 'word', term: 'word', name: 'textBytes' },
-  /** Founds a cluster. With `isQuestion` 1, only asks whether the node waits for a cluster to be founded. */
+  /** Bootstraps a cluster. If `isQuestion` is 1, only asks whether the node is waiting to be bootstrapped. */
   found: { isQuestion: 'word' },
   report: { unused: 'unused64' },
   /** A member forwards HTTP requests to the leader. They follow on this connection. */
   http: { unused: 'unused64' },
-  /** Asks the leader how far the member with this id must be to have everything that is committed now. */
+  /** Asks the leader for the index that the member `id` must apply in order to see every write committed so far. */
   readIndex: { id: 'uint64' },
-  /** Changes client permissions if `change` is not empty. It is JSON. */
+  /** Returns the client permissions, after applying the JSON in `change` if that is not empty. */
   rights: { change: 'text' },
-  /** Asks the leader which databases there are. */
+  /** Asks the leader for the list of databases. */
   databases: { unused: 'unused64' },
   /** Asks a server for its statement statistics. `json`: a `StatisticsFilter`, or `{"reset":true}`. */
   statistics: { json: 'text' },
@@ -65,8 +65,8 @@ const requestFields = {
   /** Sends the next chunk of an SQLite file, which becomes the content of a database. `options`: `uploadOption`. */
   upload: { name: 'textBytes', options: 'word', content: 'rest' },
   /**
-   * Adds pages that the client has changed to its open transaction. `size`: that of the database, in pages. `base`: the
-   * last log entry that the client's replica had applied. `pages`: for each one its number and its content.
+   * Adds pages that the client has changed to its open transaction. `size` is the database size in pages. `base` is the last log
+   * entry that the client's replica had applied. `pages` contains the number and content of each page.
    */
   changes: {
     database: 'word',
@@ -77,13 +77,13 @@ const requestFields = {
     base: 'schema1Word',
     pages: 'rest',
   },
-  /** Asks for a copy of a database, if it has at most `maxBytes`, and for all changes from then on. */
+  /** Asks for a copy of a database of at most `maxBytes`, followed by all later changes. */
   follow: { name: 'textBytes', maxBytes: 'word' },
   /** Sets options and counters of the open database. `options`: `sessionOption`. */
   session: { options: 'word', lastInsertId: 'int64', changes: 'word' },
   /** Tags the requests that follow, so that their commits get receipts. */
   tag: { writer: 'uint64', sequence: 'word' },
-  /** Asks what became of a tagged request that was sent after the log entry `since` was committed. */
+  /** Asks for the outcome of a tagged request that was sent after the log entry `since` was committed. */
   outcome: { writer: 'uint64', sequence: 'word', since: 'word' },
   /** Asks for the changed rows of a database, once the server has applied `notBefore`. `json`: `FeedOptions`. */
   watch: { name: 'textBytes', notBefore: 'word', json: 'text' },
@@ -91,7 +91,7 @@ const requestFields = {
   retain: { json: 'text' },
   /** Makes the empty database `name` a copy of the current state of `source`. */
   fork: { name: 'textBytes', source: 'textBytes' },
-  /** Controls live queries. `action`: `liveAction`. `after`: a read token. `digest`: that of the client's last result. */
+  /** Controls live queries. `action` is a `liveAction`, `after` is a read token, and `digest` identifies the client's last result. */
   live: {
     action: 'word',
     id: 'word',

@@ -1,7 +1,6 @@
 /**
- * Encodes and decodes responses (wire spec section 4). ROWS messages have their own functions in `rows.ts` and
- * `rows-reader.ts`. `writeResult`, `writeEmpty` and `writeFailure` are for the most frequent responses: they need no
- * object.
+ * Encodes and decodes responses (wire spec section 4). ROWS messages have their own functions in `rows.ts` and `rows-reader.ts`.
+ * `writeResult`, `writeEmpty` and `writeFailure` write the most frequent responses without allocating a message object.
  */
 
 import { DecodeError, type Writer, encodeUtf8 } from '../../base/lib/bytes.ts';
@@ -25,19 +24,19 @@ const responseFields = {
   empty: { unused: 'unused64' },
   files: { files: 'files' },
   metadata: { failureDomain: 'uint64', weight: 'uint64' },
-  /** `index` and `term`: the last entry that was read. `commands`: for each one its size and its bytes. */
+  /** Committed log commands, each prefixed with its size. `index` and `term` identify the last entry that was read. */
   log: { index: 'word', term: 'word', committed: 'word', commands: 'rest' },
   /** The state of a node and what it knows of its cluster, as JSON. */
   report: { json: 'text' },
   readIndex: { index: 'word' },
   /**
-   * Changed pages of a database, each with its number. `member`: who sends them. `index`: the last entry of the log that they
-   * show. `options`: `mirrorOption`.
+   * Changed pages of a database, each with its page number. `member` is the sender's id, `index` is the last log entry that the
+   * pages reflect, and `options` holds `mirrorOption` bits.
    */
   copy: { member: 'uint64', index: 'word', size: 'word', options: 'word', pages: 'rest' },
-  /** `index`: the last committed log entry. The counters are those of the connection. */
+  /** The response to TAG: the index of the last committed log entry, and the connection's counters. */
   tagged: { index: 'word', lastInsertId: 'int64', changes: 'word' },
-  /** `state`: `outcomeState`. `index`: the last committed log entry. `tail` and `response` are those of the receipt. */
+  /** `state` is an `outcomeState`, and `index` is the last committed log entry. `tail` and `response` come from the commit's receipt. */
   outcome: { state: 'word', index: 'word', tail: 'word', response: 'rest' },
   /** An event of a change feed. `json`: `EventHeader`. */
   event: { json: 'text', rows: 'rest' },
@@ -45,7 +44,7 @@ const responseFields = {
   live: { id: 'word', code: 'word', text: 'text', position: 'text', rows: 'rest' },
 } as const;
 
-/** A heartbeat has only the position. */
+/** The JSON header of a change feed event. A heartbeat has only `position`. */
 export interface EventHeader {
   readonly position: string;
   readonly reset?: boolean;
@@ -58,7 +57,7 @@ export interface EventHeader {
 
 export type WireResponse = { [Kind in ResponseKind]: MessageOf<Kind, (typeof responseFields)[Kind]> }[ResponseKind];
 
-/** Responses that have the same type as another one. The client knows from its request which one to expect. */
+/** Responses that share a type code with another response. The request determines which format to expect. */
 export type ResponseVariant = 'legacyServer' | 'serversV0';
 
 const codecs = codecsOf(responseType, responseFields);
@@ -110,8 +109,8 @@ export function writeEmpty(writer: Writer): void {
 }
 
 /**
- * Cuts the message at its first NUL. It can have one, because it can quote the client's text. `keptRows` is only for
- * clients that have asked for this feature.
+ * Writes a FAILURE response. The message is cut at its first NUL, which it may contain if it quotes client input. Set `keptRows`
+ * only for clients that have requested that feature.
  */
 export function writeFailure(writer: Writer, code: number, message: string, keptRows = false): void {
   const start = beginMessage(writer, responseType.failure, keptRows ? KEPT_ROWS_SCHEMA : 0);

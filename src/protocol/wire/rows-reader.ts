@@ -45,7 +45,7 @@ export class RowsReader extends ValueCursor {
   readonly done: boolean;
   readonly #names: readonly Uint8Array[];
   #header = 0;
-  /** The next column. */
+  /** The index of the next column to read. */
   #column: number;
 
   constructor(body: Uint8Array) {
@@ -57,7 +57,7 @@ export class RowsReader extends ValueCursor {
     this.done = done;
   }
 
-  /** Decodes the names at each call. All messages of a result repeat them, so callers need them only once. */
+  /** Decodes the column names on every call. All messages of a result repeat the names, so one call per result is enough. */
   columnNames(): string[] {
     return this.#names.map(decodeUtf8);
   }

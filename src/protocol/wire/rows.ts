@@ -14,7 +14,7 @@ export function rowHeaderSize(columnCount: number): number {
   return pad8(Math.ceil(columnCount / 2));
 }
 
-/** The schema of messages with stored values. The declared types follow the names of the columns. */
+/** The message schema for the feature `storedValues`, in which declared column types follow the column names. */
 export const STORED_ROWS_SCHEMA = 1;
 
 /** Writes the beginning of each message of a result. `types`: the declared types, empty for columns without one. */

@@ -75,7 +75,7 @@ export class ValueCursor {
   protected position: number;
   /** The offset after the last value. */
   protected readonly end: number;
-  /** Created at first use, because a server does not need it for most values. */
+  /** Created lazily, because a server does not need a DataView for most values. */
   #view: DataView | undefined = undefined;
 
   constructor(bytes: Uint8Array, position: number, end: number) {
@@ -142,7 +142,7 @@ export class ValueCursor {
     return this.bytes.subarray(this.offset, this.offset + this.length);
   }
 
-  /** Returns a TEXT, with or without its length, or an ISO8601. */
+  /** Returns a TEXT, counted text or ISO8601 value as a string. */
   text(): string {
     return decodeUtf8(this.payload());
   }
@@ -162,7 +162,7 @@ export class ValueCursor {
       case valueType.iso8601:
         return { type, value: this.length === 0 ? null : this.text() };
       case valueType.blob:
-        // Do not use `slice`: for a Buffer of Node it returns a view.
+        // Copy with the constructor, because `slice` on a Node Buffer returns a view.
         return { type, value: new Uint8Array(this.payload()) };
       case valueType.null:
         return { type, value: null };

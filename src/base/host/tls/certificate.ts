@@ -24,7 +24,7 @@ const ED25519 = der(TAG.sequence, der(TAG.id, [0x2b, 0x65, 0x70]));
 const COMMON_NAME = der(TAG.id, [0x55, 0x04, 0x03]);
 const SUBJECT_ALTERNATIVE_NAME = der(TAG.id, [0x55, 0x1d, 0x11]);
 const BASIC_CONSTRAINTS = der(TAG.id, [0x55, 0x1d, 0x13]);
-/** The bytes before the 32 bytes of an Ed25519 key in PKCS #8. */
+/** The PKCS #8 header that precedes the 32 bytes of an Ed25519 private key. */
 const PKCS8_HEAD = Buffer.from('302e020100300506032b657004220420', 'hex');
 
 /** The key that signs a certificate, and the name of its owner. */

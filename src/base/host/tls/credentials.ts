@@ -31,7 +31,7 @@ export class SecretCredentials implements Credentials {
   readonly #memberKeys: readonly Buffer[];
   readonly #clientKeys: readonly Buffer[];
   readonly #authorityKeys: readonly KeyObject[];
-  /** Node 20 returns the certificate of a server only once. */
+  /** The peer's public key for each socket, cached because Node 20 returns a server's certificate only once. */
   readonly #identified = new WeakMap<tls.TLSSocket, Buffer>();
 
   /** `position` is the 0-based index, within the file, of the secret whose key this side presents. */
@@ -172,7 +172,7 @@ export class CertificateCredentials implements Credentials {
       throw new Error(certificateErrorText(code) ?? `its certificate was rejected: ${code}`);
     }
     if (this.#memberAuthorities === undefined) return { kind: 'member' };
-    // Follow the signatures from each certificate to its issuer. Names prove nothing here.
+    // Walk up the chain by verifying signatures, because issuer names can be forged.
     const seen = new Set<string>();
     while (certificate !== undefined && !seen.has(certificate.fingerprint256)) {
       if (this.#isOfMember(certificate)) return { kind: 'member' };

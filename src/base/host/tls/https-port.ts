@@ -47,7 +47,7 @@ export class HttpsPort {
     const target = parseAddress(address);
     if (target.kind !== 'tcp') return Promise.reject(new Error('the address of an HTTPS server must be host:port'));
     const { host, port } = target;
-    // Without an agent no TLS session is resumed. The other side must see the certificate.
+    // `agent: false` prevents TLS session resumption, in which the server would not see the client certificate.
     const options = {
       ...this.#credentials.client(host),
       host,
@@ -84,7 +84,7 @@ export class HttpsPort {
 
   #upgrade({ url }: http.IncomingMessage, stream: tls.TLSSocket, head: Uint8Array): void {
     if (url !== PATH) {
-      // Node.js leaves the connection to the listeners. If there is another listener, let it handle the connection.
+      // Node.js leaves upgrade requests to the listeners, so close the connection unless another listener exists.
       if (this.#server.listenerCount('upgrade') === 1) stream.destroy();
       return;
     }

@@ -3,7 +3,7 @@
 const BLOCK = /-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----/gs;
 
 export interface PemBlock {
-  /** Such as CERTIFICATE. */
+  /** The PEM label, such as CERTIFICATE. */
   readonly kind: string;
   /** The block in the form that OpenSSL accepts, with a final newline. */
   readonly text: string;
@@ -16,7 +16,7 @@ export interface PemBlock {
 export function pemBlocks(text: string): PemBlock[] {
   return [...text.matchAll(BLOCK)].map(([block, kind, body]) => {
     const base64 = body!.replaceAll(/\s|\\[rn]/g, '');
-    // An encrypted key begins with headers, whose lines matter.
+    // Keep an encrypted key unchanged, because it begins with headers whose line breaks matter.
     if (!/^[\w+/]+=*$/.test(base64)) return { kind: kind!, text: `${block}\n` };
     const lines = base64.replaceAll(/.{64}(?=.)/g, '$&\n');
     return { kind: kind!, text: `-----BEGIN ${kind}-----\n${lines}\n-----END ${kind}-----\n` };

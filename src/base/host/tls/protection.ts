@@ -29,7 +29,7 @@ export function credentialsOf(
   return tls === undefined ? undefined : new CertificateCredentials(tls);
 }
 
-/** Returns the same host with another network. */
+/** Returns a copy of `host` that uses `net` as its network. */
 export function withNet(host: Host, net: Host['net']): Host {
   const { clock, random, files, sameBytes, threads, memory, blockingFile } = host;
   return {

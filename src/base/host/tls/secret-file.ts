@@ -15,7 +15,7 @@ export class SecretFile {
   #text: string | undefined = undefined;
 
   constructor(file: string) {
-    // The application may change its working directory before the next read.
+    // Resolve the path now, because the application may change its working directory before the next read.
     this.#path = path.resolve(file);
   }
 

@@ -33,7 +33,7 @@ export interface SecretKeys {
   readonly member: readonly KeyPair[];
   /** The key pairs that clients present to members. */
   readonly client: readonly KeyPair[];
-  /** The certificates of members. Their public keys are compared. */
+  /** The members' certificates. Peers are identified by comparing public keys with these. */
   readonly memberCertificates: readonly string[];
   /** The key pairs that sign the certificates of clients with individual keys; empty in a client file. */
   readonly authority: readonly KeyPair[];
@@ -63,10 +63,7 @@ export function readSecret(text: string, source: string): SecretKeys {
   };
 }
 
-/**
- * Returns the keys that encrypt the key of an archive, one for each secret. A client file has none. Throws like
- * `readSecret`.
- */
+/** Derives one key per secret for wrapping an archive's encryption key. Returns none for a client file. Throws like `readSecret`. */
 export function archiveSecrets(text: string, source: string): Uint8Array[] {
   const ascii = asciiOf(text);
   if (ascii.includes('-----BEGIN ')) return [];
@@ -78,7 +75,7 @@ export function secretName(secret: Uint8Array): string {
   return createHash('sha256').update(secret).digest('hex').slice(0, 16);
 }
 
-/** PowerShell's `>` writes UTF-16. Decoding that as UTF-8 produces U+FFFD and NULs. */
+/** Strips the U+FFFD and NUL characters that result when UTF-16 from PowerShell's `>` is decoded as UTF-8. */
 function asciiOf(text: string): string {
   return text.replaceAll(/^\uFFFD+|\0/g, '');
 }

@@ -58,7 +58,7 @@ export class TlsNet implements EncryptedNet {
     const secured = this.#secured(handshakes, accept);
     const server = net.createServer(ACCEPT_OPTIONS, socket => {
       const peer = handshakes.begin(socket);
-      socket.on('error', () => {}); // the event `close` follows
+      socket.on('error', () => {}); // a `close` event always follows an error
       socket.setTimeout(HANDSHAKE_MS, () => socket.destroy());
       socket.once('readable', () => {
         const first = socket.read() as Buffer | null;
@@ -205,7 +205,7 @@ class Handshakes {
     return peer;
   }
 
-  /** Returns the address of the other end. */
+  /** Stops tracking the socket's handshake, and returns the peer's address. */
   end(socket: net.Socket): string {
     this.#sockets.delete(socket);
     return this.#peers.get(socket) ?? peerOf(socket);

@@ -13,7 +13,7 @@ import type { Pointer } from './wasm.ts';
 const CONFIG_MALLOC = 4;
 const CONFIG_GETMALLOC = 5;
 const CONFIG_PAGECACHE = 7;
-/** More than the stack frame of a wrapper of `sqlite3_config`. */
+/** An upper bound for the stack frame size of the `sqlite3_config` wrapper. */
 const FRAME_BYTES = 64;
 /** The size of `sqlite3_mem_methods`, and the offsets of two methods. */
 const METHODS_SIZE = 32;
@@ -56,8 +56,8 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
 }
 
 /**
- * By default, each cache starts with room for 20 pages, which is more than half of the memory of a connection to a small
- * database. The option takes three arguments, all 0 here. The wrapper passes one, so SQLite reads the others from the stack.
+ * Disables bulk allocation of cache pages. The default of 20 pages per cache is over half of a small database's connection
+ * memory. The option takes three zeros, but the wrapper passes only one, so the stack is zeroed to supply the other two.
  */
 function allocatePagesSingly({ exports }: WasmInstance, heap: Heap): void {
   const top = exports.emscripten_stack_get_current();

@@ -1,10 +1,9 @@
 /**
- * Replaces SQLite's built-in SQL functions at the place where SQLite calls them: in the module's table of functions.
- * Registering new functions under the same names would have other effects: LIKE would not use indexes any more, `PRAGMA
- * case_sensitive_like` would restore the old function, and JSON values would become texts.
+ * Replaces SQLite's built-in SQL functions directly in the WASM module's function table. Registering new functions under the same
+ * names would have side effects: LIKE would stop using indexes, `PRAGMA case_sensitive_like` would restore the old function, and
+ * JSON values would become plain text.
  *
- * The functions are found in SQLite's static data. Its layout (`FuncDef` in sqliteInt.h) belongs to the exact version
- * of SQLite.
+ * The functions are found in SQLite's static data, whose layout (`FuncDef` in sqliteInt.h) is specific to this SQLite version.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -24,7 +23,7 @@ const CALL = 4;
 const NAME = 8;
 const BUILT_IN = 0x80_0001;
 
-/** After this many calls, less than a millisecond, `mayContinue` is called. */
+/** The number of `xInst` calls between checks of `mayContinue`: less than a millisecond of work. */
 const CALLS = 1000;
 
 /** Replaces the implementations of these SQL functions by `replace(original)`. */
@@ -48,10 +47,7 @@ export interface Wildcards {
   readonly ignoresCase: boolean;
 }
 
-/**
- * Returns the special characters of LIKE or GLOB, from the data of the function: `struct compareInfo` (func.c), four
- * bytes.
- */
+/** Returns the wildcard characters of LIKE or GLOB from the function's user data, a four-byte `struct compareInfo` (func.c). */
 export function wildcards(heap: Heap, userData: Pointer): Wildcards {
   const [matchAll = 0, matchOne = 0, matchSet = 0, noCase] = heap.bytes.subarray(userData, userData + 4);
   return { matchAll, matchOne, matchSet, ignoresCase: noCase !== 0 };
@@ -63,8 +59,8 @@ const FTS5_METHODS = 23;
 const FTS5_INST = 9;
 
 /**
- * Makes the auxiliary functions of full-text search fail as soon as `mayContinue` returns false. `snippet` compares all
- * places of a phrase with each other, and calls `xInst` for each.
+ * Makes FTS5's auxiliary functions fail as soon as `mayContinue` returns false. It hooks `xInst`, which `snippet` calls while
+ * comparing every pair of occurrences of a phrase.
  */
 export function limitFullText(instance: WasmInstance, heap: Heap, refusal: number, mayContinue: () => boolean): void {
   const words = heap.words.subarray(0, STATIC_END / 4);

@@ -1,7 +1,7 @@
 /**
- * The counters for `changes()` and `total_changes()`. A client's statements run on several connections, so each
- * connection must continue with the client's counters. SQLite has no function to set them. So they are changed directly
- * in the connection object. Their position is found by experiment.
+ * The counters for `changes()` and `total_changes()`. A client's statements run on several connections, so the client's counters
+ * must be copied to each. SQLite has no function to set them, so this module writes directly to the connection struct, at offsets
+ * that it finds by probing.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -13,10 +13,10 @@ export interface CounterOffsets {
   readonly totalChanges: number;
 }
 
-/** A value that a connection object does not contain by chance. */
+/** A sentinel value that is unlikely to occur in the connection struct by chance. */
 const PATTERN = 0x5eed_1dea;
 
-/** Finds the position of the counters with an open connection. It is the same for all connections. */
+/** Finds the offsets of the counters by probing an open connection. They are the same for all connections. */
 export function findCounters(exports: Exports, heap: Heap, db: Pointer): CounterOffsets {
   const changes = find(exports, heap, db, exports.sqlite3_changes);
   const totalChanges = find(exports, heap, db, exports.sqlite3_total_changes);

@@ -1,24 +1,20 @@
 /**
- * Switches a setting of SQLite connections: whether a name in double quotes may be a string if there is no such column.
- * Clients that share a connection may have different settings. SQLite's own function for this makes all statements of
- * the connection compile again. So the flags are changed directly in the connection object. Their position is found by
- * experiment.
+ * Toggles whether SQLite treats a double-quoted name that matches no column as a string. Clients that share a connection may need
+ * different settings, but SQLite's API for this recompiles all of the connection's statements. This module therefore writes the
+ * flags directly to the connection struct, at an offset that it finds by probing.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
 import type { Heap } from './heap.ts';
 import type { Exports, Pointer } from './wasm.ts';
 
-/** The position of the flags for statements and for definitions, which are bits of one word. */
+/** The offset and bit mask of the DQS_DML and DQS_DDL flags, which share one word of the connection struct. */
 export interface QuoteFlags {
   readonly offset: number;
   readonly mask: number;
 }
 
-/**
- * Finds the position of the flags with an open connection. It is the same for all connections. `allow` changes the
- * flags with SQLite's own function.
- */
+/** Finds the flags, which are at the same offset in all connections. `allow` must toggle them through SQLite's API. */
 export function findQuoteFlags(
   exports: Exports,
   heap: Heap,

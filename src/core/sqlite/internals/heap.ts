@@ -1,6 +1,6 @@
 /**
- * Access to the WASM heap. When the memory grows, which can happen in any call that allocates, all views become
- * invalid. So use `heap.bytes` again after each call. It makes new views only if necessary.
+ * Access to the WASM heap. Any call that allocates can grow the memory, which invalidates all views, so callers must read
+ * `heap.bytes` again after each call. The getters create new views only when necessary.
  */
 
 import { SQLITE_OK } from '../../../base/lib/sqlite-codes.ts';
@@ -49,12 +49,12 @@ export class Heap {
     return SQLITE_OK;
   }
 
-  /** Returns the length of a text that ends with a NUL. */
+  /** Returns the length in bytes of a NUL-terminated string. */
   stringLength(pointer: Pointer): number {
     return this.bytes.indexOf(0, pointer) - pointer;
   }
 
-  /** Returns a text that ends with a NUL; undefined for the null pointer. */
+  /** Decodes a NUL-terminated string. Returns undefined for the null pointer. */
   string(pointer: Pointer): string | undefined {
     if (pointer === 0) return undefined;
     return decoder.decode(this.bytes.subarray(pointer, pointer + this.stringLength(pointer)));

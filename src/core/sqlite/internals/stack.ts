@@ -1,4 +1,4 @@
-/** The stack for the variables of SQLite's functions, which is in the WASM heap. */
+/** Enlarges SQLite's C stack, which lives in the WASM heap. */
 
 import type { Exports } from './wasm.ts';
 

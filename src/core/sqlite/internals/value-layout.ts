@@ -1,8 +1,7 @@
 /**
- * The layout of the values in a result row, which are structures in the heap, one per column. Reading them directly
- * takes one call per row. SQLite's functions take two or three calls per value, which was a third of the time for long
- * results. The flags (`Mem.flags` in vdbeInt.h) have been the same since 2004. The positions of all fields are found by
- * experiment.
+ * The memory layout of SQLite's `Mem` struct, which holds one value of a result row. Reading the structs directly takes one WASM
+ * call per row. SQLite's column functions take two or three calls per value, a third of the time for long results. The flags
+ * (`Mem.flags` in vdbeInt.h) have not changed since 2004. The field offsets are found by probing.
  */
 
 import { assert } from '../../../base/lib/assert.ts';
@@ -23,8 +22,8 @@ export interface ValueLayout {
 }
 
 /**
- * The flags for the type of a value, and 0x400 for a blob whose zeros are not written out. For other combinations, use
- * SQLite's functions.
+ * The mask of a value's type flags, plus 0x400 for an unexpanded zeroblob. If the masked flags match none of the constants below,
+ * use SQLite's column functions.
  */
 export const VALUE_FLAGS = 0x43f;
 export const VALUE_NULL = 0x01;
@@ -42,14 +41,14 @@ const KINDS = [VALUE_INTEGER, VALUE_FLOAT, VALUE_TEXT, VALUE_BLOB, VALUE_NULL];
 const TEXT_COLUMN = 2;
 const BLOB_COLUMN = 3;
 
-/** The used part of a compiled statement. */
+/** The members of a compiled statement that the probe needs. */
 interface ProbeStatement {
   readonly pointer: Pointer;
   step(): number;
   finalize(): void;
 }
 
-/** Finds the layout with a statement of an open connection. It is the same for all statements. */
+/** Finds the layout by running a probe statement on an open connection. The layout is the same for all statements. */
 export function findValueLayout(exports: Exports, heap: Heap, prepare: (sql: string) => ProbeStatement): ValueLayout {
   const statement = prepare(PROBE);
   try {

@@ -3,7 +3,7 @@
 /** An address in the WASM heap. */
 export type Pointer = number;
 
-/** The used part of `WebAssembly.WasmMemory`. */
+/** The subset of `WebAssembly.Memory` that this project uses. */
 export interface WasmMemory {
   readonly buffer: ArrayBuffer;
 }
