@@ -449,8 +449,8 @@ export class Dispatcher implements ResponseSink {
 }
 
 /**
- * Limits prepared statements, because a client may forget to finalize them.
- * Returns why the client cannot prepare another statement of `length` bytes, or undefined.
+ * Returns why the client cannot prepare another statement of `length` bytes, or undefined. The limits exist because a client may
+ * forget to finalize its statements.
  */
 function prepareRefusal({ options, preparedBytes }: Engine, session: Session, length: number): string | undefined {
   const { maxStatements, maxPreparedBytes } = options;
@@ -458,12 +458,12 @@ function prepareRefusal({ options, preparedBytes }: Engine, session: Session, le
     return `this connection has reached its limit of ${maxStatements} prepared statements (maxStatements): finalize unused statements`;
   }
   if (preparedBytes + length <= maxPreparedBytes) return undefined;
-  // One client must not keep others from preparing theirs.
+  // Every client gets a guaranteed share, so that one client cannot prevent all others from preparing statements.
   if (session.preparedBytes + length <= maxPreparedBytes / GUARANTEED_SHARES) return undefined;
   return `the prepared statements of all clients would exceed ${maxPreparedBytes} bytes of SQL (maxPreparedBytes): finalize unused statements`;
 }
 
-/** Every client gets a guaranteed share, so that one client cannot prevent all others from preparing statements. */
+/** The fields of WELCOME that only dqlite-node clients receive. */
 type Granted = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
 /** All features except the cluster identity, which a node may not know yet. */
@@ -471,19 +471,22 @@ const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, one) => all |
 
 interface Negotiated {
   readonly granted: Granted;
-  /** For the databases that the client opens from now on. */
+  /** The SQL dialect of the databases that the client opens from now on. */
   readonly dialect: Dialect;
   /** The client wants to know whether a failed statement has kept changed rows. */
   readonly reportsKeptRows: boolean;
-  /** OPEN states how long writes wait for the lock. */
+  /** Whether the client's OPEN request specifies how long writes wait for the lock. */
   readonly hasLockTimeout: boolean;
   /** Responses report the transaction status. */
   readonly reportsTransaction: boolean;
-  /** A statement can begin a transaction. */
+  /** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
   readonly hasLazyBegin: boolean;
 }
 
-/** Whether a statement can carry an implicit BEGIN IMMEDIATE (design rules, "Lazy BEGIN"). */
+/**
+ * Returns the features granted to a dqlite-node client (wire spec section 3.2.1), or undefined for other clients. `id` and
+ * `wanted` come from the CLIENT request. `clusterId` is the identity of this node's cluster, if it has one.
+ */
 function negotiate(id: bigint, wanted: number | undefined, clusterId: string | undefined): Negotiated | undefined {
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
   const has = (one: number): boolean => (wanted & one) !== 0;
