@@ -12,9 +12,9 @@ import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 const FORMAT = 1;
 
 /**
- * `part` is a dqlite-node extension. It is not FRAMES with is_commit 0, because C dqlite 1.11.1 would gather the parts
- * of all databases in one buffer and write them into the wrong one. It rejects an unknown type instead. `fork` is also
- * a dqlite-node extension.
+ * The command type codes. `part` and `fork` are dqlite-node extensions. A part gets its own type, which C dqlite rejects, rather
+ * than FRAMES with is_commit 0: C dqlite 1.11.1 would gather the parts of all databases in one buffer and write them to the wrong
+ * database.
  */
 const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fork: 0xd8 } as const;
 
@@ -22,8 +22,8 @@ const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fo
 const MAX_PAGE_NUMBER = 2 ** 32 - 2;
 
 /**
- * Limit for pages that are missing in a new database. SQLite does not write pages that one transaction allocates and
- * frees, but more than 256 MiB of them are an error.
+ * Maximum number of unwritten pages in a new database (256 MiB). Gaps occur because SQLite does not write pages that one
+ * transaction both allocates and frees.
  */
 export const MAX_UNWRITTEN_PAGES = 65_536;
 
@@ -35,10 +35,7 @@ const FRAMES_FIXED_SIZE = 32;
 
 const PAGE_NUMBER_SIZE = WORD_SIZE;
 
-/**
- * The pages of one transaction, in the order in which they were written. If a page occurs twice, the later image
- * counts.
- */
+/** The pages of one transaction, in the order in which they were written. If a page occurs twice, the later image wins. */
 export interface PageImages {
   readonly count: number;
   /** Returns the number of a page. Page numbers start at 1. */
@@ -51,14 +48,11 @@ export interface PageImages {
 export interface FramesPart {
   /** The number of pages in the parts before this one. */
   readonly pagesBefore: number;
-  /** All parts take effect with the last one. */
+  /** Whether this is the last part. The whole transaction takes effect when the last part is applied. */
   readonly isLast: boolean;
 }
 
-/**
- * Thrown for FRAMES with a part of a transaction, as leaders before dqlite 1.0 wrote them. dqlite-node does not support
- * that.
- */
+/** Thrown for a FRAMES command with a partial transaction, as leaders before dqlite 1.0 wrote. These are not supported. */
 export class PartialFramesError extends DecodeError {}
 
 /** A decoded FRAMES command, a part of a large transaction, or a fork. It refers to the entry's data. */
@@ -71,10 +65,10 @@ export class FramesCommand implements PageImages {
   readonly lastPage: number = 0;
   /** The position of page 1; -1 if it is missing. */
   readonly firstPageIndex: number = -1;
-  /** Undefined if the command is a whole transaction. */
+  /** The position within a large transaction; undefined if the command is a whole transaction. */
   readonly part: FramesPart | undefined;
   readonly receipts: readonly LoggedReceipt[];
-  /** Set for a fork. It has only page 1, and all other pages are copied from the database with this name. */
+  /** For a fork, the name of the source database. A fork command contains only page 1; all other pages come from the source. */
   readonly source: Uint8Array | undefined;
   /** The offset of the first page in the entry's data. The others follow without gaps. */
   readonly pagesOffset: number;
@@ -215,7 +209,7 @@ export function writeFrames(
   }
 }
 
-/** Returns the command that makes database `name` a copy of `source`, with another page 1. */
+/** Returns the command that makes database `name` a copy of `source`, with `firstPage` as its page 1. */
 export function encodeFork(name: Uint8Array, source: Uint8Array, firstPage: Uint8Array): Uint8Array {
   const size = framesSize(name, 1);
   const command = new Uint8Array(size + pad8(source.length + 1));

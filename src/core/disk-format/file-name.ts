@@ -12,14 +12,14 @@ export type FileName =
   | { readonly kind: 'open'; readonly counter: number }
   | ({ readonly kind: 'snapshot' } & SnapshotFileName)
   | ({ readonly kind: 'snapshotMeta' } & SnapshotFileName)
-  /** The rest of an interrupted write, which can be deleted. `of`: the final name that the file would have got. */
+  /** A leftover of an interrupted write, which can be deleted. `of` is the final name that the file would have had. */
   | { readonly kind: 'temporary'; readonly of: string };
 
 export interface SnapshotFileName {
   readonly term: number;
   /** The index of the last entry in the snapshot. */
   readonly index: number;
-  /** Milliseconds since an arbitrary time. Only orders snapshots with the same index. */
+  /** Milliseconds since an arbitrary time. Used only to order snapshots with the same index. */
   readonly timestampMs: number;
 }
 
@@ -46,7 +46,7 @@ export function formatFileName(name: FileName): string {
   }
 }
 
-/** Returns undefined for the names of other files. */
+/** Parses the name of a segment, snapshot or temporary file. Returns undefined for any other name. */
 export function parseFileName(text: string): FileName | undefined {
   const name = readFileName(text);
   // If the formatted name differs, the text has leading zeros or too large numbers.

@@ -8,7 +8,7 @@
 
 import { assert } from '../../base/lib/assert.ts';
 
-/** A range of the file. The scan must get exactly these bytes. They must not change until its next request. */
+/** A request for a range of the file. The scan must get exactly these bytes, which must stay unchanged until its next request. */
 export interface ReadRequest {
   readonly offset: number;
   readonly size: number;
@@ -16,10 +16,7 @@ export interface ReadRequest {
 
 export type FileScan<Result> = Generator<ReadRequest, Result, Uint8Array>;
 
-/**
- * Bytes that are read at once, unless a scan needs more in one piece. Processing them takes a few milliseconds, so that
- * other work can run in between.
- */
+/** Bytes read at a time, unless a scan requests more. Processing them takes only a few milliseconds, so other work is not blocked. */
 const WINDOW_SIZE = 1024 * 1024;
 
 /** The part of a file that is in memory. Each view is valid until the next read. */
@@ -38,10 +35,7 @@ export class FileWindow {
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + size);
   }
 
-  /**
-   * Returns at least one byte from `offset` on, and at most `sizeMax` bytes. Does not read more if some bytes are in
-   * memory.
-   */
+  /** Returns between 1 and `sizeMax` bytes starting at `offset`. Reads from the file only if the window has none of them. */
   *some(offset: number, sizeMax: number): FileScan<Uint8Array> {
     if (!this.#holds(offset, 1)) yield* this.#load(offset, WINDOW_SIZE);
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + sizeMax);

@@ -29,10 +29,10 @@ const FLAG_DICTIONARY_ID = 0x01;
 const STORED = 0x80000000;
 /** The largest size of a block is 4 ** (code + 4), from 64 KiB to 4 MiB. The code is in the upper half of its byte. */
 const BLOCK_CODES: readonly number[] = [4, 5, 6, 7];
-/** The greatest distance of a match. */
+/** The maximum distance of an LZ4 match. */
 const HISTORY_SIZE = 65536;
 const MIN_MATCH_SIZE = 4;
-/** For fewer bytes, a loop is faster than a native copy. */
+/** Copies shorter than this use a loop, which is faster than a native copy. */
 const NATIVE_COPY_MIN_SIZE = 32;
 
 /** The code for blocks of 64 KiB, which the writer uses. */
@@ -69,7 +69,7 @@ export class Lz4FrameDecoder {
   #isBlockStored = false;
   #contentSize = 0;
   #produced = 0;
-  /** If blocks refer to earlier ones: the last 64 KiB of content, followed by room for one block. */
+  /** The output buffer: the last 64 KiB of content, which linked blocks refer to, followed by room for one block. */
   #window = new Uint8Array(0);
 
   constructor(output: (content: Uint8Array) => void) {
@@ -169,12 +169,12 @@ export class Lz4FrameDecoder {
     if (isLinked) this.#window.copyWithin(0, content.length, content.length + HISTORY_SIZE);
   }
 
-  /** Throws DecodeError if the checksum at `position` of the current piece is another one. */
+  /** Throws DecodeError unless the checksum stored at `position` in `piece` equals `checksum`. */
   #check(checksum: number, piece: Uint8Array, position: number, what: string): void {
     if (new Reader(piece, position).uint32(what) !== checksum) this.#fail(`${what} checksum mismatch`, position);
   }
 
-  /** `position`: the offset in the current piece. */
+  /** Throws DecodeError. `position` is the offset in the current piece. */
   #fail(what: string, position = 0): never {
     throw new DecodeError(`LZ4 frame: ${what}`, this.#pieces.offset + position);
   }
@@ -231,7 +231,7 @@ function copyMatch(window: Uint8Array, to: number, distance: number, size: numbe
   }
   const from = to - distance;
   const end = to + size;
-  // Each copy doubles the number of bytes that the next one can copy.
+  // Each copy doubles the number of bytes available to the next copy.
   for (let position = to; position < end;) {
     const part = Math.min(position - from, end - position);
     window.copyWithin(position, from, from + part);

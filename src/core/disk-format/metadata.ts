@@ -41,7 +41,7 @@ export function encodeMetadata(metadata: Metadata): Uint8Array {
   return writer.copy();
 }
 
-/** Throws DecodeError. */
+/** Decodes the content of a metadata file. Throws DecodeError. */
 export function decodeMetadata(bytes: Uint8Array): Metadata {
   const reader = new Reader(bytes);
   const format = reader.uint64('metadata format');
@@ -54,15 +54,15 @@ export function decodeMetadata(bytes: Uint8Array): Metadata {
   return { version, term, vote };
 }
 
-/** Chooses the newest valid state from the contents of both files; undefined for a file that does not exist. */
+/** Chooses the newest valid state from the contents of both files. An argument is undefined if that file does not exist. */
 export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uint8Array | undefined): MetadataChoice {
   const first = chooseFrom('metadata1', metadata1);
   const second = chooseFrom('metadata2', metadata2);
   if (first.kind === 'damaged') return first;
   if (second.kind === 'damaged') return second;
 
-  // Writes go over the old content, so only the first write to a file can leave it short. C dqlite accepts every short
-  // file. But if the other file shows that this one was complete before, its loss could lose a vote.
+  // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file.
+  // Here it is damage if the other file shows that the short file was once complete, because a vote may have been lost.
   if (first.kind === 'short') return second.kind === 'brandNew' ? first : shortened('metadata1');
   if (second.kind === 'short') {
     const created = first.kind === 'current' && first.metadata.version === 1;

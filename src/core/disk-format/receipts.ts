@@ -1,6 +1,6 @@
 /**
- * Receipts behind the pages of a FRAMES command (raft and disk spec section 4.6). A receipt records that a tagged request is
- * part of this entry, and what its response was. C dqlite and earlier versions ignore bytes behind the pages.
+ * Receipts, which follow the pages of a FRAMES command (raft and disk spec section 4.6). A receipt records that a tagged request
+ * is part of this entry, and its response. C dqlite and earlier versions ignore bytes after the pages.
  */
 
 import { DecodeError, WORD_SIZE, Writer, type Reader } from '../../base/lib/bytes.ts';
@@ -14,7 +14,7 @@ export interface LoggedReceipt {
   readonly sequence: number;
   /** The offset in the SQL string of the first statement that is not part of the entry; 0 if there is none. */
   readonly tail: number;
-  /** Messages of the client protocol. */
+  /** The response to the request, encoded as client protocol messages. */
   readonly response: Uint8Array;
 }
 

@@ -6,7 +6,7 @@
 import { DecodeError, encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 
-/** Takes the place of the snapshot format, so that C dqlite and earlier versions reject the file. */
+/** Written where a snapshot has its format number, so that C dqlite and earlier versions reject the file. */
 const MAGIC = encodeUtf8('dqroot1\n');
 const CHECKSUM_SIZE = 8;
 /** The number of pages that one table describes. */
@@ -33,7 +33,7 @@ export function encodeRootFile(databases: readonly RootEntry[]): Uint8Array {
   return writer.written();
 }
 
-/** Throws DecodeError. */
+/** Verifies a root file's checksum and returns its databases. Throws DecodeError. */
 export function decodeRootFile(bytes: Uint8Array): RootEntry[] {
   const content = bytes.subarray(0, -CHECKSUM_SIZE);
   if (new Reader(bytes.subarray(content.length)).uint64('checksum') !== BigInt(crc32(content))) {

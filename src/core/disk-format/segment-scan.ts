@@ -32,8 +32,8 @@ export interface SegmentBatch {
 }
 
 /**
- * Why there is no further batch. `end` is the end of the last valid batch. If the batch after it is damaged, a later
- * one can begin at `resumeOffset` at the earliest.
+ * Why the scan found no further batch. `end` is the end of the last valid batch. If the next batch is damaged, `resumeOffset` is
+ * the earliest offset at which a later batch can begin.
  */
 export type BatchFault =
   /** The rest of the file is zero: preallocated space. */
@@ -78,9 +78,9 @@ export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) =>
 }
 
 /**
- * Returns the offset of the first valid batch at or after `start`; undefined if there is none. A torn write is always
- * the last write of an open segment. So a valid batch after an invalid one proves damage. Entry data can look like a
- * batch, if a client has stored a segment file as a blob. Then a torn write counts as damage.
+ * Returns the offset of the first valid batch at or after `start`; undefined if there is none. A torn write is always the last
+ * write of an open segment, so a valid batch after an invalid batch proves damage. If a client has stored a segment file as a
+ * blob, entry data can look like a batch, and a torn write is then mistaken for damage.
  */
 export function* findLaterBatch(fileSize: number, start: number): FileScan<number | undefined> {
   const file = new FileWindow(fileSize);

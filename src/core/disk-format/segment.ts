@@ -11,7 +11,7 @@ import { crc32 } from '../../base/lib/crc32.ts';
 
 export const SEGMENT_FORMAT: bigint = 1n;
 export const SEGMENT_HEADER_SIZE = 8;
-/** The size of a new open segment. When it is full, the log begins the next one. */
+/** The size of a new open segment. When a segment is full, the log starts a new segment. */
 export const OPEN_SEGMENT_SIZE: number = 8 * 1024 * 1024;
 
 /** The size of the two CRCs and the number of entries. */
@@ -32,7 +32,7 @@ const ENTRY_TYPES: readonly (EntryType | undefined)[] = [undefined, 'command', '
 export interface SegmentEntry {
   readonly term: number;
   readonly type: EntryType;
-  /** C nodes require a multiple of 8 bytes. */
+  /** The entry's data. C nodes require its length to be a multiple of 8. */
   readonly data: Uint8Array;
 }
 

@@ -10,12 +10,12 @@ import { StreamSplitter } from './stream-splitter.ts';
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from './wal.ts';
 
 const FORMAT = 1n;
-/** Only in InstallSnapshot between dqlite-nodes: pages that an earlier database has too are left out. */
+/** The format code for content that omits pages shared with an earlier database. Used only in InstallSnapshot between dqlite-nodes. */
 const SHARED_FORMAT = 0xd7n;
-/** In that format, each group of this many pages begins with their sources. */
+/** In `SHARED_FORMAT`, each group of this many pages is preceded by a list of page sources (see `encodePageSources`). */
 const GROUP_PAGES = 512;
 const HEADER_SIZE = 16;
-/** After the name of a database: the size of its main file and of its WAL. */
+/** The size of the two fields after a database's name: the sizes of its main file and of its WAL. */
 const SIZES_SIZE = 16;
 const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
 /** SQLite's limit for the pages of a database. */
@@ -50,7 +50,7 @@ export function isSharedContent(start: Uint8Array): boolean {
 
 export const pageSourcesSize = (pageCount: number): number => pad8(4 * pageCount);
 
-/** A source is 0 if the page follows, or else the number, from 1, of an earlier database that has the same page. */
+/** Encodes page sources: 0 if the page's content follows, otherwise the 1-based number of an earlier database with that page. */
 export function encodePageSources(sources: Int32Array): Uint8Array {
   const writer = new Writer(pageSourcesSize(sources.length));
   for (const source of sources) writer.uint32(source);
@@ -69,14 +69,14 @@ export function snapshotContentSize(databases: readonly DatabaseExtent[]): numbe
 
 /** Receives the databases of a snapshot. They are complete only when `SnapshotContentReader.finish` has returned. */
 export interface SnapshotSink {
-  /** `name` and all pages are views, which are valid only during the call. */
+  /** Starts a database. `name`, like the pages that follow, is a view that is valid only during the call. */
   beginDatabase(name: Uint8Array, mainPages: number): void;
   /**
    * Called for pages 1 to `mainPages` in order, then for the pages of the WAL. Later images of a page replace earlier
    * ones.
    */
   page(pageNumber: number, bytes: Uint8Array): void;
-  /** Called instead of `page` if an earlier database, counted from 0, has the same page. Without it, that is an error. */
+  /** Called instead of `page` if an earlier database (0-based) has the same page. If omitted, shared pages are an error. */
   sharedPage?(pageNumber: number, database: number): void;
   /** The database has `pageCount` pages. Pages after them must be dropped. */
   endDatabase(pageCount: number): void;
@@ -92,7 +92,7 @@ type Parser<Result> = Generator<number, Result, Uint8Array>;
 export class SnapshotContentReader {
   readonly #sink: SnapshotSink;
   readonly #parser: Parser<void>;
-  /** The size of the next piece is 0 when the snapshot is complete. */
+  /** Splits the input into the pieces that the parser requests. The requested size is 0 once the snapshot is complete. */
   readonly #pieces: StreamSplitter;
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
@@ -114,7 +114,7 @@ export class SnapshotContentReader {
     this.#pieces.wanted = this.#parser.next(piece).value ?? 0;
   }
 
-  /** The offset in the content of the piece that the parser has. */
+  /** The content offset of the piece being parsed. */
   get #offset(): number {
     return this.#pieces.offset;
   }
@@ -202,7 +202,7 @@ export class SnapshotContentReader {
       isInTransaction = commitPages === 0;
       if (!isInTransaction) pageCount = commitPages;
     }
-    // SQLite would ignore such frames. But C nodes write only whole transactions into snapshots, so some frames are
+    // Reject uncommitted frames, which SQLite would ignore: C nodes write only whole transactions, so frames must be
     // missing.
     if (isInTransaction) throw new DecodeError('WAL ends with an incomplete transaction', this.#offset);
     return pageCount;

@@ -9,7 +9,7 @@ import { crc32 } from '../../base/lib/crc32.ts';
 import { type Configuration, decodeConfiguration, encodeConfiguration } from '../raft/configuration.ts';
 
 export interface SnapshotMeta {
-  /** The index of the entry with `configuration`. */
+  /** The index of the log entry that contains `configuration`. */
   readonly configurationIndex: number;
   readonly configuration: Configuration;
 }
@@ -35,7 +35,7 @@ export function encodeSnapshotMeta(meta: SnapshotMeta): Uint8Array {
   return bytes;
 }
 
-/** Throws DecodeError. */
+/** Verifies and decodes the content of a `.meta` file. Throws DecodeError. */
 export function decodeSnapshotMeta(bytes: Uint8Array): SnapshotMeta {
   const reader = new Reader(bytes);
   const format = reader.uint64('snapshot metadata format');

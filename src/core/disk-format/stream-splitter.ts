@@ -1,23 +1,23 @@
 /** Cuts a stream, which arrives in chunks of any size, into the pieces that its decoder asks for. */
 export class StreamSplitter {
   readonly #take: (piece: Uint8Array) => void;
-  /** The beginning of a piece that did not arrive as a whole. */
+  /** Collects a piece that is split across chunks. */
   #buffer: Uint8Array;
   /** How many bytes of the next piece have arrived. */
   gathered = 0;
-  /** The size of the next piece. `take` sets it. With 0, `take` gets an empty piece if more bytes follow. */
+  /** The size of the next piece, set by `onPiece`. If it is 0 and more bytes follow, `onPiece` receives an empty piece. */
   wanted: number;
-  /** The offset in the stream of the piece that `take` has or gets next. */
+  /** The stream offset of the current or next piece. */
   offset = 0;
 
-  /** `take` gets each complete piece, which is valid only during the call. */
+  /** `onPiece` receives each complete piece, which is valid only during the call. */
   constructor(wanted: number, maxSize: number, take: (piece: Uint8Array) => void) {
     this.wanted = wanted;
     this.#buffer = new Uint8Array(maxSize);
     this.#take = take;
   }
 
-  /** Allows larger pieces. Must be called from `take`. */
+  /** Raises the maximum piece size. Must be called from `onPiece`. */
   grow(maxSize: number): void {
     this.#buffer = new Uint8Array(maxSize);
   }

@@ -17,14 +17,14 @@ export interface WalFrame {
   readonly pageNumber: number;
   /** If the frame ends a transaction, the size of the database in pages after it, otherwise 0. */
   readonly commitPages: number;
-  /** A view of the frame. */
+  /** The page content, as a view into the frame. */
   readonly page: Uint8Array;
 }
 
 /** Reads one WAL. The constructor takes the header, then `frame` takes the frames in order. Throws DecodeError. */
 export class WalReader {
   readonly #salts: bigint;
-  /** The checksums add 32-bit words in the byte order of the machine that wrote the WAL. */
+  /** The byte order in which the checksums read 32-bit words: that of the machine that wrote the WAL. */
   readonly #littleEndian: boolean;
   #sum1 = 0;
   #sum2 = 0;

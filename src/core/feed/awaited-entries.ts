@@ -1,13 +1,13 @@
 /**
- * Decides whether a log entry that a client waits for was lost in a recovery. The leader's last message is no evidence,
- * because it is as old as the queue of its link. Only a commit index that was requested after the wait began is.
+ * Decides whether a log entry that a client is waiting for was lost in a cluster recovery. The leader's last message proves
+ * nothing, because it may have been queued for a long time. Only a commit index requested after the wait began is proof.
  */
 
 import { SqlError } from '../engine/index.ts';
 import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import type { FeedNode } from './interfaces.ts';
 
-/** The leader is asked after a wait of this many election timeouts. */
+/** After waiting this many election timeouts, this node asks the leader for its commit index. */
 const PATIENCE_TIMEOUTS = 3;
 const ASK_INTERVAL_MS = 1000;
 
@@ -23,8 +23,8 @@ export class AwaitedEntries {
   }
 
   /**
-   * Returns whether the entry that a client has awaited since `sinceMs` is lost, and this node has all others. Must be
-   * called repeatedly. Throws SqlError if that is likely, but the leader cannot confirm it.
+   * Returns whether the entry that a client has awaited since `sinceMs` is lost, and this node has applied all committed entries.
+   * Must be called repeatedly. Throws SqlError if the entry is probably lost, but the leader is too old to confirm it.
    */
   isLost(index: number, sinceMs: number): boolean {
     const node = this.#node;

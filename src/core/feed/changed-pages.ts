@@ -1,6 +1,6 @@
 import { PageSet } from '../pages/index.ts';
 
-/** A `Set` takes about 30 bytes a page, and throws beyond 2^24 pages. A bitmap has the size of its highest page. */
+/** Above this many pages, a bitmap replaces the `Set`, which takes about 30 bytes per page and throws beyond 2^24 pages. */
 const MAX_LISTED_PAGES = 16_384;
 
 /** The numbers of the pages that a step has changed. A snapshot or a VACUUM changes all pages of a database. */

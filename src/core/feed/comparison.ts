@@ -1,4 +1,4 @@
-/** The row diff of one step, computed once for all listeners that take this step at about the same time. */
+/** The row diff of one step (from one version to a later version), computed once for all listeners at that step. */
 
 import { Queue } from '../../base/lib/queue.ts';
 import { PAGE_SIZE, sizeField } from '../pages/index.ts';
@@ -10,7 +10,7 @@ import { partsOf, type FeedPart, type FeedStep } from './parts.ts';
 import type { TableFilter } from './table-filter.ts';
 import type { TimeSlice } from './time-slice.ts';
 
-/** The parts of large steps that all comparisons together keep. A listener that is further behind compares again. */
+/** Limits on the parts of large steps that all comparisons cache together. A listener further behind recomputes the diff. */
 const KEPT_PARTS = 64;
 const KEPT_BYTES = 16 * 1024 * 1024;
 /** The number of comparisons that later listeners can join. */
@@ -22,13 +22,13 @@ export interface SharedPart extends FeedPart {
 }
 
 export interface ComparisonKey {
-  /** Undefined for the initial rows. */
+  /** The older version; undefined for a step that returns the initial rows. */
   readonly from: RetainedVersion | undefined;
   readonly to: RetainedVersion;
   readonly filter: TableFilter;
 }
 
-/** The parts that all comparisons keep, from the oldest on. */
+/** The parts that all comparisons have cached, oldest first. */
 interface RetainedParts {
   readonly parts: Queue<{ readonly comparison: StepComparison; readonly bytes: number }>;
   bytes: number;
@@ -38,7 +38,7 @@ export class StepComparison {
   readonly key: ComparisonKey;
   readonly #source: Generator<FeedPart | undefined, void>;
   readonly #parts: SharedPart[] = [];
-  /** The number of the first kept part. */
+  /** The number of the first part that is still cached. */
   #first = 0;
   readonly #kept: RetainedParts;
   #isComplete = false;
@@ -77,7 +77,7 @@ export class StepComparison {
     return this.#first === 0 && part?.isLast === true && !part.needsPages ? part.events.get(filter) : undefined;
   }
 
-  /** Drops older parts, of any comparison, to make room for a new one. */
+  /** Adds a part to the shared cache, evicting the oldest parts of any comparison to make room. */
   #keep({ bytes }: FeedPart): void {
     const kept = this.#kept;
     kept.bytes += bytes;
@@ -113,7 +113,7 @@ export class StepComparison {
 
 export class Comparisons {
   readonly #slice: TimeSlice;
-  /** From the newest on. */
+  /** The comparisons that other listeners can join, newest first. */
   readonly #shared: StepComparison[] = [];
   readonly #kept: RetainedParts = { parts: new Queue(), bytes: 0 };
 
@@ -121,7 +121,7 @@ export class Comparisons {
     this.#slice = slice;
   }
 
-  /** Returns a comparison that other listeners may use too. The caller must keep both versions, and call `unuse`. */
+  /** Returns a comparison that other listeners may share. The caller must retain both versions and call `unuse` afterwards. */
   shared(key: ComparisonKey, hints: PageHints): StepComparison {
     const { from, to, filter } = key;
     const found = this.#shared.find(
@@ -133,7 +133,7 @@ export class Comparisons {
     return comparison.use();
   }
 
-  /** A shortcut for the many listeners that take the latest step after the first one has. */
+  /** Returns the cached event for the latest step, if any. This is the fast path for all but the first listener at that step. */
   latestEvent(from: RetainedVersion, filter: TableFilter): FeedEvent | undefined {
     const latest = this.#shared[0];
     return latest?.key.from === from && latest.key.to === from.next ? latest.onlyEvent(filter) : undefined;
@@ -156,7 +156,7 @@ function* compare(
   slice: TimeSlice,
 ): Generator<FeedPart | undefined, void> {
   const { store } = to.history.database;
-  // A pin is not enough: a flush would free the images that a paused diff still refers to.
+  // Hold both versions. With only a pin, a flush would free images that a paused diff still refers to.
   const holds = [to, from ?? to].map(({ pin }) => store.hold(pin.version));
   const versionOf = ({ pin: { version }, schemaSlot }: RetainedVersion): Generator<undefined, Version> => {
     const size = store.sizeAt(version);
@@ -180,7 +180,7 @@ function* compare(
   }
 }
 
-/** `view` is undefined for a database that does not exist. */
+/** Pairs a page view with its schema, which is read once and cached in `slot`. `view` is undefined for a deleted database. */
 function* withSchema(view: PageView | undefined, slot: SchemaSlot): Generator<undefined, Version> {
   if (view === undefined) return EMPTY;
   slot.schema ??= yield* readSchema(view);

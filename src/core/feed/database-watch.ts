@@ -16,7 +16,7 @@ import { positionAt } from './interfaces.ts';
 export interface DatabaseWatchSink {
   /** Whether the subscriber has not read earlier events. The owner calls `DatabaseWatch.wake` when it has. */
   readonly isFull: boolean;
-  /** Sends an event, or else a heartbeat. */
+  /** Sends an event, or a heartbeat if `event` is undefined. */
   send(event: DatabaseChanges | undefined): void;
   end(error: SqlError): void;
 }
@@ -38,7 +38,7 @@ export class DatabaseWatch {
   #notBefore: number;
   /** The entry that the last event covered, and the subscriber's permissions at that time. */
   #sent: { readonly index: number; readonly grants: string } | undefined = undefined;
-  /** The databases that have changed since then. Undefined if they must be looked up in the change index. */
+  /** The databases changed since the last event; undefined if they must be looked up in the change index. */
   #pending: Set<string> | undefined = undefined;
   #isScheduled = false;
   #isClosed = false;
@@ -63,7 +63,7 @@ export class DatabaseWatch {
     else this.wake();
   }
 
-  /** The first list must include every database whose creation was acknowledged. */
+  /** Delays the first event until the leader's commit index, so that it lists every database whose creation was acknowledged. */
   async #startAtLeader(): Promise<void> {
     const index = await this.#feeds.node.confirmCommit();
     if (index === undefined) return this.end(notLeader());
@@ -71,7 +71,7 @@ export class DatabaseWatch {
     this.wake();
   }
 
-  /** Sends an event if there is news, after the responses to the writers have left. */
+  /** Sends an event if anything has changed. Deferred, so that the writers get their responses first. */
   wake(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
@@ -95,7 +95,7 @@ export class DatabaseWatch {
     }
     if (this.#sink.isFull) return;
     const event = this.#next();
-    // An empty event keeps the position of an idle subscriber within reach of the other nodes.
+    // Send an empty event to keep an idle subscriber's position recent enough to resume from on other nodes.
     const position = this.#sent && positionAt(node, this.#sent.index);
     this.#sink.send(event ?? (position === undefined ? undefined : { ...NO_CHANGES, position }));
   }
@@ -122,7 +122,7 @@ export class DatabaseWatch {
     return { changed, deleted, reset: keys === undefined, position: positionAt(node, index) };
   }
 
-  /** Returns undefined if the subscriber needs the whole list. A new permission can reveal changes that were withheld. */
+  /** Returns the changed databases, or undefined if the subscriber needs the full list, as after a change of its permissions. */
   #changedKeys(grants: string): Iterable<string> | undefined {
     const { node, terms } = this.#feeds;
     const { changeIndex } = node.engine;

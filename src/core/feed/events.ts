@@ -13,7 +13,7 @@ export interface FeedChange {
 }
 
 export interface TableChanges {
-  /** The table in the old and in the new version. Both are the same if it exists in only one. */
+  /** The table's definition in the old and the new version. Both are the same if the table exists in only one version. */
   readonly before: DiffTable;
   readonly after: DiffTable;
   readonly changes: FeedChange[];

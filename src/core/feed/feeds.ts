@@ -18,12 +18,12 @@ import { TimeSlice } from './time-slice.ts';
 import { WatchedDatabase } from './watched-database.ts';
 
 const TICK_MS = 1000;
-/** Listeners are sent elsewhere when this node has had no leader, or has been stuck behind it, for this many ticks. */
+/** Listeners are told to use another node after this many ticks without a leader, or without progress while behind it. */
 const STUCK_TICKS = 3;
-/** A listener that has not read for this long may lose its old version. */
+/** A listener that has not read for this long may have its old version released. */
 const STALL_MS = 1000;
 const MAX_LISTENERS = 10_000;
-/** Requests to retain further databases are ignored. */
+/** Maximum number of databases whose versions are retained for other nodes. Further requests are ignored. */
 const MAX_DATABASES = 30_000;
 
 const useAnotherNode = (reason: string): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, reason);
@@ -47,7 +47,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   readonly #subscriptions = new Set<FeedSubscription>();
   /** The connections of live queries. */
   readonly #heartbeatStreams = new Set<HeartbeatStream>();
-  /** The subscriptions that can advance. They take turns. */
+  /** The subscriptions that can advance, served round-robin. */
   readonly #ready = new Queue<FeedSubscription>();
   /** The subscriptions that wait for this node to catch up. */
   readonly #waitingForLog = new Set<FeedSubscription>();
@@ -133,10 +133,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     return database;
   }
 
-  /**
-   * Provides the same heartbeats and failover to a stream that is not a change feed, until the returned function is
-   * called.
-   */
+  /** Gives a stream other than a change feed the same heartbeats and failover. Returns a function that unregisters the stream. */
   addHeartbeatStream(stream: HeartbeatStream): () => void {
     this.#heartbeatStreams.add(stream);
     this.#observe();
@@ -231,13 +228,16 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     let heldBytes = 0;
     for (const version of held) heldBytes += version.bytes;
     if (heldBytes <= maxBytes) return;
-    // That sum is an upper bound: pages that are new or in the page file cost no memory.
+    // `heldBytes` is only an upper bound, because new pages and pages in the page file use no memory. Measure the
+    // actual use.
     let usedBytes = 0;
     for (const { history } of this.#databases.values()) usedBytes += history.database.store.retainedImages * PAGE_SIZE;
     const { clock, engine } = this.node;
-    // Close to this limit, the engine would cancel other clients' reads, so listeners that do read are not spared.
+    // Near `maxOldVersionBytes` the engine would cancel other clients' reads, so release the versions of active
+    // listeners too.
     const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
-    // Disk space is less scarce, but each old version can keep a whole copy of its database in the page file.
+    // Wait longer if only disk space is affected. Each old version can still keep a full copy of its database in the
+    // page file.
     const patienceMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
     const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - patienceMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);
@@ -277,7 +277,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.#progress.stuckTicks = 0;
   }
 
-  /** Sends all listeners to other nodes. */
+  /** Ends all feeds with an error that tells their listeners to use another node. */
   close(): void {
     this.#isClosed = true;
     for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams])

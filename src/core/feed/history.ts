@@ -1,7 +1,7 @@
 /**
- * The retained versions of the databases that have listeners somewhere in the cluster. Each database has a chain of
- * pinned versions. The *recent* ones are kept within a budget of bytes and time that all databases share. An older one
- * stays only while a listener is at it, and the versions after it are then merged into one step.
+ * The retained versions of the databases that have listeners anywhere in the cluster. Each database has a chain of pinned
+ * versions. *Recent* versions are kept within a byte and time budget that all databases share. An older version is kept only
+ * while a listener needs it, and the dropped versions after it are merged into one step.
  */
 
 import type { ChangeListener, CommittedChange, ReplicatedDatabase } from '../engine/index.ts';
@@ -11,7 +11,7 @@ import { PAGE_SIZE, type Pin } from '../pages/index.ts';
 import type { DiffSchema } from '../row-diff/index.ts';
 import { ChangedPageSet } from './changed-pages.ts';
 
-/** Shared by consecutive versions with the same schema, and filled at first use. */
+/** A lazily filled schema cache, shared by consecutive versions with the same schema. */
 export interface SchemaSlot {
   schema: DiffSchema | undefined;
 }
@@ -58,14 +58,14 @@ export class RetainedVersion {
   }
 }
 
-/** The recent versions of all databases, except the newest of each, from the oldest on. */
+/** The recent versions of all databases, oldest first. Excludes the newest version of each database. */
 export class RecentVersions {
   readonly maxBytes: number;
   readonly #maxMs: number;
   readonly #clock: Clock;
   readonly #versions = new Queue<RetainedVersion>();
   #bytes = 0;
-  /** The versions that are not recent, but that listeners still need, from the oldest on. */
+  /** The versions that are no longer recent but that listeners still need, oldest first. */
   readonly held: Set<RetainedVersion> = new Set();
 
   constructor(clock: Clock, maxBytes: number, maxMs: number) {
@@ -115,11 +115,11 @@ export class VersionHistory implements ChangeListener {
   readonly database: ReplicatedDatabase;
   readonly #owner: HistoryOwner;
   readonly #grown: () => void;
-  /** Undefined if the history began while a snapshot was being installed, until that is complete. */
+  /** The newest version. Undefined if the history began during a snapshot install, until the install is complete. */
   newest: RetainedVersion | undefined = undefined;
   #hasNewSchema = false;
 
-  /** `grown` is called after each new version. */
+  /** `onVersionAdded` is called after each new version. */
   constructor(database: ReplicatedDatabase, owner: HistoryOwner, grown: () => void) {
     this.database = database;
     this.#owner = owner;
@@ -138,7 +138,7 @@ export class VersionHistory implements ChangeListener {
 
   committed({ batch }: CommittedChange): void {
     this.newest?.changed.addAll(batch.pages);
-    // A file that replaces the database may have the same schema cookie.
+    // A spilled batch may have replaced the whole database with a different schema that has the same cookie.
     if (batch.hasSpilled) this.#hasNewSchema = true;
     const index = this.database.changedIndex;
     if (!this.#owner.isInstalling) this.#append(index, index);
@@ -152,7 +152,7 @@ export class VersionHistory implements ChangeListener {
     this.#append(index, this.#owner.indexBeforeSnapshot + 1);
   }
 
-  /** Adds the committed version. The one before it is known to be current only before the entry `until`. */
+  /** Appends the committed version at `index`. The previous version is known to be current only for entries before `until`. */
   #append(index: number, until: number): void {
     const { newest: previous, database } = this;
     const { store } = database;
@@ -182,13 +182,13 @@ export class VersionHistory implements ChangeListener {
       previous.changed.addAll(version.changed);
       previous.truncated += version.truncated;
     }
-    // Stale references must not keep the rest of the chain in memory.
+    // Unlink the version, so that stale references to it do not keep the rest of the chain in memory.
     version.previous = version.next = undefined;
     this.#owner.recent.held.delete(version);
     this.database.store.unpin(version.pin);
   }
 
-  /** No listener may be left. */
+  /** Releases all versions. All listeners must have been removed first. */
   close(): void {
     const { database, newest } = this;
     if (newest?.previous !== undefined) this.#owner.recent.forget(this);

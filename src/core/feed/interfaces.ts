@@ -12,11 +12,11 @@ export interface FeedNode {
   readonly electionTimeoutMs: number;
   clusterId(): string | undefined;
   appliedIndex(): number;
-  /** Returns undefined if the entry is not in this node's log. */
+  /** Returns the term of an entry; undefined if the entry is not in this node's log. */
   termAt(index: number): number | undefined;
   /** Returns the term of the oldest entry that `termAt` knows. */
   oldestTerm(): number | undefined;
-  /** Undefined without an archive. */
+  /** Reads past changes from the archive; undefined if there is no archive. */
   readonly readArchive: ReadArchive | undefined;
   /** Calls `listener` whenever entries were applied, until the returned function is called. */
   whenApplied(listener: () => void): () => void;

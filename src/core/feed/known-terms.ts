@@ -1,17 +1,17 @@
 /**
- * Decides whether a position is from this cluster's log. A recovered cluster uses the indexes of lost entries again, in
- * other terms. A position is genuine if the log has, or had, an entry of its term at its index or later.
+ * Decides whether a feed position belongs to this cluster's log. A recovered cluster reuses the indexes of lost entries, with
+ * different terms. A position is valid if the log has, or had, an entry of the position's term at or after its index.
  */
 
 import type { FeedNode } from './interfaces.ts';
 
 const MAX_TERMS = 100;
-/** Limits the work after a snapshot, or after a time without listeners. */
+/** Maximum number of entries scanned for term changes at once, as after a snapshot or a period without listeners. */
 const MAX_BATCH = 10_000;
 
 export class KnownTerms {
   readonly #node: FeedNode;
-  /** The last index that was seen in each term. It outlives the entries, which a busy log drops within seconds. */
+  /** The last index seen in each term. Kept here because a busy log drops its entries within seconds. */
   readonly #lastIndexes = new Map<number, number>();
   #last: { readonly index: number; readonly term: number | undefined } | undefined = undefined;
 
@@ -22,7 +22,8 @@ export class KnownTerms {
   /** Must be called when entries were applied. */
   applied(index: number): void {
     const term = this.#node.termAt(index);
-    // The last entries of a leader are often applied together with the first entry of its successor.
+    // On a term change, scan the skipped entries: a leader's last entries are often applied together with its
+    // successor's first.
     if (this.#last !== undefined && this.#last.term !== term) {
       for (let earlier = Math.max(this.#last.index + 1, index - MAX_BATCH); earlier < index; earlier++)
         this.#note(earlier, this.#node.termAt(earlier));

@@ -1,7 +1,7 @@
 /**
- * Limits the memory of large steps. A part has at least one row, so it can have any size. The node therefore computes
- * one part of initial rows and one part of changes at a time, and none while unread responses are at their limit. The
- * two kinds do not wait for each other, because the diff of a VACUUM can read a whole database for a single part.
+ * Limits the memory used by large steps. A part has at least one row, so it can have any size. The node therefore computes at
+ * most one part of initial rows and one part of changes at a time, and no part while the memory for unread responses is at its
+ * limit. The two kinds do not wait for each other, because the diff of a VACUUM can read a whole database for a single part.
  */
 
 import type { Engine } from '../engine/index.ts';
@@ -26,7 +26,7 @@ export class LargeSteps {
     return this.#computing.get(kind) === listener;
   }
 
-  /** Must be called when the listener has its part, or does not want it now. */
+  /** Releases the listener's turn. Must be called when the listener has its part, or no longer wants it. */
   leave(listener: FeedListener): void {
     for (const kind of KINDS) {
       this.#waiting[kind].delete(listener);
@@ -36,13 +36,13 @@ export class LargeSteps {
     }
   }
 
-  /** Must be called every second. Disconnects clients that do not read if listeners wait for their memory. */
+  /** Must be called every second. If listeners are waiting for memory, disconnects clients that do not read their responses. */
   tick(): void {
     if (KINDS.some(kind => this.#waiting[kind].size > 0)) this.#engine.unread.admit(0);
     this.retry();
   }
 
-  /** Must be called when responses may have been read. */
+  /** Wakes the waiting listeners. Must be called whenever clients may have read responses and so freed memory. */
   retry(): void {
     for (const kind of KINDS) {
       if (this.#computing.has(kind)) continue;

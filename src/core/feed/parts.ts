@@ -11,9 +11,9 @@ import type { TableFilter } from './table-filter.ts';
 
 /** A step up to this size is a single part. */
 export const WHOLE_BYTES: number = 512 * 1024;
-/** The size of each part of a larger step. */
+/** The size of each part of a step that is too large for a single part. */
 const PART_BYTES = 64 * 1024;
-/** Added to the size of each change, so that tiny rows do not make a part expensive. */
+/** The overhead counted for each change, so that a part cannot hold too many tiny rows. */
 const CHANGE_BYTES = 64;
 
 export interface FeedPart {
@@ -21,9 +21,9 @@ export interface FeedPart {
   /** The tables that were created, dropped or altered. Only the first part has them. */
   readonly schema: readonly DiffTable[];
   readonly isLast: boolean;
-  /** Its approximate size. */
+  /** The approximate size of the part in bytes. */
   readonly bytes: number;
-  /** It has a `LargeValue`, so both versions must stay readable until it is sent. */
+  /** Whether the part has a `LargeValue`, which requires both versions to stay readable until the part is sent. */
   readonly needsPages: boolean;
 }
 
@@ -36,7 +36,7 @@ export interface FeedStep {
   readonly hints: PageHints;
 }
 
-/** Yields undefined whenever a version has paused. */
+/** Yields the parts of a step. Yields undefined whenever the diff pauses because its time slice has ended. */
 export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> {
   const { before, after, changed, filter, hints } = step;
   const tableNamed = (name: string): DiffTable => after.schema.tables.get(name) ?? before.schema.tables.get(name)!;
@@ -97,8 +97,9 @@ function* continued({ taken, rest }: PausedDiff): Generator<RowDelta | undefined
 }
 
 /**
- * The row diff identifies rows by rowid. If a table has another primary key, a key can move to another rowid, and so to
- * another part. Its deletion must then arrive before its insertion, which takes a separate pass.
+ * Yields the changes with the deletions of moved keys first. The row diff identifies rows by rowid, so a non-rowid primary key
+ * can move to another rowid, and thus to another part. Its deletion must arrive before its insertion, which takes a separate
+ * pass.
  */
 function* deletionsFirst(
   { before, after, filter }: FeedStep,
@@ -151,7 +152,7 @@ function grouped(rows: readonly RowDelta[], { before, after }: FeedStep): TableC
   return [...tables.values()];
 }
 
-/** A blob may be a view of a page, which is reused once its version is released. A larger one is in a record's copy. */
+/** Copies a blob that may be a view of a page, which is reused after its version is released. Larger blobs are already copies. */
 const detach = (value: FieldValue): FieldValue =>
   value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 

@@ -13,7 +13,7 @@ export interface FeedTask {
   /** Tasks with the same id continue one replay. */
   readonly id: number;
   readonly tables: readonly string[] | undefined;
-  /** These three are the listener's position (`feed-position.ts`). */
+  /** `after`, `inside` and `term` make up the listener's position (`feed-position.ts`). */
   readonly after: number;
   readonly inside: { readonly to: number; readonly parts: number } | undefined;
   readonly term: number | undefined;
@@ -26,7 +26,7 @@ export const MAX_REPLAYS = 4;
 export interface ArchivedPart extends FeedPart {
   readonly entry: number;
   readonly term: number;
-  /** Its number within the entry. */
+  /** The part's number within its entry. */
   readonly number: number;
 }
 
@@ -49,12 +49,12 @@ export class Replay {
   readonly #filter: TableFilter;
   readonly #clusterId: string | undefined;
   readonly #wake: () => void;
-  /** Always names the next part, so that the archive's reader can start over at any time. */
+  /** The request for the next part. It always holds the full position, so the archive reader can restart at any time. */
   #task: FeedTask;
   readonly #events = new Queue<FeedEvent>();
   #state: 'new' | 'reading' | 'idle' | 'done' | 'failed' = 'new';
 
-  /** `wake` is called when `next` has something new. */
+  /** `wake` is called when a read from the archive ends, so that the caller can call `next` again. */
   constructor(
     read: ReadArchive,
     task: Pick<FeedTask, 'id' | 'database' | 'tables' | 'last'>,

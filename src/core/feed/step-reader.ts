@@ -1,4 +1,4 @@
-/** One listener's way through one step: from a version to a later one, or from nothing to the initial rows. */
+/** Reads one step for one listener: the changes from a version to a later version, or the initial rows. */
 
 import type { StepComparison, ComparisonKey, Comparisons, SharedPart } from './comparison.ts';
 import type { FeedEvent } from './events.ts';
@@ -26,7 +26,7 @@ export class StepReader {
     this.to = key.to.use();
     key.from?.use();
     this.#number = parts;
-    // Most steps have one part, so a single comparison of everybody's tables serves all listeners.
+    // Most steps have one part, so a single comparison over the union of all filters serves every listener.
     const isCommon = parts === 0 && key.from !== undefined;
     this.#comparison = comparisons.shared(isCommon ? { ...key, filter: database.union } : key, database.hints);
   }
@@ -67,7 +67,8 @@ export class StepReader {
     const { from, to, filter } = this.#key;
     const isInitial = from === undefined;
     const inside = { isInitial, to: to.index, parts: this.#number + 1, filter: filter.hash };
-    // The latest index of a version is the one that another node is most likely to have retained.
+    // Use the last index at which the old version was current, because another node is most likely to still retain that
+    // index.
     const start = isInitial ? to.index : from.until - 1;
     return {
       position: isLast ? positionAt(node, to.index) : positionAt(node, start, inside),

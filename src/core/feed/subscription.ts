@@ -1,4 +1,4 @@
-/** One listener. It has no queue: it is at a version, and takes the next step when its connection has room. */
+/** The subscription of one listener. It has no queue: it stays at a version, and takes the next step when its connection has room. */
 
 import { keyBytes, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -29,13 +29,13 @@ export interface SubscriptionOwner {
   schedule(subscription: FeedSubscription): void;
   /** Calls `advance` when this node has applied more entries. */
   awaitEntries(subscription: FeedSubscription): void;
-  /** Returns the id of a new replay. If too many are running, returns undefined and calls `advance` when one has ended. */
+  /** Returns the id of a new replay. If too many are running, returns undefined, and calls `advance` when a replay ends. */
   beginReplay(subscription: FeedSubscription): number | undefined;
   endReplay(): void;
   closed(subscription: FeedSubscription): void;
 }
 
-/** A replay is given up, and begun again later, when its listener has not read for this long. */
+/** A replay is canceled, and restarted later, if its listener has not read for this long. */
 const REPLAY_STALL_MS = 10_000;
 
 const lastIndexOf = ({ index, inside }: FeedPosition): number => inside?.to ?? index;
@@ -50,9 +50,9 @@ export class FeedSubscription implements FeedListener {
   readonly #sinceMs: number;
   /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
   readonly #leaderCommit: number;
-  /** The listener has everything up to here. Undefined if it has no position yet. */
+  /** The position up to which the listener has received everything; undefined if it has no position yet. */
   #position: string | undefined;
-  /** At most one of these three is set. With none, the subscription has to start at `#position`. */
+  /** At most one of `#version`, `#step` and `#replay` is set. If none is, the subscription must start at `#position`. */
   #version: RetainedVersion | undefined = undefined;
   #step: StepReader | undefined = undefined;
   #replay: Replay | undefined = undefined;
@@ -63,7 +63,7 @@ export class FeedSubscription implements FeedListener {
   #replayedPosition: string | undefined = undefined;
   #hasSent = false;
   #isInsideStep = false;
-  /** Since when the listener has not been reading. */
+  /** The time since which the listener has not been reading; Infinity while it reads. */
   stalledSinceMs: number = Infinity;
   #isScheduled = false;
   #isClosed = false;
@@ -86,7 +86,7 @@ export class FeedSubscription implements FeedListener {
     this.#owner.schedule(this);
   }
 
-  /** Must be called when the listener has read what the sink had written, also in the middle of an event. */
+  /** Must be called when the listener has read the sink's buffered output, even in the middle of an event. */
   drained(): void {
     if (this.stalledSinceMs === Infinity) return;
     this.stalledSinceMs = Infinity;
@@ -178,7 +178,7 @@ export class FeedSubscription implements FeedListener {
     return true;
   }
 
-  /** At its end the subscription starts again, and so continues with the retained versions or with another replay. */
+  /** Sends the next replayed event. When the replay ends, the subscription restarts from the retained versions or a new replay. */
   #continueReplay(replay: Replay): void {
     const event = replay.next();
     if (event === 'reading') return;
@@ -189,7 +189,7 @@ export class FeedSubscription implements FeedListener {
     this.#send(event);
   }
 
-  /** Skips an event that only advances the position. */
+  /** Records an event's position and sends the event, unless it only advances the position. */
   #send(event: FeedEvent): void {
     const isNews = event.tables.length + event.schema.length > 0 || event.reset;
     // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
@@ -200,7 +200,7 @@ export class FeedSubscription implements FeedListener {
     if (isNews || isAwaited) this.#sink.send(event);
   }
 
-  /** Returns false if the versions that the position names are not retained. */
+  /** Resumes at a position from the retained versions. Returns false if the versions that it needs are not retained. */
   #resume({ index, inside }: FeedPosition): boolean {
     const { history } = this.#database;
     const from = history.at(index);
@@ -257,7 +257,7 @@ export class FeedSubscription implements FeedListener {
   /** Must be called every second. */
   beat(): void {
     const { node } = this.#owner;
-    // Another listener may be waiting for this one's replay.
+    // Cancel a stalled replay, because another listener may be waiting for a replay slot.
     if (this.#replay !== undefined && node.clock.monotonicMs() - this.stalledSinceMs > REPLAY_STALL_MS) this.release();
     if (!this.#isPermitted() || this.#sink.isFull) return;
     const version = this.#version;

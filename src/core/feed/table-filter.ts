@@ -4,11 +4,11 @@ import { fold } from '../../base/sql/quote.ts';
 import type { DiffTable } from '../row-diff/index.ts';
 
 export class TableFilter {
-  /** Equal for equal filters. */
+  /** A canonical string that is equal for equal filters. */
   readonly key: string;
-  /** A hash of the key, for positions. */
+  /** A hash of `key`, which is embedded in feed positions. */
   readonly hash: number;
-  /** Whether all of the application's tables pass. */
+  /** Whether the filter selects all of the application's tables. */
   readonly #isWide: boolean;
   readonly #names: ReadonlySet<string>;
 

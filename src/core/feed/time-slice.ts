@@ -21,13 +21,13 @@ export class TimeSlice {
     this.#units = SLICE_UNITS;
   }
 
-  /** Counts a page read. Returns false if the slice is over, but never at its beginning. */
+  /** Counts a page read. Returns false if the slice is over. The first read of a slice always succeeds. */
   takePage(): boolean {
     if (this.#units < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#units = 0;
     return this.#units-- > 0;
   }
 
-  /** Like `takePage`, for a listener's turn. Most turns cost less than reading the clock. */
+  /** Like `takePage`, for a listener's turn. Checks the clock only occasionally, because most turns cost less than that check. */
   takeEvent(): boolean {
     return this.#units % EVENTS_PER_READING === 0 ? this.takePage() : this.#units-- > 0;
   }

@@ -6,7 +6,7 @@ import { VersionHistory, type HistoryOwner } from './history.ts';
 import { TableFilter } from './table-filter.ts';
 
 export interface FeedListener {
-  /** A new version exists. */
+  /** Called when the listener may be able to advance, as after a new version. */
   wake(): void;
 }
 
@@ -15,7 +15,7 @@ export class WatchedDatabase {
   readonly hints: PageHints = new PageHints();
   /** When the database last had a listener on any node. */
   wantedMs = 0;
-  /** Whether the other members were asked to retain versions. */
+  /** The state of the request that asks the other members to retain this database's versions. */
   notice: 'none' | 'sent' | 'done' = 'none';
   readonly #listeners = new Set<FeedListener>();
   readonly #filters = new Map<string, { readonly filter: TableFilter; users: number }>();

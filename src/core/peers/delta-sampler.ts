@@ -1,13 +1,13 @@
 /**
- * Decides whether page deltas are worthwhile on a connection. They cost CPU time at both ends, and save little if
- * writes are spread over more pages than the bases hold.
+ * Decides whether page deltas are worthwhile on a connection. Deltas cost CPU time at both ends, and save little if writes are
+ * spread over more pages than the table of base pages holds.
  */
 
-/** Deltas are evaluated after this much entry data, which is the size of all bases. */
+/** The savings are evaluated after this much entry data, which equals the total size of the base pages. */
 const SAMPLE_BYTES = 4 * 1024 * 1024;
-/** They are worthwhile if they reduce the data to at most this fraction. */
+/** Deltas are worthwhile if they reduce the data to at most this fraction. */
 const MAX_RATIO = 0.75;
-/** Otherwise this much entry data is sent in full before the next sample. */
+/** If deltas are not worthwhile, this much entry data is sent in full before the next sample. */
 const PAUSE_BYTES = 32 * SAMPLE_BYTES;
 
 export class DeltaSampler {
@@ -15,7 +15,7 @@ export class DeltaSampler {
   #sentBytes = 0;
   #pauseBytes = 0;
 
-  /** Returns whether to send a message with this much entry data as deltas. If so, the caller must call `sent`. */
+  /** Returns whether to send a message with this much entry data as deltas. If so, the caller must call `recordSent`. */
   admits(fullBytes: number): boolean {
     if (this.#pauseBytes <= 0) return true;
     this.#pauseBytes -= fullBytes;

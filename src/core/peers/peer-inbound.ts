@@ -23,11 +23,11 @@ export interface PeerHandler {
   message(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void;
   /** `size` bytes of data follow. Returns the receiver for them; undefined if the snapshot is not wanted. */
   snapshot(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
-  /** Bytes have arrived from the peer. */
+  /** Called when bytes arrive from the peer. */
   heard(): void;
-  /** Page deltas have made a message smaller by this many bytes. */
+  /** Called with the number of bytes that page deltas have saved in a message. */
   saved(bytes: number): void;
-  /** The memory that incomplete messages and the bases of page deltas take has changed by `difference` bytes. */
+  /** Called when the memory used by incomplete messages and delta base pages changes by `difference` bytes. */
   buffered(difference: number): void;
   /** The connection has ended. `error` is set if invalid bytes were the reason. */
   gone(inbound: PeerInbound, error: DecodeError | undefined): void;
@@ -44,10 +44,10 @@ export class PeerInbound {
   #receiver: SnapshotReceiver | undefined = undefined;
   /** Whether reading is paused until snapshot data is stored. */
   #waiting = false;
-  /** Whether the peer sends nothing more. */
+  /** Whether the peer has finished sending. */
   #ended = false;
   #over = false;
-  /** The memory that the incomplete message and the bases of page deltas take. */
+  /** The memory used by the incomplete message and the delta base pages. */
   bufferedBytes: number = 0;
 
   constructor(
@@ -73,15 +73,15 @@ export class PeerInbound {
   }
 
   /**
-   * The peer sends nothing more. It ends a connection right after the last byte of a snapshot, so bytes that have arrived
-   * can still wait for the disk.
+   * Handles the end of the peer's input. A peer closes the connection right after the last byte of a snapshot, so received bytes
+   * that are still waiting for the disk are processed first.
    */
   close(): void {
     this.#ended = true;
     if (!this.#waiting) this.abort();
   }
 
-  /** Closes the connection. A snapshot that is not complete is given up. */
+  /** Closes the connection and abandons any incomplete snapshot. */
   abort(error?: DecodeError): void {
     if (this.#over) return;
     this.#over = true;

@@ -57,7 +57,7 @@ export class PeerLink {
   /** The bases of the page deltas that were sent on this connection. */
   #bases = new Bases();
   readonly #sampler = new DeltaSampler();
-  /** Whether the peer's last result since this connection was opened has allowed page deltas. */
+  /** Whether the peer's latest response since this connection opened says that it accepts page deltas. */
   acceptsDeltas: boolean = false;
   #connectedMs = 0;
   #connecting = false;
@@ -95,7 +95,7 @@ export class PeerLink {
     if (connection !== undefined) {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;
       this.#unackedMs ??= this.#options.clock.monotonicMs();
-      // Encode only what is certain to be sent, because deltas change the bases.
+      // Encode a message only when it is certain to be sent, because encoding deltas updates the base pages.
       const pieces = this.#encode(message);
       for (const piece of pieces) {
         connection.send(piece, pieces.length === 1);
@@ -103,14 +103,14 @@ export class PeerLink {
       }
       return;
     }
-    // Drop the oldest: the newest messages matter most.
+    // Drop the oldest queued message, because the newest messages matter most.
     if (this.#queue.length >= MAX_QUEUED) this.#queue.shift();
     this.#queue.push(message);
     this.#lastQueuedMs = this.#options.clock.monotonicMs();
     if (!this.#connecting) this.#connect();
   }
 
-  /** The peer has sent bytes on its own connection. */
+  /** Resets the silence timeout. Called when the peer sends bytes on its inbound connection. */
   heard(): void {
     this.#unackedMs = undefined;
     this.#unackedBytes = 0;
@@ -191,8 +191,8 @@ export class PeerLink {
         this.#connecting = false;
         const newest = this.#queue.at(-1);
         this.#lost();
-        // Dial again for the newest message. A candidate asks for votes only once in several seconds, so its request
-        // must go out as soon as the network is back.
+        // Reconnect for the newest message. A candidate requests votes only every few seconds, so its request must go
+        // out as soon as the network is back.
         if (this.#closed || newest === undefined || clock.monotonicMs() - this.#lastQueuedMs > 2 * silenceMs) return;
         this.#queue = [newest];
         this.#connect();

@@ -1,17 +1,15 @@
-/**
- * Logs peers whose messages are rejected. A peer repeats them at every heartbeat, so each peer gets one line a minute.
- */
+/** Logs warnings about rejected peer messages, at most one per peer per minute, because peers resend at every heartbeat. */
 
 import type { Clock, Logger } from '../../base/host/types.ts';
 
 const INTERVAL_MS = 60_000;
-/** Limits memory, because a peer can claim any name. */
+/** Maximum number of peers tracked. The limit bounds memory, because a peer can claim any name. */
 const MAX_PEERS = 1000;
 
 export class PeerWarnings {
   readonly #clock: Clock;
   readonly #logger: Logger;
-  /** When the last warning was logged. */
+  /** When the last warning was logged, by peer. */
   readonly #lastMs = new Map<string, number>();
 
   constructor(clock: Clock, logger: Logger) {

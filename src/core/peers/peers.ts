@@ -41,13 +41,13 @@ export interface PeersOptions extends PeerLinkOptions {
 /** The maximum number of inbound connections. Beyond it, the oldest is closed, preferably a non-member's. */
 const MAX_INBOUND = 256;
 const DEFAULT_MAX_BUFFERED_BYTES = 1024 * 1024 * 1024;
-/** After a mismatch, this node asks for full pages for this long. Each mismatch delays replication by a reconnection. */
+/** After a delta checksum mismatch, this node asks for full pages for this long, because each mismatch costs a reconnection. */
 const DELTA_PAUSE_MS = 600_000;
 
 export class Peers {
   readonly #options: PeersOptions;
   readonly #events: PeerEvents;
-  /** Keyed by address, because leaders of different clusters can have the same id. */
+  /** The outbound links, keyed by address because leaders of different clusters can have the same id. */
   readonly #links = new Map<string, PeerLink>();
   readonly #inbound = new Set<PeerInbound>();
   #bufferedBytes = 0;
@@ -67,14 +67,14 @@ export class Peers {
     this.#link(to).send(this.#announcing(message));
   }
 
-  /** Allows the receiver of a result to send page deltas (design rules, "Page deltas"). */
+  /** Sets the feature bit in a response that allows its receiver to send page deltas (design rules, "Page deltas"). */
   #announcing(message: Exclude<RaftMessage, InstallSnapshot>): Exclude<RaftMessage, InstallSnapshot> {
     if (!isResult(message) || message.features === undefined) return message;
     if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
     return { ...message, features: withDeltas(message.features) };
   }
 
-  /** Counts the page deltas that this node has received. */
+  /** Metrics about the page deltas that this node has received. */
   get deltaMetrics(): { readonly deltaSavedBytes: number; readonly deltaMismatches: number } {
     return { deltaSavedBytes: this.#deltaSavedBytes, deltaMismatches: this.#deltaMismatches };
   }
@@ -153,7 +153,7 @@ export class Peers {
   #link(peer: RaftPeer): PeerLink {
     const link = this.#links.get(peer.address);
     if (link?.peer.id === peer.id) return link;
-    // The address belongs to another server now.
+    // Close any existing link, because its address now belongs to a server with another id.
     link?.close();
     const made = new PeerLink(peer, this.#options, () => this.#events.unreachable(peer.id));
     this.#links.set(peer.address, made);

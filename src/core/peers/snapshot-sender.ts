@@ -7,12 +7,12 @@ import type { Connection, Net } from '../../base/host/types.ts';
 import type { RaftPeer } from '../raft/index.ts';
 
 const CONNECT_MS = 5000;
-/** Limit of bytes that the network has not accepted yet. */
+/** Maximum bytes buffered on the connection before sending pauses. */
 const MAX_PENDING_BYTES = 1024 * 1024;
 
 /**
- * `connect` is this node's CONNECT message. Resolves when the network has accepted everything. Rejects if the
- * connection cannot be opened or is lost.
+ * Sends `connect` (this node's CONNECT message), `header` and `chunks` on a new connection. Resolves when the network has
+ * accepted everything. Rejects if the connection cannot be opened or is lost.
  */
 export async function sendSnapshot(
   net: Net,

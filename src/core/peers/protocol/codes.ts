@@ -9,11 +9,11 @@ export const messageType = {
   requestVoteResult: 4,
   installSnapshot: 5,
   timeoutNow: 6,
-  /** AppendEntries with page deltas. Only dqlite-node members that announce it know this type. */
+  /** AppendEntries with page deltas. Sent only to dqlite-node members that announce support for it. */
   appendDeltas: 0xd701,
 } as const;
 
-/** The size of type and header size, which come before each header. */
+/** The size of the two fields that precede each header: the message type and the header size. */
 export const PREAMBLE_SIZE = 16;
 
 export const ENTRY_TYPES: readonly (RaftEntryType | undefined)[] = [undefined, 'command', 'barrier', 'change'];
@@ -25,12 +25,12 @@ export const FLAG_RESULT_OF_PRE_VOTE = 1;
 export const APPEND_ENTRIES_SIZE = 40;
 export const ENTRY_HEADER_SIZE = 16;
 
-/** The upper half of a previous index from 2^62 on. No log reaches it, so it marks a read probe. */
+/** The upper 32 bits of 2^62. No log reaches that index, so a previous index from 2^62 on marks a read probe. */
 export const PROBE_HIGH = 0x40000000;
 
 /** Limit for headers. It allows about 262,000 entries. Newer C nodes have the same limit. */
 export const HEADER_SIZE_MAX: number = 4 * 1024 * 1024;
-/** Limit for the rebuilt entries of a message with page deltas. Its encoded form therefore fits in a header. */
+/** Maximum entry data, after decoding, in a message with page deltas. It ensures that the encoded form fits in a header. */
 export const DELTA_DATA_MAX: number = 2 * 1024 * 1024;
 /** Limit for the data of an entry. Newer C nodes have the same limit. */
 export const ENTRY_SIZE_MAX: number = 500 * 1024 * 1024;

@@ -55,10 +55,7 @@ export type Header =
   | AppendEntriesHeader
   | InstallSnapshotHeader;
 
-/**
- * `type`: the lower 16 bits of the type, because the others are reserved. Throws DecodeError with the offset in the
- * header.
- */
+/** Decodes a header. `type` is the lower 16 bits of the type field; the rest is reserved. Throws DecodeError with the header offset. */
 export function decodeHeader(type: number, bytes: Uint8Array): Header {
   const reader = new Reader(bytes);
   switch (type) {
@@ -203,7 +200,7 @@ function decodeInstallSnapshot(reader: Reader): Header {
   return { kind: 'installSnapshotHeader', message, size };
 }
 
-/** Reads the number of a read probe. If there is another index, reads nothing and returns undefined. */
+/** Reads the number of a read probe. If the field holds an ordinary log index, consumes nothing and returns undefined. */
 function probeNumber(reader: Reader): number | undefined {
   const start = reader.offset;
   const low = reader.uint32('index');

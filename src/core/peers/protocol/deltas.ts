@@ -21,7 +21,7 @@ const BLOCK_SIZE = 32;
 const BITMAP_SIZE = PAGE_SIZE / BLOCK_SIZE / 8;
 const ALL_BLOCKS = new Uint8Array(BITMAP_SIZE).fill(0xff);
 const BYTES_PER_BITMAP_WORD = 32 * BLOCK_SIZE;
-/** Larger entries come from bulk writes. Their pages are mostly new, and would displace the useful bases. */
+/** Larger entries are sent in full. They come from bulk writes, whose mostly new pages would displace useful base pages. */
 const ENTRY_SIZE_MAX = 1024 * 1024;
 /** Messages with fewer bytes of entries cannot contain a page. */
 const DATA_SIZE_MIN = PAGE_SIZE;
@@ -36,7 +36,7 @@ interface Base {
   key: number | undefined;
 }
 
-/** The base pages at one end of a connection. A slot takes memory from its first use. */
+/** The base pages at one end of a connection. Each slot is allocated on first use. */
 export class Bases {
   readonly #slots: (Base | undefined)[] = [];
   /** The memory in use. At most 4 MiB. */
@@ -86,7 +86,8 @@ export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bas
       writer.reserve(BITMAP_SIZE + PAGE_SIZE);
       writer.offset = writePage(writer.view, writer.offset, view, pagesOffset + index * PAGE_SIZE, base.view);
     } else {
-      // Comparing with another page would save few bytes, and copying is several times faster.
+      // The slot holds a different page, so send this page in full: a comparison would save few bytes and is several
+      // times slower.
       base.key = key;
       base.bytes.set(frames.pageData(index));
       writer.raw(ALL_BLOCKS);
@@ -116,7 +117,7 @@ export function readDelta(reader: Reader, data: Uint8Array, bases: Bases): void 
   if (crc32(data) !== checksum) throw new DeltaMismatch('a rebuilt entry has the wrong checksum', start);
 }
 
-/** Returns undefined for a command without pages, and for one that this version cannot decode. */
+/** Decodes a FRAMES command. Returns undefined for any other command, or if this version cannot decode it. */
 function framesOf(data: Uint8Array): FramesCommand | undefined {
   try {
     const command = decodeCommand(data);
@@ -127,7 +128,7 @@ function framesOf(data: Uint8Array): FramesCommand | undefined {
   }
 }
 
-/** Similar names get distant hashes, so that small databases rarely share slots. */
+/** Hashes a database name. Similar names get distant hashes, so that small databases rarely share slots. */
 function hashOf(name: Uint8Array): number {
   let hash = 0;
   for (const byte of name) hash = Math.imul(hash ^ byte, 0x9e3779b1);

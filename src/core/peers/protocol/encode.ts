@@ -17,10 +17,7 @@ import {
 } from './codes.ts';
 import { writeDelta, type Bases } from './deltas.ts';
 
-/**
- * Up to this size, the data of several entries is copied behind the header, because sending one piece costs less than
- * sending many.
- */
+/** Up to this total size, the data of several entries is copied after the header, because one send is cheaper than many. */
 const COPIED_SIZE_MAX = 64 * 1024;
 
 /** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */

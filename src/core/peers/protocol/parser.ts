@@ -31,12 +31,12 @@ export interface PeerParserOptions {
 }
 
 const DEFAULT_MAX_BATCH_BYTES = 4 * 1024 * 1024;
-/** Data of larger entries is copied into its final memory as it arrives. So it is never in memory twice. */
+/** The data of larger entries is copied into its final buffer as it arrives, so that it is never in memory twice. */
 const LARGE_ENTRY_SIZE = 64 * 1024;
 /** Only these bits of the type are used. */
 const TYPE_MASK = 0xffff;
 
-/** The data of an entry that has arrived in part. */
+/** The data of a partly received entry. */
 interface Partial {
   readonly data: Uint8Array;
   filled: number;
@@ -49,7 +49,7 @@ export class PeerParser {
   readonly #bytes = new ByteQueue();
   readonly #bases = new Bases();
   #append: AppendEntriesHeader | undefined = undefined;
-  /** The number of entries of `#append` in earlier messages. `#entries` are for the next one. */
+  /** The number of entries of `#append` already returned in earlier messages. `#entries` collects those for the next message. */
   #emitted = 0;
   #entries: RaftEntry[] = [];
   #entriesBytes = 0;
@@ -63,7 +63,7 @@ export class PeerParser {
     this.#saved = options.saved ?? (() => {});
   }
 
-  /** Bytes that have arrived but were not returned yet, and the bases of page deltas. */
+  /** The memory used by bytes received but not yet returned, and by the delta base pages. */
   get bufferedBytes(): number {
     return this.#bytes.size + this.#entriesBytes + (this.#partial?.filled ?? 0) + this.#bases.bytes;
   }
