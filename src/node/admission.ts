@@ -1,4 +1,4 @@
-/** How a node becomes a member: updates `dqlite-node-id`, and lets the replica answer other members. */
+/** Implements the node's side of joining or bootstrapping a cluster: updates `dqlite-node-id` and activates the replica. */
 
 import type { BootstrapArchive, JoiningNode } from '../client/cluster/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';
@@ -41,7 +41,7 @@ export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replic
   };
 }
 
-/** Returns undefined for a node without an archive. */
+/** Returns the archive operations that a bootstrap needs, or undefined for a node without an archive. */
 export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapArchive | undefined {
   const { options, host, logger, log, idFile, raft, encryption } = parts;
   const archive = archiveOf(options);

@@ -1,4 +1,4 @@
-/** Connects the archive of a cluster with this node. */
+/** Connects the archiver to the other parts of this node. */
 
 import {
   Archiver,
@@ -14,7 +14,7 @@ import { restoredFrom } from '../recovery/directory/restored-identity.ts';
 
 const DEFAULT_DAYS = 30;
 
-/** `report` is not called until this resolves. Rejects with DqliteError CONFIGURATION for an invalid location. */
+/** Starts the archiver, which calls `report` only after this resolves. Rejects with DqliteError CONFIGURATION for an invalid location. */
 export async function startArchiver(
   options: ArchiveOptions,
   parts: NodeParts,

@@ -1,6 +1,6 @@
 /**
- * The clients that `Node.connect` returns. They reach this node through in-process connections, and other members the same
- * way this node does.
+ * The clients that `Node.connect` returns. They reach this node through in-process connections, and other members with this
+ * node's credentials.
  */
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
@@ -69,7 +69,7 @@ export class NodeClients {
   #protection: Protection;
   /** Connects to other members. Created on first use. */
   #net: Net | undefined = undefined;
-  /** SQLite in this thread. Started at first use. */
+  /** The SQLite instance for local reads in this thread. Created on first use. */
   #sqlite: LocalSqlite | undefined = undefined;
   #isClosed = false;
 
@@ -80,7 +80,7 @@ export class NodeClients {
     const host = options.host ?? nodeHost();
     const others = (): Net => (this.#net ??= this.#netTo(host));
     const { address } = node.self;
-    // The simulator must be able to cut the connections to a node, so it gets no in-process connections.
+    // Do not use in-process connections in simulations, where the simulator must be able to cut every connection.
     const isDirect = (to: string): boolean => to === address && options.host === undefined;
     this.#host = withNet(host, {
       listen: (to, accept) => others().listen(to, accept),
@@ -89,7 +89,7 @@ export class NodeClients {
     });
   }
 
-  /** Rejects with DqliteError USAGE or CLOSED. */
+  /** Implements `Node.connect`. Rejects with DqliteError USAGE or CLOSED. */
   async connect(database: string, { reads = 'leader', maxStalenessMs, ...options }: OwnClientOptions): Promise<Client> {
     checkOptions('connect', options);
     if (reads !== 'leader' && reads !== 'local')
@@ -121,7 +121,7 @@ export class NodeClients {
     return client;
   }
 
-  /** Rejects with DqliteError USAGE or CLOSED. */
+  /** Implements `Node.connectMany`. Rejects with DqliteError USAGE or CLOSED. */
   async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
     checkOptions('connectMany', options);
     const { Databases } = await import('../client/index.ts');
@@ -133,18 +133,18 @@ export class NodeClients {
     return databases;
   }
 
-  /** Throws DqliteError CLOSED. */
+  /** Returns the server list and the host for a new client. Throws DqliteError CLOSED. */
   #access(): { readonly servers: string[]; readonly host: Host & { nearest: string; sameThread: string | undefined } } {
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
     const { self, state } = this.#node;
-    // The order of `join` matters for `cluster.bootstrap`.
+    // Put the `join` list first, because `cluster.bootstrap` depends on its order.
     const members = state.configuration.servers.map(({ address }) => address);
     const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
     const sameThread = this.#options.thread === false ? self.address : undefined;
     return { servers, host: { ...this.#host, nearest: self.address, sameThread } };
   }
 
-  /** Lets this thread read a database directly. The simulator has one thread and no shared memory. */
+  /** Returns a reader that queries the replica from this thread. Undefined in the simulator, which has no shared memory. */
   async #localReader(database: string): Promise<InProcessReader | undefined> {
     if (!(this.#host.threads instanceof NodeThreads)) return undefined;
     const [{ LocalSqlite }, { InProcessReader }] = await Promise.all([
@@ -168,10 +168,7 @@ export class NodeClients {
     await Promise.all([...this.#clients].map(client => client.close({ timeoutMs: CLOSE_MS })));
   }
 
-  /**
-   * During a migration to TLS, this node and its clients connect in plain text to members without TLS. Throws
-   * DqliteError.
-   */
+  /** Returns the network for reaching members. During a migration to TLS, it falls back to plaintext. Throws DqliteError. */
   #netTo(host: Host): Net {
     const { secret, secretFile, tls } = this.#protection;
     const { dial, plainTextUntil } = this.#options;

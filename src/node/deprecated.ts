@@ -1,4 +1,4 @@
-/** Earlier names of public declarations. */
+/** Deprecated aliases of public names. */
 
 import type { PermissionsStatus } from '../client/cluster/index.ts';
 import { BOOTSTRAP_IDS } from '../core/replica/id-file.ts';

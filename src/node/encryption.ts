@@ -31,17 +31,17 @@ import { PlainTextLimit } from './plain-text.ts';
 const DAY_MS = 86_400_000;
 /** How long before its certificate expires a node begins to warn. It warns once a day. */
 const WARNING_MS = 14 * DAY_MS;
-/** How often the secret file is read again. */
+/** How often the secret file is reloaded. */
 const RENEWAL_MS = 10_000;
-/** The line of `dqlite-node-id` that says that the node is encrypted. */
+/** The key in `dqlite-node-id` that records that the node uses encryption. */
 const NOTE = 'encryption';
 
 const rejectDial: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
 export class Encryption {
-  /** The given host. Its network is replaced by `channels` with the option `dial`, or by an encrypted one. */
+  /** The node's host. Its network is `channels` if the `dial` option is set, or an encrypted network if there are credentials. */
   readonly host: Host;
-  /** Accepts streams from the application: from its own clients, and with the option `dial` all others. */
+  /** Accepts streams from the application: those of in-process clients and, with the `dial` option, all connections. */
   readonly channels: ChannelNet;
   /** Called after the secret or the certificates have been replaced. */
   onRenewed: () => void = () => {};
@@ -50,7 +50,7 @@ export class Encryption {
   readonly #plainTextUntilMs: number;
   readonly #plainText: PlainTextLimit | undefined;
   readonly #logger: Logger;
-  /** Logs at most one line a minute for each machine. */
+  /** Logs rejected connections, at most once a minute per remote machine. */
   readonly #warnings: PeerWarnings;
   #credentials: Credentials | undefined;
   #protection: Protection;
@@ -58,7 +58,7 @@ export class Encryption {
   #expiry: Timer | undefined = undefined;
   #renewal: Timer | undefined = undefined;
 
-  /** Throws DqliteError CONFIGURATION for a secret or a certificate that cannot be used. */
+  /** Loads the credentials. Throws DqliteError CONFIGURATION for an invalid secret or certificate. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
     this.#logger = logger;
     this.#warnings = new PeerWarnings(host.clock, logger);
@@ -114,23 +114,21 @@ export class Encryption {
     return { secret, secretFile, tls };
   }
 
-  /** The keys that encrypt the key of an archive: one for each secret. None without a secret of the cluster. */
+  /** The keys that encrypt the archive's key, one per cluster secret. Empty if the node has no secret. */
   get archiveSecrets(): readonly Uint8Array[] {
     const { secret, secretFile } = this.#protection;
     if (secretFile !== undefined) return archiveSecrets(fileText(secretFile), secretFile);
     return secret === undefined ? [] : archiveSecrets(secret, 'the secret');
   }
 
-  /** Returns why a new connection must be refused, or undefined. */
+  /** Returns the reason to reject a new connection, or undefined to accept it. */
   refusal(connection: Connection): string | undefined {
     const reason = this.#connectionError(connection);
     if (reason !== undefined) this.complain(connection.peer, reason);
     return reason === undefined ? undefined : `this node rejected the connection: ${reason}`;
   }
 
-  /**
-   * Returns whether the other end may act as a member. If not, logs `claim`: what it has done that only members may do.
-   */
+  /** Returns whether the peer may act as a member. If not, logs `claim`, which describes the member-only action it attempted. */
   acceptsMember(connection: Connection, claim: string): boolean {
     const isMember = this.#connectionError(connection) === undefined && connection.kind !== 'client';
     if (!isMember) this.complain(connection.peer, `a client ${claim}`);
@@ -180,7 +178,7 @@ export class Encryption {
     });
   }
 
-  /** Uses a changed secret for new connections. */
+  /** Reloads the secret file. If the secret has changed, new connections use it. */
   #readSecret(file: SecretFile): void {
     try {
       const credentials = file.readChanged();
@@ -195,8 +193,8 @@ export class Encryption {
   }
 
   /**
-   * Rejects with DqliteError CONFIGURATION if everybody in the network could read and write the databases of a new
-   * node. A node may still join a cluster that already works without encryption.
+   * Rejects with DqliteError CONFIGURATION if anyone on the network could read and write the databases of a new node. Joining an
+   * existing unencrypted cluster is allowed.
    */
   async checkExposure({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
     const exposed = bind ?? address;
@@ -218,8 +216,8 @@ export class Encryption {
   }
 
   /**
-   * Throws DqliteError CONFIGURATION if the node was encrypted, and is not now: a forgotten option must not open its databases to
-   * everybody.
+   * Throws DqliteError CONFIGURATION if a previously encrypted node starts without encryption. A forgotten option must not expose
+   * its databases.
    */
   checkForgotten({ directory, insecure }: NodeOptions, idFile: IdFile): void {
     if (this.isOn || insecure === true || idFile.note(NOTE) === undefined) return;
@@ -247,7 +245,7 @@ export class Encryption {
     return "the connection is unencrypted, but this node requires TLS: connect with the cluster's secret or a certificate";
   }
 
-  /** Logs an error if nobody can accept this node's certificate. The node itself would notice nothing. */
+  /** Logs an error if the certificate does not cover this node's address. Otherwise only its peers would see the failure. */
   #checkName(): void {
     const address = this.#address;
     const parsed = parseAddress(address);

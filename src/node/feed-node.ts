@@ -15,9 +15,9 @@ const REPLAY_MS = 30_000;
 export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
-  // Not the thread of historical queries, which stops whenever a client asks for another restore point.
+  // Use a separate thread: the one for historical queries stops whenever a client asks for another restore point.
   const past = archive && new HistoryThread(parts, replica.identity, archive);
-  /** Loaded at first use, because it needs the client. */
+  /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
   let notices: Promise<RetainNotices> | undefined;
   return {
     engine,

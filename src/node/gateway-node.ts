@@ -15,7 +15,7 @@ import type { HttpAccess } from './http-access.ts';
 import type { Replica } from '../core/replica/index.ts';
 import type { Reporter } from './report/reporter.ts';
 
-/** Whether the cluster sends its data to a node. */
+/** Whether a node receives the Raft log, that is, whether it is a voter or a standby. */
 export const receivesLog = ({ committedConfiguration }: Raft, id: bigint): boolean =>
   ['voter', 'standby'].includes(findServer(committedConfiguration, id)?.role ?? 'spare');
 
@@ -54,7 +54,8 @@ export function gatewayNode(
     commitIndex: () => raft.commitIndex,
     readLog: ({ index, term }, last, maxBytes) => {
       if (index < log.firstIndex - 1 || raft.log.termAt(index) !== term) return undefined;
-      // Until this node's write has finished, its disk can have entries of another term in place of committed ones.
+      // While a disk write is pending, the log files can still hold stale entries of another term. Stop at the first
+      // one.
       return log.readEntries(index + 1, Math.min(last, log.lastIndex), maxBytes).then(entries => {
         const end = entries.findIndex((entry, i) => entry.term !== raft.log.termAt(index + 1 + i));
         return end === -1 ? entries : entries.slice(0, end);
@@ -82,7 +83,7 @@ export function gatewayNode(
       if (isRefused) return complaints.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
       const name = engine.permissions.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
-      // Many loggers cannot print a bigint.
+      // Convert the fields through JSON, because many loggers cannot print a bigint.
       return logger.info(JSON.parse(toJson({ ...request, ...by })) as object, 'a client changes the cluster');
     },
     permissionObstacles: async () => {

@@ -26,7 +26,7 @@ import type {
 import type { NodeParts } from './directory/open-directory.ts';
 import type { HistoryReader } from './http/index.ts';
 
-/** Referenced by URL instead of imported, because that module imports the node's code. */
+/** The worker's module. It is referenced by URL instead of imported, because it imports the node's code. */
 const PROGRAM = {
   module: new URL('../recovery/point-in-time/past-program.js', import.meta.url).href,
   isBackground: true,
@@ -35,10 +35,10 @@ const PROGRAM = {
 
 const IDLE_MS = 60_000;
 const MAX_JOBS = 100;
-/** The memory that the threads and caches need at most. Small databases need less: this multiple of their size. */
+/** A query needs `MEMORY_FACTOR` times the size of the databases in free memory, but never more than this. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
 const MEMORY_FACTOR = 2.5;
-/** How much memory may replace a temporary file when the disk is nearly full. */
+/** The maximum amount of memory to use instead of a temporary file when the disk is nearly full. */
 const MAX_SPOOL_BYTES = 64 * 1024 * 1024;
 
 /** The options for `openPast`. */
@@ -89,7 +89,7 @@ export class HistoryThread implements HistoryReader {
     });
   }
 
-  /** Stops the thread, and with it all replays, if there is no result within `timeoutMs`. Rejects with DqliteError. */
+  /** Replays a change feed from the archive. On timeout, stops the thread, which aborts all replays. Rejects with DqliteError. */
   async replay(task: FeedTask, timeoutMs: number): Promise<ReplayBatch> {
     const { host, logger } = this.#parts;
     const timer = host.clock.setTimer(timeoutMs, () => {
@@ -103,7 +103,7 @@ export class HistoryThread implements HistoryReader {
     }
   }
 
-  /** `checksMemory`: whether starting the thread for this call requires free memory. */
+  /** Makes a call on the worker thread, starting it if needed. With `checksMemory`, starting it requires enough free memory. */
   #run<T>(
     checksMemory: boolean,
     call: (rpc: Remote, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,

@@ -1,4 +1,4 @@
-/** HTTP for one node. Its code is loaded only with the option `http`, or when a member forwards a request. */
+/** A node's entry point for HTTP. It loads the HTTP code only if `http` is set or a member forwards a request. */
 
 import type { Connection } from '../base/host/index.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
@@ -59,7 +59,7 @@ export class HttpAccess {
     };
   }
 
-  /** Uses other tokens and certificates from now on. Throws DqliteError CONFIGURATION if they cannot be used. */
+  /** Replaces the tokens and certificates. Throws DqliteError CONFIGURATION if they are invalid. */
   renew(options: HttpOptions): void {
     try {
       this.#listener?.renew(options);
@@ -68,7 +68,7 @@ export class HttpAccess {
     }
   }
 
-  /** Answers the requests that have arrived, and accepts no others. Still serves those that members forward. */
+  /** Stops listening for clients and finishes their pending requests. Requests that members forward are still served. */
   async finish(): Promise<void> {
     const listener = this.#listener;
     this.#listener = undefined;
@@ -91,7 +91,7 @@ export class HttpAccess {
   }
 }
 
-/** Rejects with DqliteError if `HttpAccess.listen` would. */
+/** Checks the options before startup. Rejects with the DqliteError that `HttpAccess.listen` would reject with. */
 export async function checkHttpStart(options: HttpOptions | undefined, isInsecure: boolean): Promise<void> {
   if (options === undefined) return;
   const { HttpListener: Listener } = await import('./http/index.ts');

@@ -1,4 +1,4 @@
-/** Connects the management of roles (`client/cluster/role-keeper.ts`) with this node. */
+/** Connects automatic role management (`client/cluster`) to this node. */
 
 import type { LeaderNode, FollowerState, RoleKeeper } from '../client/cluster/index.ts';
 import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
@@ -6,7 +6,7 @@ import type { Followers, Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { rolesOf } from './options.ts';
 
-/** Returns undefined if this node does not manage roles. Loads the client only if it does. */
+/** Creates the role manager, loading the client on demand. Returns undefined if this node does not manage roles. */
 export async function makeRoleManager(
   { options, host, logger }: NodeParts,
   replica: Replica,

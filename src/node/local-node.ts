@@ -1,7 +1,4 @@
-/**
- * A dqlite node in this thread: opens its data directory, serves clients, replicates. Connects all layers with each
- * other.
- */
+/** A dqlite node that runs in the current thread. It wires together storage, replication and the client services. */
 
 import {
   nodeHost,
@@ -34,17 +31,14 @@ import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './s
 
 /** A stopping leader hands over only if it has heard from another voter within this time. */
 const SUCCESSOR_SILENCE_MS = 1000;
-/**
- * A stopping leader waits this long for the handover. Then it stops without one, because the other voters may be
- * stopping too.
- */
+/** How long a stopping leader waits for the handover. It then stops anyway, because the other voters may be stopping too. */
 const HANDOVER_MS = 2000;
 export class LocalNode implements RunningNode {
   readonly self: NodeSelf;
   readonly #parts: NodeParts;
   readonly #services: Services;
   readonly #applied: AppliedIndex;
-  /** Ends the attempts to join a cluster. */
+  /** Aborts the attempts to join a cluster. */
   readonly #leaving = new AbortController();
   #joined: Promise<void> = Promise.resolve();
   #roleManager: RoleKeeper | undefined = undefined;
@@ -53,7 +47,7 @@ export class LocalNode implements RunningNode {
   #hasFailed = false;
   #closing: Promise<void> | undefined = undefined;
 
-  /** Starts a node with options that were checked. Rejects like `Node.start`. */
+  /** Starts a node with already validated options. Rejects like `Node.start`. */
   static async start(options: NodeOptions): Promise<LocalNode> {
     const system = options.host ?? nodeHost();
     const given = options.logger ?? silentLogger;
@@ -206,7 +200,8 @@ export class LocalNode implements RunningNode {
 
   hold(database: string): ReturnType<RunningNode['hold']> {
     const held = this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
-    // On Node.js 20, adding a key after a leading spread is thirty times as slow, and this runs for each transaction.
+    // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per
+    // transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };
   }
 
@@ -222,7 +217,7 @@ export class LocalNode implements RunningNode {
     const heardMs = clock.monotonicMs() - SUCCESSOR_SILENCE_MS;
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
-    // This node votes too. Without a majority nobody can take over.
+    // A handover needs a majority of the voters, counting this node.
     if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());
     await this.#services.replica.witness.leave();
     await this.#services.acceptor.leave();
@@ -232,8 +227,8 @@ export class LocalNode implements RunningNode {
   }
 
   /**
-   * Writes the line "leases none" to `dqlite-node-id`, but only after an election timeout. Until then, a leader may have
-   * a lease from the last run of this node.
+   * Writes "leases none" to `dqlite-node-id` after one election timeout. Until then, a leader may still hold a lease that this
+   * node granted in its previous run.
    */
   #renounceLeases(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES) === NO_LEASES) return;
@@ -242,15 +237,16 @@ export class LocalNode implements RunningNode {
   }
 
   /**
-   * Sets or removes the line "leases". A node that stops removes it, because an earlier version may run in this directory
-   * next. That version may take part in leases, and would leave the line there.
+   * Sets or removes the "leases" line. A stopping node removes it, because an older version may use the directory next and grant
+   * leases without updating the line.
    */
   async #recordLeases(value: string | undefined): Promise<void> {
     try {
       await this.#parts.log.checkDirectory();
       await this.#parts.idFile.write(this.self, { [LEASES]: value });
     } catch (error) {
-      // The disk is full, or the directory was replaced. Without the line the node votes later after a restart.
+      // The disk is full, or the directory was replaced. A missing line only delays the node's first vote after a
+      // restart.
       this.#parts.logger.debug({ error: messageOf(error) }, 'the node could not update its id file');
     }
   }

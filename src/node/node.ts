@@ -23,7 +23,7 @@ import type { RunningNode } from './running-node.ts';
 /** A change of the node's role, of the leader, or of the cluster's configuration. */
 export type NodeEvent = ReplicaEvent;
 
-/** Returns the node behind the API. Only for this package. */
+/** Returns the implementation behind a `Node`. For internal use only. */
 export let runningNodeOf: (node: Node) => RunningNode;
 
 export class Node {
@@ -211,7 +211,7 @@ export class Node {
   }
 }
 
-/** The program may change its working directory while the node runs. */
+/** Resolves relative paths now, because the application may change its working directory while the node runs. */
 function withAbsolutePaths(options: NodeOptions): NodeOptions {
   const { directory, secretFile, host } = options;
   if (host !== undefined) return options;

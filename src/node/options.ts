@@ -1,4 +1,4 @@
-/** The options of `Node.start` and their checks. The error for a wrong name or value lists what is allowed. */
+/** The options of `Node.start` and their validation. The error for an invalid name or value lists what is allowed. */
 
 import type { ArchiveOptions, PlaceOptions } from '../recovery/archive/index.ts';
 import type { RoleOptions } from '../client/cluster/index.ts';
@@ -172,16 +172,13 @@ export interface NodeOptions extends Protection {
   readonly host?: Host | undefined;
 }
 
-/**
- * Half as long as in C dqlite. After two missed heartbeats a follower checks whether the leader is gone
- * (`leader-watch.ts`).
- */
+/** Half of C dqlite's interval. After two missed heartbeats, a follower checks whether the leader is down (`leader-watch.ts`). */
 const DEFAULT_HEARTBEAT_MS = 250;
 const DEFAULT_ELECTION_TIMEOUT_MS = 3000;
 const HEARTBEAT_PER_LATENCY = 1.5;
 const ELECTION_TIMEOUT_PER_LATENCY = 15;
 
-/** The ranges that the command line checks too. */
+/** Valid option ranges, shared with the command line. */
 export const RANGES = {
   latencyMs: [1, 3_600_000],
   slowStatementMs: [0, 3_600_000],
@@ -278,7 +275,7 @@ export const OPTION_NAMES: readonly string[] = Object.keys(CHECKS);
 
 const NEEDED = ['address', 'directory'] as const;
 
-/** Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
+/** Validates the options. Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
     invalid('Node.start requires an options object', `the required options are ${NEEDED.join(', ')}`);
@@ -341,7 +338,7 @@ function checkRoles(value: unknown): void {
   }
 }
 
-/** How this node manages the roles of members while it leads; undefined: it does not. */
+/** Returns the role management options that apply while this node leads, or undefined if it does not manage roles. */
 export function rolesOf({ roles, join }: NodeOptions): RoleOptions | undefined {
   return roles === false ? undefined : (roles ?? (join && {}));
 }
@@ -407,7 +404,7 @@ function checkWitness(value: unknown): void {
   if (error !== undefined) invalid(error);
 }
 
-/** Throws DqliteError USAGE. */
+/** Validates the `http` option. Throws DqliteError USAGE. */
 export function checkHttp(value: unknown): void {
   ofType('object')('http', value);
   const { address: listen, tokens, ...texts } = value as HttpOptions;
@@ -425,7 +422,7 @@ export function checkHttp(value: unknown): void {
     invalid('http.clientCa requires http.cert and http.key');
 }
 
-/** Shorter tokens could be guessed. */
+/** A token needs at least 16 characters, because a shorter one could be guessed. */
 export const isHttpToken = (token: unknown): boolean => typeof token === 'string' && /^\S{16,}$/.test(token);
 
 const UNLIMITED_BY_DEFAULT = new Set(['maxVacuumBytes', 'maxTransactionBytes']);
@@ -446,9 +443,9 @@ function checkNames(given: object, names: readonly string[], where = ''): void {
   if (unknown !== undefined) invalid(`unknown option "${where}${unknown}"`, `valid options are ${names.join(', ')}`);
 }
 
-/** The share of the machine's or container's memory that a node plans with by default. */
+/** The default memory budget, as a fraction of the machine's or container's memory. */
 const MEMORY_SHARE = 0.8;
-/** What a busy node needs apart from its page cache. */
+/** The memory that a busy node needs in addition to its page cache. */
 const BASE_MEMORY_BYTES = 512 * 2 ** 20;
 const MIN_CACHE_BYTES = 16 * 2 ** 20;
 

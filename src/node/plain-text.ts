@@ -1,8 +1,8 @@
-/** Ends the connections in plain text when a node stops accepting plain text (option `plainTextUntil`). */
+/** Closes unencrypted connections when the `plainTextUntil` deadline passes. */
 
 import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Timer } from '../base/host/index.ts';
 
-/** Check this often, because the system's clock can be changed, and because Node's timers are limited to 24 days. */
+/** How often to recheck the deadline. The system clock can change, and Node.js timers are limited to 24 days. */
 const CHECK_MS = 3_600_000;
 
 export class PlainTextLimit implements Net {

@@ -1,4 +1,4 @@
-/** The node behind the API (`Node`). It runs in the same thread or in its own. */
+/** The interface behind `Node`. It is implemented in the caller's thread (`LocalNode`) or as a proxy (`RemoteNode`). */
 
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import type { ClusterStatus, NodeMetrics } from '../client/cluster/index.ts';
@@ -9,7 +9,7 @@ import type { HeldVersion } from '../core/in-process/index.ts';
 import type { Configuration, RaftPeer, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
 
-/** What stays the same while a node runs. */
+/** The node's id and addresses, which do not change while it runs. */
 export interface NodeSelf {
   readonly id: ServerId;
   readonly address: string;
@@ -17,7 +17,7 @@ export interface NodeSelf {
   readonly httpAddress: string | undefined;
 }
 
-/** What changes while a node runs. */
+/** The node's current view of the cluster. */
 export interface NodeState {
   readonly isLeader: boolean;
   readonly leader: RaftPeer | undefined;

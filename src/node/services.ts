@@ -29,18 +29,15 @@ import { Reporter } from './report/reporter.ts';
 import { StorageMeter } from './report/storage.ts';
 import { initialWitness, openWitness } from './witness.ts';
 
-/**
- * Timeout for connecting to a peer. TCP repeats a lost request after one second, and then only after two more. A new
- * attempt comes sooner.
- */
+/** The timeout for connecting to a peer. TCP retransmits a lost SYN after 1 s and again after 3 s, so a new attempt after 2 s is faster. */
 const PEER_CONNECT_MS = 2000;
 /**
- * A peer that is silent for an election timeout counts as gone, but only after this time at the earliest. A busy
- * machine may be silent for longer than a short election timeout.
+ * A peer counts as down once it has been silent for an election timeout, but at least this long. A busy machine may be silent for
+ * longer than a short election timeout.
  */
 const PEER_SILENCE_MS = 3000;
 /**
- * The number of entries that stay on disk before a snapshot. 64 MiB of log have fewer entries, so the log usually
+ * The default number of entries kept on disk from before a snapshot. That is more than 64 MiB of log holds, so the log usually
  * reaches back to the previous snapshot (design rules, "Damage").
  */
 const DEFAULT_TRAILING = 20_000;
@@ -63,18 +60,18 @@ export interface Services {
   readonly storage: StorageMeter;
   readonly http: HttpAccess;
   readonly archiver: Archiver | undefined;
-  /** Undefined without HTTP. */
+  /** Recent metrics for the console. Undefined without HTTP. */
   readonly history: MetricHistory | undefined;
-  /** Undefined without an archive. */
+  /** Runs historical queries. Undefined without an archive. */
   readonly past: HistoryThread | undefined;
 }
 
-/** What the replica needs of the other services. */
+/** The replica's dependencies on the other services. */
 type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
 };
 
-/** `failed` is called if the node cannot continue. */
+/** Creates all services of a node. `failed` is called if the node cannot continue. */
 export async function makeServices(parts: NodeParts, failed: (error: unknown) => void): Promise<Services> {
   const { options, host, logger, raft, engine, idFile } = parts;
   const storage = new StorageMeter(parts);
@@ -227,7 +224,7 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
   });
 }
 
-/** Loads the client only if the node has a cluster to join. */
+/** Creates the joiner, loading the client on demand. Returns undefined if the node has no `join` list. */
 async function makeJoiner(parts: NodeParts, replica: Replica): Promise<Joiner | undefined> {
   const { options, host, logger } = parts;
   const { join: servers } = options;

@@ -10,20 +10,20 @@ type StoreOptions = Pick<NodeOptions, 'archive' | 'witness'>;
 
 const isBucket = (location: string): boolean => location.startsWith('s3://');
 
-/** Returns the location that the `witness` option asks for. */
+/** Returns the location in the `witness` option, with a directory path made absolute. */
 export function initialWitness(options: StoreOptions): string | undefined {
   const to = witnessOf(options)?.to;
   return to === undefined || isBucket(to) ? to : absolutePath(to);
 }
 
-/** Rejects with DqliteError CONFIGURATION. */
+/** Opens the witness store at `location`. Rejects with DqliteError CONFIGURATION. */
 export async function openWitness(
   { host, options }: { readonly host: Host; readonly options: StoreOptions },
   location: string,
 ): Promise<Objects> {
   if (!isBucket(location)) return openLocation(host, { to: location });
   const settings = s3SettingsOf(options);
-  // The settings may describe another server, so the parameters of the location take precedence.
+  // Parameters in the location override the node's S3 settings, which may describe a different server.
   const {
     endpoint = settings.endpoint,
     region = settings.region,
@@ -36,11 +36,11 @@ export async function openWitness(
 export interface WitnessRecovery {
   /** Lines for the plan that the operator confirms. */
   readonly plan: readonly string[];
-  /** Must follow the new membership, which is at `index`. Resolves with warnings. */
+  /** Updates the witness after the new membership has been written at `index`. Resolves with warnings. */
   finish(index: number): Promise<string[]>;
 }
 
-/** Only reads. With `isCopy`, the store is never contacted, because the original cluster still uses it. */
+/** Plans the witness step of `recover` without changing anything. With `isCopy`, never contacts the original cluster's witness. */
 export async function planWitnessRecovery(
   host: Host,
   file: IdFile,

@@ -32,7 +32,7 @@ export async function checkArchive(
   reachMs: number = REACH_MS,
 ): Promise<ArchivedCluster | undefined> {
   const objects = await openLocation(context.host, context.archive);
-  // A request that has timed out would keep the process alive.
+  // Close the store, because a request that timed out would keep the process alive.
   return checkObjects(context, objects, addresses, reachMs).finally(() => objects.close?.());
 }
 
@@ -73,7 +73,7 @@ async function checkObjects(
   return source;
 }
 
-/** `clusters` lists the clusters with data, most recently written first. Same result and errors as `checkArchive`. */
+/** Implements the decision of `checkArchive`. `clusters` lists the clusters with data, most recently written first. */
 export function chooseCluster(
   clusters: readonly ArchivedCluster[],
   addresses: readonly string[],
@@ -95,7 +95,8 @@ export function chooseCluster(
   if (newest === undefined) {
     throw refusal(`has data only for clusters with other addresses: ${clusters.map(describe).join('; ')}`, clusters);
   }
-  // A successor means that the cluster moved to other addresses, or that timestamps contradict the restore order.
+  // Look for a cluster restored from `newest`. One exists if the cluster changed addresses or if clocks were out of
+  // order.
   const successor = clusters.find(
     cluster =>
       cluster.origin?.kind === 'restored' &&
@@ -115,7 +116,7 @@ export function chooseCluster(
   );
 }
 
-/** Returns the chain of origins of `cluster`, up to the first one that may have kept running after it was copied. */
+/** Returns the chain of clusters that `cluster` was restored from, stopping before one that may have kept running afterwards. */
 function replacedBy(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
   const replaced = new Set<ArchivedCluster>();
   for (let copy = cluster; copy.origin?.kind === 'restored';) {
@@ -129,8 +130,8 @@ function replacedBy(cluster: ArchivedCluster, clusters: readonly ArchivedCluster
 }
 
 /**
- * Returns whether `origin` may have been running after `copy` was restored from it. It compares no times, because
- * they come from two clocks. Without `originEnd`, later entries may be from before the restore or after it.
+ * Returns whether the first cluster may have kept running after the second was restored from it. It compares log indexes, because
+ * times would come from two clocks. Without `originEnd`, any entry past the restore point counts as a possible later write.
  */
 function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, originEnd }: ArchivedCluster): boolean {
   if (copies?.includes(cluster) === true) return true;

@@ -21,13 +21,13 @@ export interface StagedRestore {
   /** Installing this snapshot creates the new cluster. */
   readonly snapshot: ReceivedSnapshot;
   readonly cluster: string;
-  /** Must resolve before the snapshot is installed. */
+  /** Records the new cluster in the id file. Must resolve before the snapshot is installed. */
   writeIdentity(): Promise<void>;
 }
 
 const PROGRESS_MS = 10_000;
 
-/** Runs the first phase of a restore. A failure leaves the node empty. Rejects with DqliteError or FileError. */
+/** Restores the archive into a snapshot without installing it. A failure leaves the node empty. Rejects with DqliteError or FileError. */
 export async function stageRestore(
   context: RestoreContext,
   source: ArchivedCluster,

@@ -1,6 +1,6 @@
 /**
- * Serves the files of the web console. They hold no data: the page requests that from the node, with the permissions of
- * its user. The build packs `page/` into one module (`scripts/console.ts`), so bundled applications include it.
+ * Serves the static files of the web console. They contain no data: the page fetches it from the node with the user's
+ * permissions. The build packs `page/` into one module (`scripts/console.ts`), so bundled applications include it.
  */
 
 import { promisify } from 'node:util';
@@ -15,7 +15,7 @@ const TYPES: Readonly<Record<string, string>> = {
   svg: 'image/svg+xml',
 };
 
-/** The page may load only files of its own node, and run no script that is written into it. */
+/** The content security policy: the page may load files only from its own node, and may not run inline scripts. */
 const POLICY = [
   "default-src 'none'",
   "script-src 'self'",
@@ -35,7 +35,7 @@ const HEADERS = {
   'referrer-policy': 'no-referrer',
   'cross-origin-opener-policy': 'same-origin',
   'cross-origin-resource-policy': 'same-origin',
-  // Another version of the node has other files under the same names.
+  // File names are the same in every version, so browsers must revalidate them after an upgrade.
   'cache-control': 'no-cache',
 } as const;
 
@@ -44,17 +44,14 @@ export interface ConsoleFile {
   readonly headers: Readonly<Record<string, string>>;
 }
 
-/**
- * Returns the name of the file that a request asks for. Undefined if it is no request of a browser for the console:
- * programs get another answer to `/`.
- */
+/** Returns the name of the console file that a request asks for, or undefined. `/` serves the console only to browsers. */
 export function consoleFileName(url: string, accept: string | undefined): string | undefined {
   const [path] = url.split('?', 1);
   if (path === '/') return accept?.includes('text/html') === true ? 'index.html' : undefined;
   return /^\/console\/([a-z]+\.(?:js|css|svg))$/.exec(path!)?.[1];
 }
 
-/** Resolves with undefined if there is no such file. */
+/** Returns a console file with its response headers, or undefined if the file does not exist. */
 export async function consoleFile(name: string): Promise<ConsoleFile | undefined> {
   const files = await import('./files.js').then(
     ({ FILES }) => FILES,

@@ -1,6 +1,6 @@
 /**
- * Replaces the data of a node whose directory is damaged, if its cluster has the data (design rules, "Damage"). The
- * other members remove the node. The node moves its files aside, and joins again like a node with an empty directory.
+ * Recovers a node whose directory is damaged from the rest of its cluster (design rules, "Damage"). The other members remove the
+ * node, which then moves its files aside and rejoins like a node with an empty directory.
  */
 
 import { FileError, type Files, type Host, type Logger } from '../../base/host/types.ts';
@@ -11,11 +11,11 @@ import { randomId } from './identity.ts';
 import { readInfo } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
-/** Note in `dqlite-node-id`: this node may have asked its cluster to remove it. Written before the request. */
+/** The key in `dqlite-node-id` that records that this node may have requested its removal. Written before the request. */
 const LEAVING = 'leaving';
-/** Note in `dqlite-node-id`: the subdirectory that the files are being moved to. */
+/** The key in `dqlite-node-id` that names the subdirectory to which the damaged files are being moved. */
 const NOTE = 'aside';
-/** Files in which go-dqlite's application layer describes the old node. */
+/** go-dqlite files that describe the node's old identity. They are moved aside too. */
 const APPLICATION_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
 
 /**
@@ -48,7 +48,7 @@ export async function discardData(
       throw new DqliteError('DAMAGED', message, { cause: damage, hint: damage.hint });
     }
     const subdirectory = `damaged-${Math.floor(clock.wallMs())}`;
-    // If the process ends from here on, `finishDiscarding` moves the remaining files at the next start.
+    // If the process crashes after this write, `finishDiscarding` moves the remaining files at the next start.
     await idFile.write(
       { id: options.id ?? randomId(random), address },
       { state: 'joining', [LEAVING]: undefined, [NOTE]: subdirectory },
@@ -77,7 +77,7 @@ async function interrupted(files: Files, directory: string): Promise<string | un
   try {
     return (await IdFile.open(files, directory)).note(NOTE);
   } catch (error) {
-    // Opening the log reports what is wrong with the directory.
+    // Ignore file errors here. Opening the log reports them.
     if (error instanceof FileError) return undefined;
     throw error;
   }

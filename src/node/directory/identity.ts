@@ -1,10 +1,9 @@
 /**
- * Decides which node a directory belongs to, and what a start does with it. The cluster knows a node by its id and
- * address, so a start with another id than the directory's is refused. A start with another address is refused too,
- * unless the node can join again as a new member (`moved-directory.ts`).
+ * Determines which node a directory belongs to, and how that node starts. The cluster identifies a node by its id and address, so
+ * a start with a different id is rejected. A start with a different address is also rejected, unless the node can rejoin as a new
+ * member (`moved-directory.ts`).
  *
- * A node with an empty directory is a new member, even if it was a member before: a voter that has lost its data must
- * not vote.
+ * A node with an empty directory is always a new member, because a voter that has lost its data must not vote.
  */
 
 import type { Logger, Random } from '../../base/host/types.ts';
@@ -18,14 +17,14 @@ import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
- * - `found`: the node founds a cluster of one.
- * - `join`: the node belongs to no cluster yet, and answers no member until it does.
- * - `wait`: the node was never a member, as its operator promises. It answers the leader that adds it.
- * - `continue`: the node goes on with the data in the directory.
+ * - `found`: the node bootstraps a single-node cluster.
+ * - `join`: the node is not yet a member, and ignores Raft messages until it has joined.
+ * - `wait`: the operator guarantees that the node was never a member. It accepts the leader that adds it.
+ * - `continue`: the node resumes with the data in the directory.
  */
 export type StartMode = 'found' | 'join' | 'wait' | 'continue';
 
-/** Decides what to do with a directory. `isEmpty`: its log has no entries. Throws DqliteError CONFIGURATION. */
+/** Chooses the start mode. `isEmpty` means that the log has no entries. Throws DqliteError CONFIGURATION. */
 export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): StartMode {
   const { directory, id } = options;
   const state = idFile.note('state');
@@ -56,7 +55,7 @@ export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
   }
   const own = id ?? info?.id ?? BOOTSTRAP_IDS[0]!;
   if (BOOTSTRAP_IDS.includes(own)) return 'found';
-  // A spare of C dqlite has `info.yaml` but no log, so nothing was lost.
+  // A C dqlite spare has an `info.yaml` but no log, so an empty log does not mean that data was lost.
   if (info?.id === own) return 'wait';
   throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${own} may have lost its data`, {
     hint:
@@ -75,7 +74,7 @@ export function newId(
   return id ?? noted ?? (beginning === 'found' ? BOOTSTRAP_IDS[0]! : randomId(random));
 }
 
-/** Returns a random id for a new member, so that no member ever had it. */
+/** Returns a random 64-bit id for a new member. It is practically certain not to have been used before. */
 export function randomId(random: Random): ServerId {
   const bytes = new Uint8Array(8);
   random.fill(bytes);
@@ -84,8 +83,8 @@ export function randomId(random: Random): ServerId {
 }
 
 /**
- * Returns id and address of the node that a directory with a log belongs to. Throws DqliteError CONFIGURATION if the
- * options name another node, or if nothing shows that the directory belongs to this node.
+ * Returns the id and address of the node that owns a non-empty directory. Throws DqliteError CONFIGURATION if the options specify
+ * another node, or if nothing shows that the directory belongs to this node.
  */
 export function storedIdentity(
   options: NodeOptions,
@@ -135,7 +134,7 @@ export function storedIdentity(
   );
 }
 
-/** Returns a hint on keeping the data after an address change. `former`: the node as its cluster knows it. */
+/** Returns a hint on keeping the data after an address change. `former` is the id and address that the cluster knows. */
 function newAddress(
   { directory, id, address, join }: NodeOptions,
   former: Identity,
@@ -164,10 +163,7 @@ function newAddress(
     : `if the address of this node has changed, run "${recover}" and start the node again. Its data is preserved`;
 }
 
-/**
- * Logs a warning if the node would bootstrap a second cluster when started with the same options and an empty
- * directory.
- */
+/** Warns if these options would bootstrap a second cluster should the node ever lose its directory. */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
   const mayFound = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
   if (!mayFound || servers.length < 2) return;

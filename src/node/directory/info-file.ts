@@ -10,17 +10,17 @@ import type { ServerId } from '../../core/raft/index.ts';
 import type { NodeOptions } from '../options.ts';
 
 const NAME = 'info.yaml';
-/** A key with a value that is 'quoted', "quoted" or plain, and perhaps a comment. */
+/** Matches `key: value` with a single-quoted, double-quoted or plain value, and an optional comment. */
 const FIELD =
   /^(\w+):[ \t]+(?:'(?<single>(?:[^']|'')*)'|(?<double>"(?:[^"\\]|\\.)*")|(?<plain>[^\s'"#&*!|>%@`[\]{},](?:\S|[ \t]+[^\s#])*))[ \t]*(?:[ \t]#.*)?$/;
 const IGNORED = /^\s*(?:#.*)?$|^---\s*$/;
 
-/** The fields that a node needs; undefined if they are missing. */
+/** The fields of `info.yaml` that a node uses. A missing field is undefined. */
 export interface Info {
   readonly id: ServerId | undefined;
 }
 
-/** Resolves with undefined if there is no file. Rejects with DqliteError CONFIGURATION if it names another node. */
+/** Reads `info.yaml`, if it exists. Rejects with DqliteError CONFIGURATION if the file describes another node. */
 export async function readInfo(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
@@ -70,6 +70,6 @@ function valueOf({ groups = {} }: RegExpExecArray): string | undefined {
   try {
     return String(JSON.parse(double));
   } catch {
-    return undefined; // an escape that JSON does not have, and no address needs
+    return undefined; // A YAML escape that JSON lacks. No address needs one.
   }
 }

@@ -1,8 +1,8 @@
 /**
- * A node that is started with another address than its directory was made with. The cluster knows a member by id and
- * address, so the node comes back as a new member, with a new id. It keeps its log, so it needs no snapshot.
+ * Handles a node that starts with a different address than the one stored in its directory. The cluster identifies a member by id
+ * and address, so the node rejoins as a new member with a new id. It keeps its log, so it needs no snapshot.
  *
- * Its directory may be a copy whose original still runs. Then the copy does not start.
+ * If the directory is a copy and the original node is still running, the start is rejected.
  */
 
 import type { Host, Logger } from '../../base/host/index.ts';
@@ -13,21 +13,21 @@ import type { IdFile, Identity } from '../../core/replica/id-file.ts';
 import { randomId } from './identity.ts';
 import type { NodeOptions } from '../options.ts';
 
-/** The value of the line `state` until the node is a member under its new id. */
+/** The value of `state` in `dqlite-node-id` until the node is a member under its new id. */
 export const MOVING = 'moving';
-/** The line that says which member the node was. */
+/** The key in `dqlite-node-id` that holds the node's previous id and address. */
 const FORMER = 'former';
 
-/** Returns the member that a moving node was; undefined if it does not move. */
+/** Returns the previous id and address of a node that is changing its address. Undefined for any other node. */
 export function formerOf(idFile: IdFile): Identity | undefined {
   const [id, address] = idFile.note(FORMER)?.split(' ') ?? [];
   return idFile.note('state') === MOVING && address !== undefined ? { id: BigInt(id!), address } : undefined;
 }
 
 /**
- * Gives the node a new id if it has moved and the other members can do without it, or the former one if it is back at its
- * former address. The caller must save `idFile`. Rejects with DqliteError CONFIGURATION if the original of the directory
- * still runs.
+ * Assigns a new id if the address has changed and the other voters have a quorum without this node. Restores the former id if the
+ * node is back at its former address. The caller must save `idFile`. Rejects with DqliteError CONFIGURATION if the directory is a
+ * copy of a running node.
  */
 export async function moveIfNeeded(
   { id, address: given, directory, join }: NodeOptions,
@@ -43,7 +43,7 @@ export async function moveIfNeeded(
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
   if (configuration.servers.some(server => server.address === address)) return;
   const former = formerOf(idFile) ?? self;
-  // A spare has no log, and the log of a new member may end before the entry that adds it.
+  // The configuration may not list this node: a spare has no log, and a new member's log may end before it was added.
   const listed = findServer(configuration, former.id)?.address ?? former.address;
   if (listed !== former.address || !hasQuorumWithout(configuration, former)) return;
   const { runsAt } = await import('../../client/cluster/index.ts');
@@ -64,10 +64,9 @@ export async function moveIfNeeded(
 }
 
 /**
- * Ends a move without asking the cluster, if that is possible. Returns whether it did so.
+ * Ends an address change without contacting the cluster, and returns true, in these two cases:
  *
- * - The node is back at its former address, which was perhaps changed by mistake. It has answered no member under the new
- *   id, so it goes on as after a pause.
+ * - The node is back at its former address. It has answered no member under the new id, so this is like an ordinary restart.
  * - `dqlite-node recover` has made the new id a member.
  */
 function endMove(address: string, idFile: IdFile, configuration: Configuration): boolean {

@@ -1,7 +1,4 @@
-/**
- * Opens the data directory of a node: finds out which node it belongs to, and creates the log, the databases and the
- * consensus core from it.
- */
+/** Opens a node's data directory: determines which node owns it, and loads the log, the databases and the Raft state. */
 
 import { openLocation } from '../../recovery/archive/index.ts';
 import { FileError, type Connection, type ConnectionHandlers, type Host, type Logger } from '../../base/host/index.ts';
@@ -20,7 +17,7 @@ import { readInfo, type Info } from './info-file.ts';
 import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
-/** The line of `dqlite-node-id` that says that no lease depends on the last run of the node. */
+/** The key in `dqlite-node-id` whose value `NO_LEASES` records that no leader lease depends on the node's last run. */
 export const LEASES = 'leases';
 export const NO_LEASES = 'none';
 
@@ -33,11 +30,11 @@ export interface NodeParts {
   readonly engine: Engine;
   readonly encryption: Encryption;
   readonly idFile: IdFile;
-  /** Whether the node belongs to no cluster yet. */
+  /** Whether the node has yet to join a cluster. */
   readonly isNew: boolean;
 }
 
-/** What is known before the consensus core exists. */
+/** The parts of a node that exist before Raft is loaded. */
 interface OpenedFiles extends Pick<NodeParts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
   readonly info: Info | undefined;
 }
@@ -46,7 +43,7 @@ interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
   readonly beginning: StartMode;
 }
 
-/** Rejects with DqliteError. Otherwise the caller must close the log. */
+/** Opens the directory. On success, the caller must close the log. Rejects with DqliteError. */
 export async function openDirectory(options: NodeOptions, encryption: Encryption, logger: Logger): Promise<NodeParts> {
   const { host } = encryption;
   const { clock, files } = host;
@@ -94,7 +91,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   });
 }
 
-/** Makes all checks that can refuse a readable directory or the options. Changes no file (design rules, "Refused starts"). */
+/** Runs every check that can reject the directory or the options, without changing any file (design rules, "Refused starts"). */
 async function checkStart(
   { options, host, logger, encryption }: Pick<NodeParts, 'options' | 'host' | 'logger' | 'encryption'>,
   { files, isNew, state }: ExistingLog,
@@ -120,18 +117,16 @@ function configurationOf(state: LoadedState): Configuration {
   return state.uncommittedConfiguration ?? state.committedConfiguration ?? { servers: [] };
 }
 
-/** Whether the node may have stopped while it received its first snapshot, from a member or from the archive. */
+/** Whether the node may have stopped while receiving its first snapshot, from a member or from the archive. */
 async function mayAwaitSnapshot({ directory, join }: NodeOptions, { files }: Host): Promise<boolean> {
   if (join !== undefined) return true;
-  // An unreadable file is reported once the directory is locked.
+  // Ignore an unreadable id file here. It is reported later, once the directory is locked.
   const idFile = await IdFile.open(files, directory).catch(() => undefined);
   if (idFile?.self === undefined) return false;
   return idFile.note('state') !== undefined || !BOOTSTRAP_IDS.includes(idFile.self.id);
 }
 
-/**
- * Returns the result of `work`. If `work` fails, closes the log, and adds the directory's name to an error of the disk.
- */
+/** Runs `work`. If it fails, closes the log, and converts a FileError to a DqliteError that names the directory. */
 export async function closeAfterError<T>(log: Log, directory: string, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
@@ -191,14 +186,14 @@ async function begin(
     await log.bootstrap({ servers: [{ ...self, role: 'voter' }] });
     await idFile.write(self, { ...stale, cluster: newClusterId(random) });
   } else {
-    // A spare that moves has an empty directory too. It must not forget which member it replaces.
+    // A spare that is changing its address also has an empty log. Keep the record of its former identity.
     const former = formerOf(idFile);
     const state = former !== undefined && former.address !== address ? MOVING : 'joining';
     await idFile.write(self, { ...stale, state: beginning === 'join' ? state : undefined });
   }
 }
 
-/** Creates the consensus core from the log. Rejects with DqliteError if the log belongs to another node. */
+/** Creates the Raft state machine from the log. Rejects with DqliteError if the log belongs to another node. */
 async function loadCore(
   { options, host, logger, log, idFile, info }: OpenedFiles,
   limits: EngineOptions,
@@ -206,7 +201,7 @@ async function loadCore(
   const state = await log.loadState();
   const configuration = configurationOf(state);
   const self = storedIdentity(options, idFile, info, configuration);
-  // The directory is a copy of another node's, made after `recover`.
+  // The directory was copied from another node after `recover`, so record its new owner.
   if (idFile.self !== undefined && idFile.self.id !== self.id) await idFile.write(self);
   warnOfSecondCluster(options, configuration, logger);
   const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;

@@ -50,7 +50,7 @@ export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolea
   return remoteAddress === undefined ? undefined : `${remoteAddress.replace(/^::ffff:/, '')}:${remotePort}`;
 }
 
-/** Whether a browser has sent the request for a page that this endpoint has not served. */
+/** Whether a browser sent the request from a page of a different origin. */
 const isOfOtherOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
   origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
 
@@ -64,10 +64,10 @@ function senderOf(headers: IncomingMessage['headers']): Sender {
 type Sender = 'program' | 'ownPage' | 'otherPage';
 
 export class Access {
-  /** For an endpoint without tokens: whether requests may name any host. */
+  /** Whether non-browser requests may use any Host header when no tokens are configured. */
   readonly #isInsecure: boolean;
   #tokens: readonly Buffer[] = [];
-  /** Whether clients without a token must show a certificate. */
+  /** Whether clients without a token must present a certificate. */
   #needsCertificate = false;
 
   constructor(options: HttpOptions, isInsecure: boolean) {
@@ -75,7 +75,7 @@ export class Access {
     this.renew(options);
   }
 
-  /** Accepts the tokens in these options from now on, and no others. */
+  /** Replaces the accepted tokens and the certificate requirement. */
   renew({ tokens = [], clientCa }: HttpOptions): void {
     this.#tokens = tokens.map(digest);
     this.#needsCertificate = clientCa !== undefined;
@@ -106,7 +106,7 @@ export class Access {
     throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
   }
 
-  /** Returns undefined for a token that is not accepted. */
+  /** Returns the client identity for a token, or undefined if the token is invalid. */
   #userOf(token: string): string | undefined {
     const given = digest(token);
     let isKnown = false;
@@ -140,10 +140,7 @@ export class Access {
     return EVERYBODY;
   }
 
-  /**
-   * Refuses requests that a browser sends for a web page of another origin. The page may have pointed its own host name
-   * to this machine (DNS rebinding), so the name is checked too. Throws Failure.
-   */
+  /** Rejects cross-origin browser requests. Also checks the Host header, to prevent DNS rebinding. Throws Failure. */
   #checkPage(headers: IncomingMessage['headers']): void {
     const sender = senderOf(headers);
     if (sender === 'otherPage') {

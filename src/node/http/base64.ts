@@ -1,9 +1,6 @@
-/** Reads base64 strictly. `Buffer.from` skips what is no base64, and returns other bytes than the sender had. */
+/** Strict base64 decoding. `Buffer.from` silently skips invalid characters, which would corrupt the data. */
 
-/**
- * Decodes base64 with or without padding, in the usual alphabet or the one for URLs. Line breaks may divide it, as in
- * the output of `base64`. Returns undefined for other texts.
- */
+/** Decodes standard or URL-safe base64, with optional padding and line breaks. Returns undefined for invalid input. */
 export function decodeBase64(text: string): Uint8Array | undefined {
   return decodeLine(text) ?? (/\s/.test(text) ? decodeLine(text.replaceAll(/\s+/g, '')) : undefined);
 }
@@ -13,6 +10,6 @@ function decodeLine(text: string): Uint8Array | undefined {
   while (length > 0 && text.length - length < 2 && text[length - 1] === '=') length--;
   if (length % 4 === 1 || (length < text.length && text.length % 4 !== 0)) return undefined;
   const bytes = Buffer.from(text, 'base64');
-  // Each character that was skipped makes the result shorter.
+  // `Buffer.from` skips invalid characters, so a short result means invalid input.
   return bytes.length === Math.floor((length * 3) / 4) ? bytes : undefined;
 }

@@ -106,9 +106,9 @@ const BACKSLASH = 0x5c;
 const LIST = 0x5b;
 const OBJECT = 0x7b;
 
-/** Returns whether JSON has more objects and lists than allowed. */
+/** Returns whether the JSON contains more than `MAX_OBJECTS` objects and arrays. */
 function hasManyObjects(body: Buffer): boolean {
-  // Each of them has at least two characters.
+  // Each object or array takes at least two bytes.
   if (body.length <= 2 * MAX_OBJECTS) return false;
   let count = 0;
   for (let i = 0; i < body.length; i++) {

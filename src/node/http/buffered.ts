@@ -24,7 +24,7 @@ export class Buffered implements JsonOutput {
   readonly writer: Writer = takeWriter();
   readonly #unread: UnreadResponse;
 
-  /** `disconnect` is called if the client does not read, and others need the memory. */
+  /** `disconnect` is called if the client stops reading while other clients need the memory. */
   constructor(unread: UnreadResponses, disconnect: () => void) {
     this.#unread = new UnreadResponse(unread, disconnect);
   }

@@ -15,7 +15,7 @@ export interface Exchange {
   readonly response: ServerResponse;
   /** The client's identity, for permission checks. */
   readonly user: string;
-  /** Whether another member has forwarded the request. Then it must not be forwarded again. */
+  /** Whether another member forwarded the request, in which case it must not be forwarded again. */
   readonly isForwarded: boolean;
   /** Returns a read token that covers every write committed so far. */
   readonly seen: () => string;
@@ -42,7 +42,7 @@ export function sendFailure(exchange: Pick<Exchange, 'request' | 'response'>, fa
   endResponse(exchange);
 }
 
-/** Some clients look for the message in the field `error`. */
+/** Repeats the message in an `error` field, where some clients look for it. */
 const bodyOf = ({ report }: Failure): string => JSON.stringify({ ...report, error: report.message });
 
 const headersOf = ({ status }: Failure, body: string): http.OutgoingHttpHeaders => ({
@@ -51,7 +51,7 @@ const headersOf = ({ status }: Failure, body: string): http.OutgoingHttpHeaders 
   ...(status === 401 && { 'www-authenticate': 'Bearer' }),
 });
 
-/** Sends the head of a response that may come before the whole request has arrived. */
+/** Sends the status and headers. If the request has not been fully received, also disables keep-alive. */
 export function sendHead(
   { request, response }: Pick<Exchange, 'request' | 'response'>,
   status: number,
@@ -81,14 +81,13 @@ export function rejectUpgrade(socket: Duplex, failure: Failure): void {
 }
 
 /**
- * Sends a piece of a long body, and empties the writer. Resolves when the client may get the next piece. Rejects with
- * SqliteError, and sends nothing, if too many bytes wait for clients to read them. Rejects with Failure if the client
- * disconnects.
+ * Sends the writer's content as one chunk of a long body, and clears the writer. Resolves when the next chunk may be sent.
+ * Rejects with SqlError, without sending, if unread responses use too much memory, or with Failure if the client disconnects.
  */
 export async function sendChunk(response: ServerResponse, writer: Writer, unread: UnreadResponse): Promise<void> {
   unread.grow(writer.offset);
   try {
-    // Send a copy, because the response may need the memory longer than this function.
+    // Send a copy, because the response may still hold the bytes when the writer is reused.
     const isTaken = response.write(writer.copy());
     writer.clear();
     if (!isTaken) await whenFlushed(response);

@@ -1,4 +1,4 @@
-/** Errors for HTTP clients: a message, and a code for programs. */
+/** Errors for HTTP clients. Each has a message and a machine-readable code. */
 
 import { sqliteCodeName, TOO_SLOW, TOO_SLOW_HINT } from '../../base/lib/errors.ts';
 import {
@@ -49,7 +49,7 @@ export class Misdirected extends Failure {
 export const needsLeader = (error: unknown, isLocal: boolean): boolean =>
   error instanceof SqlError && (error.code === SQLITE_IOERR_NOT_LEADER || (isLocal && error.code === SQLITE_READONLY));
 
-/** The write may or may not have taken effect. */
+/** Returns the error for a write that may or may not have been committed. */
 export const outcomeUnknown = (reason: string): Failure =>
   new Failure('OUTCOME_UNKNOWN', `${reason}: the write may or may not have been committed`, 502);
 
@@ -63,16 +63,16 @@ export class LeaderLost extends Failure {
   }
 }
 
-/** The member that would have to answer does not support HTTP. The request had no effect. */
+/** The member that must serve the request does not support HTTP. The request had no effect. */
 export class NoHttp extends Failure {
   constructor(address: string) {
-    // Short, because the reason for closing a WebSocket has at most 123 bytes.
+    // Keep the message short, because a WebSocket close reason is limited to 123 bytes.
     const message = `${address} runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node`;
     super('UNSUPPORTED', message, 501);
   }
 }
 
-/** The leader changed before an upload was complete. */
+/** Returns the error for an upload that a leader change interrupted. */
 export const interrupted = (): Failure => {
   const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
   return new Failure('NO_LEADER', message, 503);

@@ -26,7 +26,7 @@ export interface ReplicaState {
 const READS_HEADER = 'dqlite-reads';
 /** How long a read waits for the replica before it goes to the leader. */
 const WAIT_MS = 1000;
-/** The leader stops announcing commits after this long without a local read. */
+/** After this long without a local read, this node stops asking the leader to announce each commit immediately. */
 const IDLE_MS = 10_000;
 
 export class FollowerReads {

@@ -1,4 +1,4 @@
-/** Listens for HTTP clients: in plain text, or as HTTPS with the endpoint's own certificate. */
+/** Listens for HTTP or HTTPS clients. */
 
 import http, { type IncomingMessage, type OutgoingHttpHeaders, type ServerResponse } from 'node:http';
 import https from 'node:https';
@@ -41,13 +41,13 @@ const MAX_CONNECTIONS = 10_000;
 const DRAIN_MS = 1000;
 /** How long a stopping node may spend accepting pending connections. */
 const ACCEPT_MS = 500;
-/** How long a connection that was accepted last may take for its first request. */
+/** During shutdown, how long a just-accepted connection may take to send its first request. */
 const FIRST_REQUEST_MS = 300;
-/** How long requests may still run afterwards. */
+/** How long requests may keep running after the listener has closed. */
 const CLOSING_MS = 5000;
 const POLL_MS = 20;
 
-/** Probes need no token and may name any host, because Kubernetes sends an IP address. */
+/** The health check paths. They need no token and accept any Host header, because Kubernetes sends an IP address. */
 const PROBES = ['/health', '/ready'];
 
 /** The response to a CORS preflight request. */
@@ -64,7 +64,7 @@ const SETTINGS = {
   headersTimeout: HEADERS_MS,
   connectionsCheckingInterval: CHECK_MS,
   keepAliveTimeout: KEEP_ALIVE_MS,
-  // A large upload may take hours.
+  // Disable the request timeout, because a large upload may take hours.
   requestTimeout: 0,
   noDelay: true,
   keepAlive: true,
@@ -77,13 +77,13 @@ export class HttpListener {
   readonly #access: Access;
   /** The last response on each connection. */
   readonly #responses = new Map<Socket, ServerResponse>();
-  /** Connections so far. */
+  /** The number of connections accepted so far. */
   #accepted = 0;
   #isStopping = false;
-  /** Requests that wait until this process has stopped listening. */
+  /** During shutdown, the requests that are paused until the listener has closed. */
   #held: (() => void)[] | undefined = undefined;
 
-  /** Listens for a moment. Rejects with what the constructor or `listen` would throw. */
+  /** Checks the options by listening briefly. Rejects with the error that the constructor or `listen` would throw. */
   static async check(options: HttpOptions, isInsecure: boolean): Promise<void> {
     const server = serverFor(options, isInsecure);
     server.on('connection', socket => socket.destroy());
@@ -91,7 +91,7 @@ export class HttpListener {
     await new Promise(resolve => server.close(resolve));
   }
 
-  /** `isInsecure`: everybody in the network may use the endpoint. Throws DqliteError CONFIGURATION. */
+  /** `isInsecure` allows unauthenticated access from the network. Throws DqliteError CONFIGURATION. */
   constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
     this.#server = serverFor(options, isInsecure);
     this.#service = service;
@@ -129,7 +129,7 @@ export class HttpListener {
       }
       if (this.#isStopping && request.url === '/ready')
         throw new Failure('NOT_READY', 'this node is shutting down', 503);
-      // Everybody may send probes, so their connections are not kept open.
+      // Health checks are unauthenticated, so do not keep their connections open.
       if (PROBES.includes(request.url ?? '')) response.setHeader('connection', 'close');
       else user = this.#access.check(request);
     } catch (error) {
@@ -139,7 +139,7 @@ export class HttpListener {
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    socket.on('error', () => {}); // 'close' follows
+    socket.on('error', () => {}); // A 'close' event follows.
     useOriginForm(request);
     try {
       if (!isWebSocket(request)) throw new Failure('UNSUPPORTED', 'only HTTP/1.1 is supported', 400);
@@ -150,7 +150,7 @@ export class HttpListener {
     return this.#service.upgrade(request, socket, head, this.#access);
   }
 
-  /** Resolves with the address that the endpoint listens on. Rejects with DqliteError. */
+  /** Starts listening, and resolves with the bound address. Rejects with DqliteError. */
   listen(address: string): Promise<string> {
     return listenOn(this.#server, address);
   }
@@ -197,12 +197,12 @@ export class HttpListener {
     }
   }
 
-  /** Stops listening. Running requests have 5 s to end. */
+  /** Stops listening. Running requests get `CLOSING_MS` to finish. */
   async close(): Promise<void> {
     await this.#drain();
     await this.#acceptAll();
     const server = this.#server;
-    // `server.close` would end new connections whose first request is on its way.
+    // Bypass the HTTP server's `close`, which would drop new connections whose first request is still in transit.
     const closed = new Promise(resolve => net.Server.prototype.close.call(server, resolve));
     const held = this.#held ?? [];
     this.#held = undefined;
@@ -223,7 +223,7 @@ export class HttpListener {
     await closed;
     idle.cancel();
     limit.cancel();
-    server.close(); // ends its checks of connections
+    server.close(); // Stops the server's periodic connection checks.
   }
 }
 

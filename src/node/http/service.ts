@@ -42,7 +42,7 @@ import { TimeSlicer } from './time-slicer.ts';
 /** What the HTTP endpoint needs from the node. */
 export interface HttpNode extends AdminNode {
   readonly logger: Logger;
-  /** Undefined if the node has no archive. */
+  /** Runs historical queries. Undefined if the node has no archive. */
   readonly past: HistoryReader | undefined;
   /** Returns the metrics of this node in Prometheus' text format. */
   metrics(process: ProcessMetrics): Promise<string>;
@@ -70,7 +70,7 @@ export class HttpService {
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
 
-  /** `baseUrl`: the URL at which clients reach this node, if the operator has set one. */
+  /** `baseUrl` is the public URL of this node, if one is configured. */
   constructor(node: HttpNode, baseUrl: string | undefined) {
     this.#node = node;
     this.#baseUrl = baseUrl;
@@ -100,7 +100,7 @@ export class HttpService {
     const stream = new ConnectionStream();
     stream.attach(connection);
     this.#members.add(stream);
-    stream.on('error', () => {}); // 'close' follows
+    stream.on('error', () => {}); // A 'close' event follows.
     stream.on('close', () => this.#members.delete(stream));
     this.#inner.emit('connection', stream);
     const { received, drained, ended } = stream.handlers;
@@ -117,7 +117,7 @@ export class HttpService {
 
   /** Opens a WebSocket. `access` is undefined if another member has forwarded the request and checked the client. */
   upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, access?: Access): void {
-    socket.on('error', () => {}); // 'close' follows
+    socket.on('error', () => {}); // A 'close' event follows.
     try {
       const [database = ''] = segmentsOf(request.url ?? '/');
       checkDatabase(database);
@@ -150,7 +150,7 @@ export class HttpService {
 
   async #route(exchange: Exchange): Promise<void> {
     const { method: sent = '', url = '/' } = exchange.request;
-    // Node's HTTP code leaves out the body of a response to HEAD.
+    // Route HEAD like GET. Node.js omits the response body.
     const method = sent === 'HEAD' ? 'GET' : sent;
     const [first = '', ...rest] = segmentsOf(url);
     const { engine } = this.#node;
@@ -270,7 +270,7 @@ export class HttpService {
         return on(stream);
       };
       const atLeader = (loss?: Loss): Promise<void> => {
-        // The lost stream had no state, so a new one can replace it.
+        // If the lost stream had no state, a new stream can replace it without an error.
         const here = (): Promise<void> => onNew(loss?.state === 'none' ? undefined : loss);
         return this.#leadership.run(exchange, { body, here, isRepeatable: () => onlyReads(fields) });
       };
@@ -292,7 +292,7 @@ export class HttpService {
             return atLeader(found.loss);
           }
         }
-        // The leader cannot know that the baton was used.
+        // Serve a reused baton here, because the leader does not know that it was already used.
         return found.wasUsed && runsSql(fields) ? onNew(found) : atLeader(found);
       }
       try {
@@ -356,14 +356,14 @@ export class HttpService {
 
   // --- Plain requests -------------------------------------------------------------------------------------------
 
-  /** A change feed comes from this node's replica, so it is never forwarded. */
+  /** Streams a change feed from this node's replica. The request is never forwarded. */
   #changes(exchange: Exchange, database: string): Promise<void> {
     const { feeds, engine } = this.#node;
     this.#feedClients.add(exchange);
     return streamChanges(exchange, feeds, engine, database).finally(() => this.#feedClients.delete(exchange));
   }
 
-  /** Disconnects the WebSockets and change feeds of clients whose token was withdrawn. */
+  /** Disconnects the WebSockets and change feeds of clients whose token was revoked. */
   closeRefused(access: Access): void {
     this.sockets.closeRefused(access);
     for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();

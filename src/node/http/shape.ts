@@ -30,9 +30,9 @@ export function text(fields: Fields, name: string): string {
   return wellFormed(value);
 }
 
-/** Returns the text. Throws Failure if it has half of a surrogate pair, which SQLite would store as U+FFFD. */
+/** Returns the string unchanged. Throws Failure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
 export function wellFormed(value: string): string {
-  // The types of Node 20 do not have this method yet.
+  // The type definitions for Node.js 20 lack `isWellFormed`.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
   throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }

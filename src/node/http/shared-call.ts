@@ -1,8 +1,8 @@
-/** Calls a slow function once for all who ask while it runs, however many they are. */
+/** Coalesces concurrent calls of a slow function. */
 
 /**
- * Returns a function that joins calls. No caller gets a result that was begun before it has asked. So while one call runs,
- * one more waits, with all later callers.
+ * Returns a function that coalesces calls to `call`. A caller never gets the result of a call that started before it asked, so
+ * all callers that arrive during one call share the next one.
  */
 export function sharedCall<T>(call: () => Promise<T>): () => Promise<T> {
   let running: Promise<unknown> = Promise.resolve();

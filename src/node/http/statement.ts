@@ -16,7 +16,7 @@ import {
 /** Receives the JSON of results. */
 export interface JsonOutput {
   readonly writer: Writer;
-  /** Called after each piece of a result. Resolves when more may be written, rejects if the result cannot be sent. */
+  /** Called after each chunk of a result. Resolves when more may be written, or rejects if the result cannot be sent. */
   flush(): Promise<void> | void;
 }
 
@@ -37,10 +37,10 @@ export interface StatementEffect {
 
 export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 
-/** The rows of a result are produced in pieces of about this many bytes. Other clients have their turn in between. */
+/** Rows are produced in chunks of about this many bytes. Other clients can run between chunks. */
 const CHUNK_SIZE = 64 * 1024;
 
-/** Runs one request. Rejects with SqliteError, or with the error of `flush`. */
+/** Runs one request. Rejects with SqlError, or with the error of `flush`. */
 export function run(
   session: Session,
   clock: Clock,
@@ -98,7 +98,7 @@ async function fetchRows(source: RowSource, clock: Clock, output: JsonOutput): P
     }
   };
   fill();
-  // An error must wait too, because it can be caused by data that is not committed yet.
+  // Wait before reporting an error too, because it may depend on data that is not committed yet.
   await sendable(source);
   while (!isDone) {
     await output.flush();

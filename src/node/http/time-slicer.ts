@@ -1,4 +1,4 @@
-/** Lets other clients have their turn while a request with many statements runs. */
+/** Yields to the event loop periodically, so that a request with many statements does not block other clients. */
 
 import type { Clock } from '../../base/host/types.ts';
 
@@ -14,8 +14,8 @@ export class TimeSlicer {
   }
 
   /**
-   * Must be awaited between two statements. Otherwise all statements that need neither the disk nor other members would
-   * run in one turn of the event loop, however many there are.
+   * Yields if the time slice is used up. Await it between statements: those that need no I/O would otherwise all run in one turn
+   * of the event loop.
    */
   async next(): Promise<void> {
     if (this.#clock.monotonicMs() < this.#endMs) return;

@@ -1,4 +1,4 @@
-/** The part of the package `ws` that is used here. The package with all its types would be one more dependency. */
+/** Type declarations for the parts of `ws` that are used here. They avoid a dependency on `@types/ws`. */
 
 declare module 'ws' {
   import type { EventEmitter } from 'node:events';

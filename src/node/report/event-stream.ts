@@ -1,6 +1,6 @@
 /** Sends events to any number of listeners. Each has its own async iterator, and a queue of limited length. */
 
-/** The length of a listener's queue. When it is full, the oldest event is dropped. */
+/** The maximum length of a listener's queue. When the queue is full, the oldest event is dropped. */
 const MAX_WAITING = 1000;
 
 interface Listener<Event> {
@@ -20,13 +20,13 @@ export class EventStream<Event> {
     }
   }
 
-  /** Ends each iterator after the events in its queue. */
+  /** Ends each iterator once it has yielded its queued events. */
   end(): void {
     this.#ended = true;
     for (const listener of this.#listeners) listener.wake?.();
   }
 
-  /** Returns an iterator over the events from this call on. */
+  /** Returns an iterator over all future events. */
   listen(): AsyncIterableIterator<Event> {
     const listener: Listener<Event> = { waiting: [], wake: undefined };
     this.#listeners.add(listener);

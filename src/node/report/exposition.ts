@@ -1,4 +1,4 @@
-/** The metrics of a node in Prometheus' text format 0.0.4, with base units and names by its conventions. */
+/** Formats a node's metrics in the Prometheus text format 0.0.4, following its conventions for names and units. */
 
 import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
 import type { ProcessMetrics } from '../http/index.ts';
@@ -25,7 +25,7 @@ class Exposition {
     this.metric(name, 'gauge', help, [[value]]);
   }
 
-  /** `name` ends in `_seconds`. */
+  /** Writes a histogram of durations. `name` must end in `_seconds`. */
   histogram(name: string, help: string, { counts, sumMs }: Histogram): void {
     this.#head(name, 'histogram', help);
     let count = 0;
@@ -48,7 +48,7 @@ class Exposition {
   }
 }
 
-/** `isHealthy` is the verdict of `status`, which only the leader exports. */
+/** Formats all metrics. `isHealthy` is the cluster's health according to `status`, and is set only on the leader. */
 export function exposition(
   report: NodeReport,
   isHealthy: boolean | undefined,
@@ -155,7 +155,7 @@ function writeWitness(to: Exposition, witness: NodeReport['witness']): void {
   ]);
 }
 
-/** `dqlite_archive_proved` is missing until this node has compared the archive with its databases. */
+/** Writes the archive metrics. `dqlite_archive_proved` is omitted until this node has verified the archive. */
 function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
   if (archive === undefined) return;
   const { entry, lagMs, problem, proof } = archive;
@@ -180,7 +180,7 @@ function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
   );
 }
 
-/** Writes nothing on a follower, because only the leader knows the progress of other members. */
+/** Writes the replication progress of each member. Only the leader knows it, so a follower writes nothing. */
 function writeMembers(to: Exposition, members: readonly MemberReport[]): void {
   const samples = (
     valueOf: (following: NonNullable<MemberReport['following']>) => number | undefined,

@@ -1,4 +1,4 @@
-/** Collects what the parts of a node have found to be wrong. */
+/** Collects the problems and warnings that a node's components report. */
 
 import type { Archiver } from '../../recovery/archive/index.ts';
 import { bytesText } from '../../base/lib/bytes-text.ts';
@@ -12,7 +12,7 @@ interface InspectedNode extends NodeParts {
   readonly archiver: Archiver | undefined;
 }
 
-/** Runs for every status request, so it reads only what the parts already know. */
+/** Returns the node's findings. It runs for every status request, so it reads only cached state. */
 export function findingsOf(node: InspectedNode): Finding[] {
   const findings: Finding[] = [];
   findings.push(...node.replica.storageFindings);
@@ -24,7 +24,7 @@ export function findingsOf(node: InspectedNode): Finding[] {
   return findings;
 }
 
-/** `client/cluster/status.ts` decides whether a pair is protected, because that takes the reports of both voters. */
+/** Returns the local witness findings. Whether the pair is protected takes both voters' reports: see `client/cluster/status.ts`. */
 function witnessFindings(
   { state, setupProblem, isTurnedOff }: Replica['witness'],
   option: string | undefined,
@@ -47,7 +47,7 @@ function witnessFindings(
   return [{ kind: 'witness-option-ignored', severity: 'warning', message }];
 }
 
-/** A freeze checks the members once, and an older one can be promoted or added later. Only the leader knows their versions. */
+/** Reports older members that would not enforce a freeze. They can be added or promoted after the freeze checked the versions. */
 function freezeFindings({ raft, engine }: NodeParts): Finding[] {
   const older = raft.configuration.servers.filter(({ id }) => raft.progress?.get(id)?.freezes === false);
   if (older.length === 0 || engine.permissions.frozen.length === 0) return [];

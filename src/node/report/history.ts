@@ -32,7 +32,7 @@ export class MetricHistory {
   readonly #parts: NodeParts;
   readonly #observations: Observations;
   readonly #storage: StorageMeter;
-  /** A ring: row `count` is at `count % ROWS`. */
+  /** A ring buffer of rows. The next row is written at position `#count % ROWS`. */
   readonly #values = new Float64Array(ROWS * COLUMNS.length);
   #count = 0;
   #before: readonly (readonly number[])[] = [];
@@ -80,7 +80,7 @@ export class MetricHistory {
     return grown;
   }
 
-  /** Returns the rows after a time as JSON. */
+  /** Returns the rows newer than the time `ms`, as JSON. */
   after(ms: number): string {
     const rows: string[] = [];
     for (let row = Math.max(0, this.#count - ROWS); row < this.#count; row++) {

@@ -5,17 +5,17 @@ import { messageOf } from '../../base/lib/errors.ts';
 import { toJson } from '../../base/lib/json.ts';
 
 const MAX_EVENTS = 200;
-/** The fields of a message that has more are left out. */
+/** A message's fields are dropped if their JSON is longer than this. */
 const MAX_LENGTH = 1500;
 
 type Level = 'info' | 'warn' | 'error' | 'fatal';
 
 interface Event {
-  /** The time in milliseconds since 1970, or one more than that of the event before. So it names the event. */
+  /** The time in milliseconds since 1970, raised if needed to exceed the previous event's. It doubles as the event's id. */
   readonly at: number;
   readonly level: Level;
   readonly message: string;
-  /** As JSON. */
+  /** The log fields, as JSON. */
   readonly fields: string;
 }
 
@@ -66,7 +66,7 @@ export class Journal implements Logger {
     if (this.#events.length > MAX_EVENTS) this.#events.shift();
   }
 
-  /** Returns the events after the one with this number, as JSON. */
+  /** Returns the events whose `at` is greater than `number`, as JSON. */
   after(number: number): string {
     const later = this.#events.filter(({ at }) => at > number);
     const items = later.map(

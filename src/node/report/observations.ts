@@ -1,4 +1,4 @@
-/** Records durations: as histograms for Prometheus, and slow statements in the log. */
+/** Records durations in histograms for Prometheus, and logs slow statements. */
 
 import type { Logger } from '../../base/host/types.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
@@ -13,7 +13,7 @@ const NOTED_MS = 1000;
 
 export class Observations implements DurationObserver {
   readonly statements: Histogram = new Histogram();
-  /** Those of `statements` that have changed rows or have waited for the write lock. */
+  /** The subset of `statements` that changed rows or waited for the write lock. */
   readonly changes: Histogram = new Histogram();
   readonly lockWaits: Histogram = new Histogram();
   readonly commits: Histogram = new Histogram();
@@ -22,7 +22,7 @@ export class Observations implements DurationObserver {
   readonly #slowMs: number;
   readonly #journal: Journal | undefined;
 
-  /** `slowMs`: statements that take at least as long are logged. */
+  /** Statements that take at least `slowMs` are logged. */
   constructor(logger: Logger, slowMs: number, journal?: Journal) {
     this.#logger = logger;
     this.#slowMs = slowMs;

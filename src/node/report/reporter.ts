@@ -103,11 +103,11 @@ export class Reporter {
     return { id, address, role, following: { state: followers.stateOf(progress, nowMs), silentMs, lag } };
   }
 
-  /** Why this node belongs to no cluster yet; undefined if it belongs to one. */
+  /** Why this node has not joined a cluster yet, or undefined if it has. */
   get #waits(): string | undefined {
     const { raft, replica, joiner } = this.#node;
     const { id, address, configuration } = raft;
-    // A node that moves to another address has a configuration, but is no member yet.
+    // A node that is changing its address has a configuration, but is not a member yet.
     if (configuration.servers.length > 0 && !replica.isNew) return undefined;
     if (joiner !== undefined) return joiner.obstacle ?? 'it is asking to become a member';
     return `it is waiting for "dqlite-node cluster add ${id} ${address}"`;

@@ -4,7 +4,7 @@ import type { StorageMetrics } from '../../client/cluster/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
 
-/** Also short enough that the 32-bit counters of the page file do not wrap. */
+/** The measurement interval. It must be short enough that the page file's 32-bit counters do not wrap. */
 const INTERVAL_MS = 10_000;
 const SLOT_BYTES = 4096;
 
@@ -51,7 +51,7 @@ export class StorageMeter {
       cacheHits: this.#cacheHits,
       cacheMisses: this.#cacheMisses,
       pageFileBytes,
-      // The page file can grow by gigabytes between two measurements.
+      // Use the current page file size, because the file can grow by gigabytes between two measurements.
       diskBytes: otherBytes + pageFileBytes,
       diskFreeBytes: this.#disk.diskFreeBytes,
     };

@@ -1,4 +1,4 @@
-/** How clients reach test nodes: this package's test clients directly, and all others through a loopback port. */
+/** Connects clients to test nodes: in-process for this package's test clients, and through a loopback port for all others. */
 
 import type { ClientHost } from '../../client/internal.ts';
 import {
@@ -11,12 +11,12 @@ import {
 } from '../../base/host/index.ts';
 import { Connections, TestMachine } from './machine.ts';
 
-/** How often to check whether a client still waits. */
+/** How often to check whether any client still has a request pending. */
 const POLL_MS = 20;
 
 export interface Port {
   readonly address: string;
-  /** Also closes the accepted connections. */
+  /** Closes the port and all connections that it accepted. */
   close(): Promise<void>;
 }
 

@@ -64,7 +64,7 @@ class InProcessCluster implements TestCluster {
   readonly servers: string[] = [];
   readonly close: () => Promise<void>;
   readonly #machines = new Map<string, TestMachine>();
-  /** They stay open while a node is down, so that nothing else takes its address. */
+  /** The nodes' ports. A port stays open while its node is down, so that no other process takes the address. */
   readonly #ports: Port[] = [];
   readonly #clients: Client[] = [];
   readonly #find = (address: string): TestMachine | undefined => this.#machines.get(address);
@@ -105,7 +105,8 @@ class InProcessCluster implements TestCluster {
   async killLeader(): Promise<string> {
     const address = await this.leader();
     await this.#machines.get(address)!.kill();
-    // Let the clients notice. A write on a dead connection would have an unknown outcome.
+    // Give the clients time to notice the closed connections. A write on a dead connection would have an unknown
+    // outcome.
     await sleep(realClock, NOTICE_MS, true);
     await nextTurn();
     return address;

@@ -1,4 +1,4 @@
-/** Throwaway databases. All those of a thread share one node, which starts with the first. */
+/** Throwaway test databases. All databases in a thread share one node, which starts with the first database. */
 
 import { readdirSync, statSync } from 'node:fs';
 import path from 'node:path';
@@ -30,14 +30,14 @@ export interface TestDatabase extends Client {
   readonly database: string;
 }
 
-/** The node has no port itself. Each database has one. */
+/** A placeholder address. The shared node does not listen; each database opens its own port. */
 const ADDRESS = '127.0.0.1:0';
 
 const machine = new TestMachine(ADDRESS);
 let started: Promise<void> | undefined;
 let lastNumber = 0;
 const openDatabases = new WeakSet<TestDatabase>();
-/** By the paths, sizes and times of the migration files, because watch modes keep this module loaded. */
+/** Migrated templates, keyed by the paths, sizes and times of the migration files, which can change in watch mode. */
 const templates = new Map<string, Promise<string>>();
 
 const newName = (): string => `test-${++lastNumber}`;
@@ -92,7 +92,7 @@ function checkSource({ migrations, template }: TestDatabaseOptions): void {
   }
 }
 
-/** The client checks all other names. Throws DqliteError USAGE. */
+/** Rejects the options that a test client sets itself. The client validates the rest. Throws DqliteError USAGE. */
 export function checkClientOptions(options: object): void {
   const name = ['servers', 'database', 'dial', 'secret', 'secretFile', 'tls'].find(known => known in options);
   if (name !== undefined)
@@ -126,7 +126,7 @@ async function fork(source: string, target: string): Promise<void> {
     if ((await requestFork(connection, source, target)) === undefined)
       throw new DqliteError('UNSUPPORTED', `the test node could not fork the template ${source}`);
   } catch (error) {
-    // A template without any write does not exist yet, so its copy is empty too.
+    // A template that was never written to does not exist yet, so the new database stays empty.
     if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_CANTOPEN) throw error;
   } finally {
     connection.close();
@@ -153,7 +153,7 @@ function stateOf(directory: string): string {
     });
     return JSON.stringify([directory, files]);
   } catch {
-    // `migrate` reports what is wrong with the directory.
+    // Ignore the error, because `migrate` reports an unreadable directory.
     return directory;
   }
 }

@@ -1,4 +1,4 @@
-/** When test databases and clusters are closed, and when they keep the process alive. */
+/** Controls when test databases and clusters are closed, and when they keep the process alive. */
 
 import { every, realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
@@ -49,7 +49,7 @@ export async function closeTestDatabases(): Promise<void> {
   await Promise.all([...open].map(entry => entry.close()));
 }
 
-/** The timers and threads of a test node never keep the process alive, so whoever waits for the node must. */
+/** Keeps the process alive until `work` settles. A test node's own timers and threads do not. */
 export function keepingProcess<T>(work: Promise<T>): Promise<T> {
   const timer = every(realClock, 60_000, () => {});
   return work.finally(() => timer.cancel());

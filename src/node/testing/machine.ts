@@ -22,7 +22,7 @@ import type { NodeOptions } from '../options.ts';
 type Accept = (connection: Connection) => ConnectionHandlers;
 
 const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
-/** The election timeout is then 1.5 s, so that a failover fits into the default timeouts of test runners. */
+/** This latency gives an election timeout of 1.5 s, so that a failover fits within the default timeouts of test runners. */
 const LATENCY_MS = 100;
 const never = (): Promise<never> => new Promise(() => {});
 
@@ -30,7 +30,7 @@ const never = (): Promise<never> => new Promise(() => {});
 export class Connections {
   readonly #open = new Set<Connection>();
 
-  /** Returns the handlers to use in place of `handlers`. */
+  /** Tracks a connection, and returns the handlers to use in place of `handlers`. */
   add(connection: Connection, handlers: ConnectionHandlers): ConnectionHandlers {
     this.#open.add(connection);
     return {
@@ -115,7 +115,7 @@ export class TestMachine {
     run.isKilled = true;
     run.connections.destroy();
     for (const thread of run.threads.keys()) thread.stop();
-    // The threads use the descriptors until they have ended.
+    // Close the files only after the threads have exited, because they use the descriptors until then.
     return (this.#killing = Promise.all(run.threads.values()).then(() => this.#files.closeAll()));
   }
 
@@ -124,7 +124,7 @@ export class TestMachine {
     this.#files.removeAll();
   }
 
-  /** After the kill, nothing that the node waits for happens, so it is garbage-collected without running again. */
+  /** Returns a host whose timers and I/O stop when the node is killed, so the node never runs again and is garbage-collected. */
   #hostOf(run: Run): Host {
     const host = nodeHost();
     const { clock, threads, temporaryFile } = host;

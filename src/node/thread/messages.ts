@@ -10,13 +10,13 @@ import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
 /** Options that are functions. They cannot be sent to another thread. */
 type Functions = 'logger' | 'dial' | 'onFailure' | 'host';
 
-/** The options that can have a credentials callback. */
+/** The options that can contain an S3 credentials callback. */
 export const STORES = ['archive', 'witness'] as const;
 export type Store = (typeof STORES)[number];
 
 export interface NodeThreadData {
   readonly options: Omit<NodeOptions, Functions>;
-  /** Which of the functions the application has set. */
+  /** Which function options the application has set. */
   readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly Store[] };
   readonly shared: SharedMetrics;
 }
@@ -38,16 +38,16 @@ export interface NodeMethods extends Pick<
   close(): void;
   /** Sets whether the application has clients that read the local replica. */
   setHasReaders(hasReaders: boolean): void;
-  /** The application has accepted a connection. */
+  /** Passes on a connection that the application has accepted. */
   accepted(stream: number, peer: string, from: PeerKind): void;
-  /** The outcome of `dial`. It is not a reply, because it must take effect before the stream's first bytes arrive. */
+  /** Reports the outcome of `dial`. It is a call rather than a reply, so that it is handled before the stream's first bytes. */
   dialed(stream: number, error: PackedError | undefined): void;
 }
 
 export interface LogLine {
   readonly level: keyof Logger;
   readonly fields: object;
-  /** The field `error`, if that is an Error. */
+  /** The log field `error`, if it is an Error. */
   readonly error: PackedError | undefined;
   readonly message: string;
 }
@@ -57,11 +57,11 @@ export interface ApplicationMethods {
   setState(state: NodeState): void;
   emit(event: ReplicaEvent): void;
   log(line: LogLine): void;
-  /** The node is stopping because of an error. */
+  /** Reports that the node is stopping because of an error. */
   failed(error: PackedError): void;
   stopped(error: PackedError | undefined): void;
   dial(stream: number, address: string): void;
-  /** The time limit of a `dial` has passed. */
+  /** Cancels a `dial` that has timed out. */
   abortDial(stream: number): void;
   keys(store: Store): Promise<S3Keys>;
 }

@@ -1,6 +1,6 @@
 /**
- * The program of a node's own thread. It runs the node, and exchanges messages with `remote-node.ts` in the
- * application's thread (`messages.ts`).
+ * The entry point of a node's worker thread. It runs the node, and exchanges the messages in `messages.ts` with `remote-node.ts`
+ * in the application's thread.
  */
 
 import {
@@ -22,7 +22,7 @@ import { METRICS, type LogLine, type NodeThreadData, type NodeMethods, type Appl
 
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;
-/** If the application has not processed this many log lines, further ones are dropped. */
+/** The maximum backlog of log lines for the application. Further lines are dropped. */
 const MAX_LINES = 10_000;
 
 interface PendingDial {
@@ -31,7 +31,7 @@ interface PendingDial {
   readonly reject: (error: unknown) => void;
 }
 
-/** Called by the host of the thread. */
+/** Called when the worker thread starts. Returns the handler for messages from the application. */
 export function main(port: ThreadPort, { clock }: ThreadHost): (message: unknown) => void {
   return new HostedNode(port, clock).receive;
 }
@@ -42,7 +42,7 @@ class HostedNode {
   readonly #streams = new Map<number, BorrowedStream>();
   readonly #application: Rpc<ApplicationMethods>;
   readonly #dials = new Map<number, PendingDial>();
-  /** The numbers of streams that this thread has asked for are negative. */
+  /** The id of the last dialed stream. These ids are negative, so they cannot collide with those of accepted streams. */
   #lastStream = 0;
   #node: LocalNode | undefined = undefined;
   #removeReader: (() => void) | undefined = undefined;

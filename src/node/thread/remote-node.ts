@@ -1,7 +1,7 @@
 /**
- * Represents a node that runs in its own thread (`node-thread.ts`). Synchronous methods answer from the node's last
- * messages and from shared memory, so that the application does not wait for a busy node. Only `renew` and `renewHttp`
- * wait, because they throw. The node never waits for the application.
+ * A proxy for a node that runs in a worker thread (`node-thread.ts`). Synchronous methods answer from cached state and shared
+ * memory, so the application never waits for a busy node. Only `renew` and `renewHttp` block, because they must throw
+ * synchronously. The node never waits for the application.
  */
 
 import {
@@ -42,11 +42,11 @@ import {
   type ApplicationMethods,
 } from './messages.ts';
 
-/** How long `renew` and `renewHttp` block the application. */
+/** The maximum time for which `renew` and `renewHttp` block the application. */
 const BLOCKING_CALL_MS = 10_000;
 
 export class RemoteNode implements RunningNode {
-  // Both are set before `start` resolves.
+  // `self` and `state` are set before `start` resolves.
   self!: NodeSelf;
   state!: NodeState;
   readonly #options: NodeOptions;
@@ -60,7 +60,7 @@ export class RemoteNode implements RunningNode {
   readonly #events = new EventStream<ReplicaEvent>();
   readonly #streams = new Map<number, LentStream>();
   readonly #net = new ChannelNet(address => this.#dialNode(address), nodeHost().clock);
-  /** For each connection that is being opened, the controller that aborts at its time limit. */
+  /** The abort controllers of the pending `dial` calls, keyed by stream id. */
   readonly #dials = new Map<number, AbortController>();
   #readers = 0;
   #lastStream = 0;
@@ -83,7 +83,7 @@ export class RemoteNode implements RunningNode {
     this.#ended = new Promise((resolve, reject) => {
       this.#end = error => (error === undefined ? resolve() : reject(error));
     });
-    // Without a call of `close`, nobody waits for this.
+    // Avoid an unhandled rejection if the application never calls `close`.
     this.#ended.catch(() => {});
     this.#thread = new NodeThreads().start(
       { module: new URL('./node-thread.js', import.meta.url).href, keepsProcess: true },
@@ -188,7 +188,7 @@ export class RemoteNode implements RunningNode {
     return this.#ended;
   }
 
-  /** Throws DqliteError CLOSED if the node has stopped. */
+  /** The RPC channel to the node. Throws DqliteError CLOSED if the node has stopped. */
   get #running(): Rpc<NodeMethods> {
     if (this.#hasEnded) throw hasStopped();
     return this.#rpc;
@@ -241,7 +241,7 @@ export class RemoteNode implements RunningNode {
     return lent;
   }
 
-  /** Called when the thread has ended: after the node's last message, or for another reason. */
+  /** Called when the thread has exited, whether after a normal stop or unexpectedly. */
   async #threadEnded(failure: Error | undefined): Promise<void> {
     this.#hasEnded = true;
     for (const stream of this.#streams.values()) stream.destroy();
@@ -269,7 +269,7 @@ function checkTimeout(waitedMs: number): void {
 
 const hasStopped = (): DqliteError => new DqliteError('CLOSED', 'the node has stopped');
 
-/** Returns the reason why a thread has ended without a last message. */
+/** Returns the error to report for a thread that exited without sending `stopped`. */
 function causeOf(failure: Error | undefined): Error {
   if (failure === undefined) return new DqliteError('CLOSED', "the node's thread was terminated");
   if ((failure as NodeJS.ErrnoException).code !== 'ERR_WORKER_OUT_OF_MEMORY') return failure;

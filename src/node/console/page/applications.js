@@ -22,7 +22,7 @@ function panel(application, page) {
 
 function card({ address, state, listen, failure, version, concerns = [] }, { name, isEverywhere, movingTo }, page) {
   const mayMove = !isEverywhere && state === 'standby' && movingTo === undefined;
-  // The summary at the top of the page has the whole message.
+  // Show only the start of the message, because the summary at the top of the page has the full text.
   const obstacle = concerns.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
   return h(
     `article.member${state === 'running' ? '.leader' : ''}`,

@@ -16,7 +16,7 @@ export const backup = { name: 'Backup', load, everyMs: pollMs, view, open: openD
 /** Archive lag below this threshold is normal. */
 const BEHIND_MS = 5000;
 
-/** With more databases, only the chosen one is offered for download. */
+/** With more databases than this, only the selected one is offered for download. */
 const MAX_DOWNLOADS = 10;
 
 /** The database that the state below belongs to. */
@@ -80,7 +80,8 @@ function headline(archive) {
 
 const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria-label': 'Archive status' });
 
-// --- Then and now -----------------------------------------------------------------------------------------------------
+// --- Comparison with a restore point
+// ----------------------------------------------------------------------------------
 
 function lookBack(databases, page) {
   const go = chosen => {
@@ -122,7 +123,7 @@ async function wonder(question, page) {
   const asked = database;
   try {
     const answer = await askPast(asked, question, words => page.redraw((progress = words)));
-    // The differences of one database must not be offered for restoring another.
+    // Discard the answer if the user has switched databases, so that it cannot be used to restore the wrong one.
     return asked === database ? answer : undefined;
   } catch (error) {
     problem = `${sentence(error.message)}${error.hint === undefined ? '' : ` (${error.hint})`}.`;
@@ -228,7 +229,8 @@ function difference(table, page) {
   ];
 }
 
-// --- Copies -----------------------------------------------------------------------------------------------------------
+// --- Downloads
+// --------------------------------------------------------------------------------------------------------
 
 function copies(databases, needsPicker, page) {
   const isLong = databases.length > MAX_DOWNLOADS;

@@ -11,7 +11,7 @@ const EVERY_MS = 1500;
 /** A disk is slow if its p99 write latency has exceeded this for 30 s. */
 const SLOW_MS = 100;
 const SLOW_STEPS = 3;
-/** Shorter writes would only make the home page flicker. */
+/** Only writes that run longer than this are shown. Shorter ones would make the home page flicker. */
 const LONG_MS = 2000;
 
 let locks = [];
@@ -38,7 +38,7 @@ export function waiting({ leader }, page) {
   );
 }
 
-/** Returns the long writes that `waiting` has seen, such as VACUUM, with their progress. */
+/** Returns a panel with the progress of long writes, such as VACUUM. It uses the data that `blockedWrites` polls. */
 export function longWrites(page) {
   const long = clients.filter(({ progress, runsForMs }) => progress !== undefined && runsForMs > LONG_MS);
   if (long.length === 0) return undefined;

@@ -7,7 +7,7 @@ import { bytes } from './words.js';
 const DARK = matchMedia('(prefers-color-scheme: dark)');
 
 let Plot;
-/** By the ID of the element: `{ plot, host, kind, spec }`. */
+/** The live charts as `{ plot, host, kind, spec }`, keyed by element id. */
 const plots = new Map();
 
 export async function loadCharts() {
@@ -27,7 +27,7 @@ export function closeCharts() {
 export function chart({ title, note, format, lines }, times, marks) {
   const id = `chart-${title.replaceAll(/\W+/g, '-')}`;
   const data = [times, ...lines.map(({ points }) => aligned(points, times))];
-  // The element is in the page only after this redraw.
+  // Draw later, because the element is added to the page only after this function returns.
   queueMicrotask(() =>
     draw(id, { names: lines.map(({ name }) => name), data, marks, format, isBinary: format === bytes }),
   );

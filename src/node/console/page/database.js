@@ -17,7 +17,7 @@ export function chooseDatabase(name) {
   if (name !== database) [database, reading] = [name, undefined];
 }
 
-/** Chooses the database that a link names, if it names one. */
+/** Selects the database in the link's parameters, if there is one. */
 export function openDatabase(values) {
   if (values.has('database')) chooseDatabase(values.get('database'));
 }
@@ -25,8 +25,8 @@ export function openDatabase(values) {
 const isInternal = ({ name }) => name.startsWith('dqlite-node-');
 
 /**
- * Chooses the first database if none is chosen. Returns a notice if the chosen one does not exist: a link must never
- * show or change another database than it names.
+ * Selects the first database if none is selected. Returns a notice if the selected one does not exist, because a link must never
+ * fall back to a different database.
  */
 export function requireDatabase(databases, page) {
   if (databases.length === 0) return banner('plain', 'No databases yet', 'The first write creates a database.');
@@ -62,7 +62,7 @@ export function expireSchema() {
 /** The schema version that `checkSchema` saw last. */
 let version;
 
-/** Reads the schema again if it has changed. This is cheap enough to call after every write. */
+/** Reloads the schema if it has changed. This is cheap enough to call after every write. */
 export async function checkSchema(page) {
   const answer = await ask(pathOf('read'), { sql: 'PRAGMA schema_version' }).catch(() => undefined);
   if (answer === undefined || answer.rows[0][0] === version) return;

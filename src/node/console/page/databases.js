@@ -22,7 +22,7 @@ const COLUMNS = {
 let search = '';
 let sort = 'name';
 let offset = 0;
-/** The previous totals. The load is the difference to them. */
+/** The totals from the previous poll. Rates are computed from the difference. */
 let sample;
 
 /** Each response lists all databases, so a long list is polled less often. */
@@ -61,7 +61,7 @@ async function load() {
 function loadOf(name, former, latest) {
   const idle = { calls: 0, executionMs: 0 };
   const { calls, executionMs } = latest.totals.get(name) ?? idle;
-  // Another leader has other totals.
+  // Totals from different leaders are not comparable, so no rates can be computed.
   if (former?.origin !== latest.origin) return { calls, executionMs };
   const before = former.totals.get(name) ?? idle;
   const ms = latest.atMs - former.atMs;
@@ -124,7 +124,7 @@ function view({ databases, node }, page) {
 }
 
 function toolbar(count, page) {
-  // A disabled button would lose the keyboard focus.
+  // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
   const turn = (text, to) => {
     const isPossible = to >= 0 && to < count;
     return smallButton(text, () => isPossible && page.redraw((offset = to)), {

@@ -1,4 +1,4 @@
-/** Asks before something is changed, and says afterwards what has happened. */
+/** Confirmation dialogs, information dialogs and status notes. */
 
 import { h, show } from './dom.js';
 import { sentence } from './words.js';
@@ -7,8 +7,8 @@ const NOTE_MS = 8000;
 let timer;
 
 /**
- * Asks the user. `perform` gets the form's values, and may return what has happened, as a sentence. If it fails, the dialog stays open
- * and shows why.
+ * Shows a confirmation dialog. `perform` receives the form's values, and may resolve with a status message. If it rejects, the
+ * dialog stays open and shows the error.
  *
  * @param {{ title: string, content: unknown[], action: string, isDanger?: boolean, perform: (values: FormData) => Promise<string | void> }} question
  */
@@ -47,7 +47,7 @@ export function confirm({ title, content, action, isDanger = false, perform }) {
   open(dialog);
 }
 
-/** Shows something that needs no decision. */
+/** Shows a dialog with only a Close button. */
 export function inform(title, content) {
   const close = h('button.plain', { type: 'button', onclick: () => dialog.close() }, 'Close');
   const dialog = h(
@@ -67,7 +67,7 @@ function open(dialog) {
 export const checkbox = (name, value, text, checked = false) =>
   h('label.switch', {}, h('input', { type: 'checkbox', name, value, checked }), text);
 
-/** Shows a sentence for a while. */
+/** Shows a status message for a few seconds. */
 export function note(text) {
   clearTimeout(timer);
   const place = document.querySelector('#note');
@@ -75,7 +75,7 @@ export function note(text) {
   timer = setTimeout(() => show(place), NOTE_MS);
 }
 
-/** A choice between values, the first of which is chosen. */
+/** Returns a group of radio buttons with the first one selected. */
 export function choices(name, label, options) {
   return h(
     'fieldset',

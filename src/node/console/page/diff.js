@@ -6,7 +6,7 @@ import { cell, isNumber } from './table.js';
 const differs = ({ before, after }, column) =>
   before !== null && after !== null && JSON.stringify(before[column]) !== JSON.stringify(after[column]);
 
-/** `rows`: changes with `table`, `kind`, `key`, `before` and `after`. */
+/** Returns one diff per table. Each item of `rows` has `table`, `kind`, `key`, `before` and `after`. */
 export function diffTables(rows) {
   const names = [...new Set(rows.map(({ table }) => table))];
   return names.map(name =>
@@ -19,7 +19,7 @@ export function diffTables(rows) {
 
 function diffTable(name, rows) {
   const all = [...new Set(rows.flatMap(({ before, after }) => Object.keys({ ...before, ...after })))];
-  // In a wide table, the changed columns could otherwise be out of sight.
+  // Put the changed columns first, so that they are visible in a wide table.
   const changed = all.filter(column => rows.some(row => differs(row, column)));
   const columns = [...new Set([...Object.keys(rows[0].key), ...changed, ...all])];
   const isNumeric = column => rows.some(({ key, before, after }) => isNumber({ ...key, ...(after ?? before) }[column]));

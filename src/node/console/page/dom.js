@@ -1,11 +1,11 @@
 /** Builds elements and keeps them up to date. Values become text and attributes, never markup. */
 
-/** The user opens and closes `details`. */
+/** The attribute that the user toggles on `details` elements. Redraws must preserve it. */
 const OF_USER = 'open';
 const HANDLERS = ['onclick', 'onsubmit', 'onkeydown', 'oninput', 'onchange'];
 
 /**
- * Returns an element. Attributes that are undefined or false are left out, and so are such children.
+ * Creates an element. Attributes and children that are undefined or false are omitted.
  *
  * @param {string} tag `name` or `name.class`
  * @param {Record<string, any>} attributes
@@ -30,15 +30,15 @@ export const smallButton = (text, onclick, attributes = {}) =>
 export const banner = (level, title, text, attributes = {}) =>
   h(`section.headline.${level}`, attributes, h('h1', {}, title), h('p.lead', {}, text));
 
-/** `rows`: pairs of a name and a value. */
+/** Returns a definition list for `[name, value]` pairs. */
 export const factList = rows =>
   h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
 
 const present = children => children.flat().filter(child => child !== undefined && child !== false && child !== '');
 
 /**
- * Makes these the children of an element. Elements that stay the same kind stay in the page, and keep the focus and what
- * the user has typed. An element with the attribute `data-own` keeps its children.
+ * Updates an element's children in place. Elements with the same tag and id are reused, so they keep the focus and any typed
+ * text. The children of an element with the `data-own` attribute are left untouched.
  */
 export function show(parent, ...children) {
   const next = parent.cloneNode(false);

@@ -18,7 +18,7 @@ import { tags } from '@lezer/highlight';
 
 const words = text => text.trim().split(/\s+/);
 
-/** CodeMirror's lists for SQLite include all of standard SQL and the commands of the sqlite3 shell. */
+/** SQLite's keywords. CodeMirror's own list also includes all of standard SQL and the commands of the sqlite3 shell. */
 const KEYWORDS = new Set(
   words(`abort action add after all alter always analyze and as asc autoincrement before begin between by cascade case
   cast check collate column commit conflict constraint create cross current current_date current_time current_timestamp
@@ -105,7 +105,7 @@ function language(schema) {
   ];
 }
 
-/** When the browser replaces highlighted text, it tries to keep the color with an inline style, which is forbidden. */
+/** Replaces the selection on typing. The browser would do so with an inline style, which the content security policy forbids. */
 function typeOverSelection({ inputType, data }, view) {
   const { state } = view;
   if (inputType !== 'insertText' || data === null || state.selection.main.empty) return false;
@@ -114,7 +114,7 @@ function typeOverSelection({ inputType, data }, view) {
 }
 
 /**
- * Creates the editor in `host`. `recall` gets 1 for an earlier statement and -1 for a later one.
+ * Creates the editor in `host`. `recall` is called with 1 for the previous statement in the history, or -1 for the next.
  *
  * @param {HTMLElement} host
  * @param {{ changed: (text: string) => void, run: () => void, recall: (step: number) => void }} callbacks
@@ -154,7 +154,7 @@ export function createEditor(host, { changed, run, recall }) {
       EditorView.updateListener.of(({ docChanged, state }) => docChanged && changed(state.doc.toString())),
     ],
   });
-  // Otherwise the scroller, and not the text, would receive the delegated focus.
+  // Remove `tabindex`, or the scroller would receive the delegated focus instead of the text.
   view.scrollDOM.removeAttribute('tabindex');
   let known;
   return {

@@ -1,18 +1,18 @@
-/** What the members have logged: elections, members that come and go, snapshots, slow statements. */
+/** Lists the events that the members have logged: elections, membership changes, snapshots and slow statements. */
 
 import { h } from './dom.js';
 import { recent } from './watch.js';
 import { bytes, clock, duration, sentence } from './words.js';
 
 const LATEST = 5;
-/** Messages that come so often that they would hide others. */
+/** Messages so frequent that they would hide the others. Consecutive ones are collapsed. */
 const FREQUENT = ['a slow statement', 'snapshot taken'];
 const MOST = 200;
 
 /** The roles, in the order of their numbers in the client protocol. */
 const ROLES = ['voter', 'standby', 'spare'];
 
-/** What a client has asked for. `nameOf` returns the address of a member. */
+/** Describes a client's request to change the cluster. `nameOf` returns the address for a member id. */
 function changeOf({ kind, id, role = 0, address, location }, nameOf) {
   switch (kind) {
     case 'found':
@@ -48,7 +48,7 @@ const TEXTS = {
 function textOf({ message, fields, address }, nameOf) {
   const known = TEXTS[message];
   if (known !== undefined) return known(fields, address, nameOf);
-  // The leader names a member by its id and its address.
+  // The leader logs a member as "id address". Show only the address.
   const [, member] = /^\d+ (\S+)$/.exec(fields.peer) ?? [];
   if (member !== undefined && message.startsWith('a member ')) return message.replace('a member', member);
   const details = Object.entries(fields).map(
@@ -57,7 +57,7 @@ function textOf({ message, fields, address }, nameOf) {
   return [sentence(message), details.length > 0 && h('small', {}, details.join(', '))];
 }
 
-/** Each member logs the same change of the members. Only the first one is shown. */
+/** Returns whether an event repeats an earlier membership change, which every member logs. */
 function isRepeated({ message, fields }, position, events) {
   if (message !== 'configuration changed') return false;
   const same = JSON.stringify(fields);
@@ -109,7 +109,7 @@ export function eventList(events, most = MOST) {
   );
 }
 
-/** The latest ones, for the first page. Snapshots need nobody's attention. */
+/** Returns the latest events for the home page, without routine snapshots. */
 export function latestEvents(status, page) {
   const events = recent(status, page).events.filter(({ message }) => message !== 'snapshot taken');
   if (events.length === 0) return undefined;

@@ -15,7 +15,7 @@ const PAGE_ROWS = 50;
 const MIN_ROWS = [1, 10, 100, 1000];
 
 let filter = { database: undefined, table: '', minRows: 1 };
-/** The current page of entries. A new request gets a new object, so a late response cannot appear. */
+/** The current page of entries. Each request gets a new object, so a late response cannot overwrite a newer one. */
 let listing;
 /** The open entry, and the current page of its rows. */
 let opened;
@@ -41,7 +41,7 @@ function leave() {
   [listing, opened, remarks] = [undefined, undefined, []];
 }
 
-/** Sends a question to the archive. Returns an object that receives `result` or `error`. */
+/** Starts a historical request. Returns an object whose `result` or `error` is set when the request finishes. */
 function request(question, page) {
   const own = { controller: new AbortController() };
   void askPast(database, question, undefined, own.controller.signal).then(
@@ -53,7 +53,7 @@ function request(question, page) {
 
 const tablesOf = () => (filter.table === '' ? undefined : [filter.table]);
 
-/** `trail` has the `before` argument of each page after the first, up to the requested one. */
+/** Loads a page of entries. `trail` holds the `before` cursor of each page from the second to the requested one. */
 function list(trail, page) {
   leave();
   const minRows = filter.minRows > 1 ? filter.minRows : undefined;
@@ -122,7 +122,7 @@ function controls(databases, page) {
     'div.toolbar.fields',
     {},
     databasePicker(databases, page),
-    // With its own id for each database, the list cannot keep a choice that was made for another one.
+    // Give the list a different id for each database, so that it does not keep the table selected for another one.
     select(`table-of-${encodeURIComponent(database)}`, 'Table', [['', 'All'], ...names], filter.table, table => ({
       table,
     })),
@@ -139,7 +139,7 @@ function pending({ result, error }) {
   return h('p.problem', { role: 'alert' }, `${sentence(error.message)}${hint}.`);
 }
 
-/** A disabled button would lose the keyboard focus. */
+/** Returns a paging button. It uses `aria-disabled`, because a disabled button would lose the keyboard focus. */
 const turn = (text, isPossible, action, page) =>
   smallButton(text, () => isPossible && page.redraw(action()), { 'aria-disabled': !isPossible && 'true' });
 

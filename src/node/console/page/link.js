@@ -1,6 +1,6 @@
 /** Links to a page and its state, such as `#tables?database=shop&table=item`. The browser never sends them to the node. */
 
-/** A value can be a list. Undefined and empty values are left out. */
+/** Builds the URL fragment for a page. An array value repeats its parameter. Undefined and empty values are omitted. */
 export function linkTo(page, values = {}) {
   const pairs = Object.entries(values).flatMap(([name, value]) => [value].flat().map(each => [name, each]));
   const query = String(new URLSearchParams(pairs.filter(([, value]) => value !== undefined && value !== '')));

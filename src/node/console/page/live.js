@@ -8,14 +8,14 @@ import { send } from './node.js';
 const MIN_PAUSE_MS = 1000;
 /** The pause is at least this multiple of the query's duration, so that a slow query does not keep the node busy. */
 const PAUSE_FACTOR = 5;
-/** The node sends a heartbeat every second. */
+/** How long the feed may be silent before it counts as lost. The node sends a heartbeat every second. */
 const SILENCE_MS = 5000;
-/** An event without changes is much shorter than this. */
+/** An event longer than this must contain changes, so there is no need to read the rest of it. */
 const MAX_EMPTY_LENGTH = 4096;
 
 /**
- * Calls `refresh` now and after changes, until `signal` aborts. Its argument is false if the feed is unavailable. Then,
- * and while `refresh` resolves with false, the query is polled.
+ * Calls `refresh` now and after changes, until `signal` aborts. `isLive` is false if the feed is unavailable.
+ * The query is polled while the feed is unavailable or `refresh` resolves with false.
  *
  * @param {string | undefined} path The URL of the change feed
  * @param {(isLive: boolean) => Promise<boolean>} refresh
@@ -38,7 +38,10 @@ export async function keepFresh(path, refresh, signal) {
 
 const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
 
-/** Resolves with undefined on failure. `changed` resolves at the first change, or when the stream ends. */
+/**
+ * Subscribes to the feed, and resolves with `{ changed }`, or undefined on failure. `changed` resolves at the first change or
+ * when the stream ends.
+ */
 function subscribe(path, stream, signal) {
   return new Promise(resolve => {
     const changed = readUntilChange(path, stream, signal, () => resolve({ changed }))

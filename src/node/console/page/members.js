@@ -53,7 +53,7 @@ function view(status, page) {
   ];
 }
 
-/** `brakes`: one sentence for each cause of slow writes. `isBlocked`: a client is blocking other writers. */
+/** Returns the status banner. `slowdowns` lists the causes of slow writes. `isBlocked` means that a client blocks other writers. */
 function headline(status, brakes, isBlocked) {
   const { canWrite, mayFail, isHealthy, problems, warnings = [] } = status;
   // The headline already reports that there is no leader.
@@ -69,7 +69,7 @@ function headline(status, brakes, isBlocked) {
     { 'aria-label': 'Cluster status' },
     h('h1', {}, canWrite ? (isBlocked ? 'The cluster is up' : 'Accepting writes') : 'Not accepting writes'),
     h('p.lead', {}, consequence(status)),
-    // With a witness, two voters are not the quorum that the dots would show.
+    // Hide the quorum dots if a witness protects the pair, because one voter is then enough.
     status.witness?.state !== 'protected' && voters(status.members),
     others.length > 0 &&
       h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem.replace(' is gone:', ' is down:'))))),

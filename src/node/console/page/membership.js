@@ -5,7 +5,7 @@ import { h } from './dom.js';
 import { ask } from './node.js';
 import { counted } from './words.js';
 
-/** A member that becomes a voter must catch up first. */
+/** The timeout for a membership change. It is long because a new voter must catch up first. */
 const CHANGE_MS = 60_000;
 
 const ROLES = [

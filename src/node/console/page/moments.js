@@ -14,12 +14,12 @@ const AGO_MS = {
 const typed = new Map();
 
 /**
- * A moment as the node takes it, with words for it.
+ * A restore point: `at` is the value for the node, and `text` and `when` are labels for the user.
  *
  * @typedef {{ at: string | number, text: string, when: string }} Moment
  */
 
-/** Returns a time by the browser's clock, with its zone: the node and its logs may use another one. */
+/** Formats a time in the browser's time zone and names the zone, because the node's logs may use another one. */
 export function zonedClock(time) {
   const parts = new Intl.DateTimeFormat('en-GB', { timeZoneName: 'short' }).formatToParts(new Date(time));
   return `${clock(time)} ${parts.find(({ type }) => type === 'timeZoneName').value}`;
@@ -28,12 +28,12 @@ export function zonedClock(time) {
 export const atTime = ms => ({ at: new Date(ms).toISOString(), text: zonedClock(ms), when: `at ${zonedClock(ms)}` });
 export const atEntry = (entry, text, when = text) => ({ at: entry, text, when });
 
-/** Returns a time in the form of `datetime-local`: that of the user's clock, to the second. */
+/** Formats a time for a `datetime-local` input: local time, to the second. */
 const fieldValue = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
 /**
- * Returns the fields. `chosen` is undefined for the present, which is a choice only with `hasPresent`. With `action`, the
- * text of a button, a typed time counts only once the user presses it: browsers report each digit as a change.
+ * Returns the restore point picker. `hasPresent` adds a "Now" option, whose value is undefined. `action` labels a button that
+ * confirms a custom time. Without that button, every digit that the user types counts as a change.
  *
  * @param {{ id: string, label: string, chosen: Moment | undefined, hasPresent: boolean, action?: string, choose: (moment: Moment | undefined) => void }} options
  */

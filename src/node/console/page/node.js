@@ -1,4 +1,4 @@
-/** Asks the node that has sent this page. */
+/** Sends requests to the node that served this page. */
 
 const TOKEN = 'dqlite-node-token';
 const DEADLINE_MS = 15_000;
@@ -19,7 +19,7 @@ export function setToken(token) {
 
 export const hasToken = () => sessionStorage.getItem(TOKEN) !== null;
 
-/** Resolves with the response. Rejects as `ask`. */
+/** Sends a request, and resolves with the `Response`. Rejects like `fetchJson`. */
 export async function send(path, body, signal) {
   const token = sessionStorage.getItem(TOKEN);
   const response = await fetch(path, {
@@ -32,12 +32,12 @@ export async function send(path, body, signal) {
   return response;
 }
 
-/** Resolves with the JSON of an answer. Rejects with Refusal, or with another error if the node does not answer. */
+/** Resolves with the JSON response. Rejects with ResponseError, or with another error if the node does not respond. */
 export async function ask(path, body, signal = AbortSignal.timeout(DEADLINE_MS)) {
   return (await send(path, body, signal)).json();
 }
 
-/** Yields the lines of an answer as they arrive, several at a time, each parsed. Rejects as `ask`, also if a line is an error. */
+/** Yields batches of parsed JSON lines as they arrive. Rejects like `fetchJson`, and also if a line reports an error. */
 export async function* lines(path, body, signal) {
   const response = await send(path, body, signal);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -55,7 +55,7 @@ export async function* lines(path, body, signal) {
   }
 }
 
-/** Lets the browser save an answer as a file. */
+/** Downloads a response as a file. */
 export async function download(path, name) {
   const content = await (await send(path, undefined, undefined)).blob();
   save(content, name);
@@ -66,6 +66,6 @@ export function save(content, name) {
   link.href = URL.createObjectURL(content);
   link.download = name;
   link.click();
-  // The browser has begun to read it by then.
+  // Revoke the URL after a minute, by which time the browser has started the download.
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }

@@ -6,7 +6,7 @@ import { number } from './words.js';
 
 const TIMES = /\d{4}-\d\d-\d\dT[\d:.]+Z/g;
 
-/** Resolves with the result, and calls `progress` with status messages. Rejects with Refusal. */
+/** Runs a historical request, and calls `progress` with status messages. Rejects with ResponseError. */
 export async function askPast(database, question, progress = () => {}, signal) {
   try {
     for await (const batch of lines(`${encodeURIComponent(database)}/past`, question, signal)) {
@@ -15,7 +15,7 @@ export async function askPast(database, question, progress = () => {}, signal) {
       progress(`Reading the archive: entry ${number(restored)} of ${number(of)}`);
     }
   } catch (error) {
-    // The node names times in UTC.
+    // Convert the node's UTC times to local time.
     error.message = error.message.replaceAll(TIMES, time => zonedClock(time));
     throw error;
   }

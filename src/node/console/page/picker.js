@@ -1,4 +1,4 @@
-/** Chooses a database: from a drop-down list if there are few, and by a search otherwise. */
+/** The database picker: a drop-down list for a few databases, or a search dialog for many. */
 
 import { inform } from './dialog.js';
 import { h, show } from './dom.js';
@@ -25,7 +25,7 @@ export function matching(databases, search) {
   });
 }
 
-/** With `hasAll`, the user can also choose all databases, for which `chosen` and the argument of `choose` are undefined. */
+/** Returns the database picker. `hasAll` adds an "All databases" option, whose value is undefined. */
 export function picker({ databases, chosen, choose, hasAll = false }) {
   const options = () => [
     hasAll && h('option', { value: '', selected: chosen === undefined }, ALL),

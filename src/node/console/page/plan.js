@@ -1,8 +1,8 @@
-/** Shows how SQLite finds the rows of a statement. */
+/** Displays a query plan as a tree. */
 
 import { h } from './dom.js';
 
-/** `rows`: what EXPLAIN QUERY PLAN returns. */
+/** Returns the tree for the result rows of EXPLAIN QUERY PLAN. */
 export function planTree(rows, { hasLegend = true } = {}) {
   if (rows.length === 0) return h('p.quiet', {}, 'This statement has no query plan.');
   return h(

@@ -13,7 +13,7 @@ const color = name => getComputedStyle(document.documentElement).getPropertyValu
 const time = (ms, options) => new Date(ms).toLocaleTimeString('en-GB', options);
 
 /**
- * A chart that follows the width of its element. The pointer selects the same time in all charts.
+ * A chart that resizes with its element. The cursor is synchronized across all charts.
  *
  * A spec is `{ names, data, marks, format, isBinary }`. `data` has the times in milliseconds, and then the values of each
  * line. In a line, null is a gap and undefined is bridged.
@@ -30,7 +30,7 @@ export class Plot {
     this.#observer.observe(host);
   }
 
-  /** The names of the lines must be the same. */
+  /** Replaces the data. The names of the lines must not change. */
   update(spec) {
     this.#spec = spec;
     this.#chart.setData(spec.data);
@@ -76,7 +76,7 @@ function line(label, position, format) {
   const stroke = color(COLORS[position % COLORS.length]);
   return {
     ...{ label, stroke, width: 1.75 },
-    // A value between two gaps has no line.
+    // Draw a point for a value between two gaps, which has no line to show it.
     points: {
       ...{ show: false, size: 4, fill: stroke },
       filter: ({ data }, series) => {

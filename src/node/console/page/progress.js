@@ -1,9 +1,9 @@
-/** Shows how far a long write has come, such as VACUUM or an index build. */
+/** Shows the progress of a long write, such as VACUUM or an index build. */
 
 import { h } from './dom.js';
 import { bytes } from './words.js';
 
-/** `work` is a client in the response of `GET /running`. Returns undefined if it is not a long write. */
+/** Returns the progress bar for a client from `GET /running`, or undefined if the client is not running a long write. */
 export function progressBar({ progress, isCommitting }) {
   if (isCommitting) return bar('Committing', undefined, 'The changes are being written to the log and replicated.');
   if (progress === undefined) return undefined;

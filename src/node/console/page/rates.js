@@ -21,7 +21,7 @@ export const rates = {
 const MINUTE_MS = 60_000;
 const SPANS_MIN = [5, 15, 30, 60];
 
-/** The time range of all charts. If undefined, it is the shortest one that has all samples. */
+/** The time range of the charts, in minutes. If undefined, the shortest range that covers all samples is used. */
 let chosen;
 
 function open(values) {

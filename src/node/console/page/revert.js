@@ -7,7 +7,7 @@ import { askPast } from './past.js';
 import { inConsoleWords, previewOf } from './undo.js';
 import { counted, number } from './words.js';
 
-/** `only` is the table that the user has filtered by, if any. `done` receives the notes of the revert. */
+/** Opens the dialog. `only` is the table that the user has filtered by, if any. `done` receives the notes of the revert. */
 export function revert(database, { entry, at, tables }, only, done) {
   const names = only === undefined ? tables.map(({ table }) => table) : [only];
   const questionOf = values => {

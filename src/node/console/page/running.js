@@ -35,7 +35,7 @@ function view({ locks, clients }, page) {
   ];
 }
 
-/** Lock holders come first. */
+/** Sorts the clients that hold a write lock first. */
 const inOrder = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
 
 const reason = ({ holder, waiting }) =>
@@ -81,7 +81,7 @@ function end(work, page) {
     action: 'Terminate',
     isDanger: true,
     perform: async () => {
-      // It may have ended by itself meanwhile.
+      // A 404 means that the statement or transaction has already finished.
       const isEnded = await ask('running', { end: work.id }).then(
         () => true,
         error => {

@@ -3,7 +3,7 @@
 import { h, smallButton } from './dom.js';
 import { ask } from './node.js';
 
-/** A view that refers to a missing table has no columns, and reading them would fail the whole query. */
+/** Lists tables and views with their columns. It skips broken views (`ncol` is 0), which would fail the whole query. */
 const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
   FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
   WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
@@ -12,7 +12,7 @@ const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."no
 const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
-/** Resolves with tables and views by name, with helper tables last. Rejects as `ask`. */
+/** Resolves with the tables and views by name, with helper tables last. Rejects like `fetchJson`. */
 export async function readSchema(path) {
   const [objects, indexes] = await Promise.all([ask(path, { sql: OBJECTS }), ask(path, { sql: INDEXES })]);
   const schema = new Map();
@@ -26,7 +26,7 @@ export async function readSchema(path) {
   return schema;
 }
 
-/** Returns the columns that identify a row, in storage order. A column can hide a name of the rowid. */
+/** Returns the columns that identify a row, in storage order. For the rowid, picks a name that no column shadows. */
 function keyOf({ type, withoutRowid, columns }) {
   if (type === 'view') return [];
   if (withoutRowid === 0) {
@@ -39,7 +39,7 @@ function keyOf({ type, withoutRowid, columns }) {
 
 export const quoted = name => `"${name.replaceAll('"', '""')}"`;
 
-/** `look` gets the name of a table whose rows the user wants to see. */
+/** Returns the schema sidebar. Its buttons call `openSql` with a statement and whether to run it. */
 export function schemaTree(schema, look) {
   if (schema === undefined) return [h('p.quiet.late', {}, 'Loading …')];
   if (schema.size === 0) return [h('p.quiet', {}, 'No tables.')];

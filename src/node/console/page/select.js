@@ -5,7 +5,7 @@ import { MAX_LENGTH } from './table.js';
 
 export const PAGE_ROWS = 50;
 
-/** The SQL after the column name, by the name that the user sees. */
+/** Maps the label of each filter operator to the SQL that follows the column name. */
 export const OPERATORS = {
   '=': '= ?',
   '≠': 'IS NOT ?',
@@ -22,7 +22,7 @@ export const needsValue = operator => OPERATORS[operator].includes('?');
 
 const columnOf = name => `t.${quoted(name)}`;
 
-/** Limits the size of a page: text is cut off, and a BLOB is replaced by the digits of its length. */
+/** Returns SQL that keeps a value small: text is truncated, and a BLOB is replaced by a BLOB that holds its length. */
 const shortened = value =>
   `CASE typeof(${value}) WHEN 'text' THEN substr(${value}, 1, ${MAX_LENGTH + 1})` +
   ` WHEN 'blob' THEN CAST(length(${value}) AS BLOB) ELSE ${value} END`;
@@ -37,8 +37,8 @@ function argumentOf({ column, operator, value }, { columns }) {
 }
 
 /**
- * Returns the request for a page, plus one row that shows whether another page follows. Counting the rows would scan
- * the whole table. The key makes the order unambiguous, and has the same direction so that an index can provide it.
+ * Returns the request for one page. It fetches one extra row to detect a next page, because counting would scan the whole table.
+ * The key columns break ties, in the same direction as the sort column so that an index can provide the order.
  */
 export function pageQuery(name, table, { filters, sort, offset }) {
   const values = [...table.columns.map(({ column }) => column), ...table.key].map(columnOf).map(shortened);

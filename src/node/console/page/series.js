@@ -1,14 +1,14 @@
-/** Makes lines for charts of the figures of all members. */
+/** Turns the members' metric histories into chart series. */
 
-/** Each node measures every 10 s, at moments of its own. */
+/** The sampling interval. The nodes do not sample at the same instants. */
 const STEP_MS = 10_000;
 
-/** A node that has not measured for this long does not run. */
+/** A node without a sample for this long is considered down. */
 const SILENT_MS = 3 * STEP_MS;
 
 const stepOf = at => Math.floor(at / STEP_MS) * STEP_MS;
 
-/** Returns the points of one figure of one member. */
+/** Returns the `[time, value]` points of one metric of one member. */
 export function ofMember({ columns, rows }, name) {
   const column = columns.indexOf(name);
   return column < 0 ? [] : rows.map(row => [stepOf(row[0]), row[column]]);
@@ -23,7 +23,7 @@ export function hitRate(history) {
   });
 }
 
-/** Adds up a figure of all members, up to the last moment that all running ones have measured. */
+/** Sums a metric over all members, up to the latest time for which every running member has a sample. */
 export function total(histories, name) {
   const sums = new Map();
   const ends = histories.flatMap(({ rows }) => (rows.length === 0 ? [] : stepOf(rows.at(-1)[0])));
@@ -34,7 +34,7 @@ export function total(histories, name) {
   return inOrder(sums).filter(([at]) => at <= end);
 }
 
-/** Returns a figure of the member that is the busiest at each moment by another figure: the leader, usually. */
+/** Returns the metric `name` from whichever member has the highest `rateName` at each time. That is usually the leader. */
 export function ofBusiest(histories, name, busy) {
   const best = new Map();
   for (const history of histories) {

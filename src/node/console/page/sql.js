@@ -27,7 +27,7 @@ export const sql = { name: 'SQL', load, view, open, link };
 const HISTORY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
 const PROGRESS_MS = 500;
-/** A longer statement is left out of the URL. */
+/** A statement longer than this is omitted from the URL. */
 const MAX_LINK_LENGTH = 20_000;
 
 let createEditor;
@@ -58,7 +58,7 @@ function setText(text) {
   editor?.setText(text);
 }
 
-/** Anybody can write a link, so its statement is shown in read-only mode, and never runs by itself. */
+/** Opens a link. Links are untrusted, so the statement is shown in read-only mode and never runs automatically. */
 function open(values) {
   openDatabase(values);
   if (!values.has('sql')) return;
@@ -86,7 +86,7 @@ const isStale = () =>
 function startEditor(page) {
   const changed = text => {
     draft = text;
-    // A redraw can update the editor, which is not allowed during its own update.
+    // Defer the redraw, because it can update the editor, which CodeMirror forbids during an update.
     queueMicrotask(page.redraw);
   };
   editor = createEditor(editorHost, { changed, run: () => submit(page), recall: earlier });
@@ -192,9 +192,10 @@ const saveButton = () =>
     save(new Blob([csvOf(last.outcome.columns, last.outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
   );
 
-// --- Earlier statements -----------------------------------------------------------------------------------------------
+// --- Statement history
+// ------------------------------------------------------------------------------------------------
 
-/** How far the user has gone back. */
+/** The position in the statement history. 1 is the most recent statement, and 0 means none was recalled. */
 let back = 0;
 
 const earlierTexts = () => JSON.parse(sessionStorage.getItem(HISTORY) ?? '[]');
@@ -243,7 +244,7 @@ async function run(page, isPlan = false) {
   result.replaceChildren();
   say('Running …');
   if (own.isWrite) void watchProgress(own, page);
-  // In read-only mode, the node rejects even the query plan of a write.
+  // Allow changes for a plan too, because a read-only request cannot explain a write.
   const isChange = isPlan || own.isWrite;
   const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
   try {
@@ -279,7 +280,7 @@ async function watchProgress(own, page) {
   }
 }
 
-/** Shows rows as they arrive. Returns what the statement has done. */
+/** Runs a statement and shows its rows as they arrive. Resolves with a summary for the status line. */
 async function stream(text, changes, isPlan, own, say) {
   const rows = [];
   let table;
@@ -296,7 +297,7 @@ async function stream(text, changes, isPlan, own, say) {
     if (table === undefined) result.append((table = growingTable(columns, arrived[0])).element);
     table.add(arrived);
     if (rows.length === MAX_ROWS && end === undefined) {
-      // Nobody reads the rest. What a statement changes is committed before its first row.
+      // Abort the remaining rows. This is safe for a write, which commits before its first row is sent.
       own.controller.abort();
       own.outcome = { columns, rows };
       return `The first ${number(MAX_ROWS)} rows`;

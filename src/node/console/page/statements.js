@@ -13,10 +13,10 @@ export const statements = { name: 'Statements', load, everyMs: pollMs, view, ope
 const LIMIT = 50;
 const DEFAULT_SORT = 'executionMs';
 
-/** Most statements take less than the 0.1 ms that `duration` resolves. */
+/** Formats a time more finely than `duration`, because most statements take less than 0.1 ms. */
 const time = ms => (ms > 0 && ms < 1 ? `${Math.max(0.001, Number(ms.toFixed(ms < 0.1 ? 3 : 2)))}ms` : duration(ms));
 
-/** By the name that the node sorts by. */
+/** The label and formatter of each column, keyed by the node's sort key. */
 const COLUMNS = {
   executionMs: ['Total time', time],
   calls: ['Calls', number],
@@ -37,7 +37,7 @@ const DETAILS = {
   autoIndexRows: ['Auto-indexed rows', number],
 };
 
-/** Undefined for all databases. */
+/** The selected database, or undefined for all databases. */
 let database;
 let sort = DEFAULT_SORT;
 /** The statement whose details are shown. */
@@ -45,7 +45,7 @@ let id;
 /** The choices of the database picker, which are loaded once per visit. */
 let databases;
 
-/** Index advice takes work on the leader, so it is not polled. Each response has the totals of all databases. */
+/** Polls the list less often if there are many databases. The details are not polled, because index advice is expensive. */
 function pollMs(report) {
   return id === undefined ? Math.max(5000, report?.databases.length ?? 0) : undefined;
 }

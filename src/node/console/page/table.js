@@ -3,13 +3,13 @@
 import { h } from './dom.js';
 import { number } from './words.js';
 
-/** More would make the page slow. */
+/** The maximum number of rows to display. More would make the page slow. */
 export const MAX_ROWS = 1000;
 export const MAX_LENGTH = 1000;
 
 export const isNumber = value => typeof value === 'number' || value?.integer !== undefined;
 
-/** Returns an element for rows, and a function that adds some. `first`: the first row, if there is one. */
+/** Returns a result table and a function that appends rows. The row `first` determines which columns are right-aligned. */
 export function growingTable(columns, first = []) {
   const head = columns.map((name, i) => h(isNumber(first[i]) ? 'th.number' : 'th', { scope: 'col' }, name));
   const body = h('tbody');
@@ -21,7 +21,7 @@ export function growingTable(columns, first = []) {
   return { element, add: rows => body.append(...rows.map(row => h('tr', {}, ...row.map(cell)))) };
 }
 
-/** A BLOB has its content in `base64`, or only its size in `bytes`. */
+/** Returns the table cell for a value. A BLOB has either its content in `base64` or only its size in `bytes`. */
 export function cell(value) {
   if (value === null) return h('td.quiet', {}, 'NULL');
   if (isNumber(value)) return h('td.number', {}, String(value.integer ?? value));
@@ -32,7 +32,7 @@ export function cell(value) {
 
 const sizeOf = base64 => Math.floor((base64.replaceAll('=', '').length * 3) / 4);
 
-/** Spreadsheets evaluate a cell that begins with one of these signs, also after blanks, quoted or not. */
+/** Matches text that spreadsheets evaluate as a formula, even if it is quoted or follows whitespace. */
 const FORMULA = /^[\s\p{Cc}]*[=+\-@＝＋－＠]|^[\t\r\n]/u;
 const NUMBER = /^[+-]?\d+(?:\.\d+)?(?:e[+-]?\d+)?$/i;
 /** In many locales a spreadsheet splits lines at semicolons or tabs, and then ignores the quotes around a field. */

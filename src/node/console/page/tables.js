@@ -19,9 +19,9 @@ import { number, sentence } from './words.js';
 
 export const tables = { name: 'Tables', load: () => ask('databases'), view, leave, open: openLink, link };
 
-/** What the user has chosen: `{ database, name, filters, sort, offset }`. */
+/** The user's selection: `{ database, name, filters, sort, offset }`. */
 let choice;
-/** The query for that choice and its latest result. A new choice gets a new object, so a late response cannot appear. */
+/** The query for the selection, and its latest result. Each selection gets a new object, so late responses are ignored. */
 let shown;
 let isPaused = false;
 let operator = '=';
@@ -65,7 +65,7 @@ function view(databases, page) {
   if (notice !== undefined) return [notice];
   const schema = currentSchema(page);
   if (schema !== undefined && (choice?.database !== database || choice.name === undefined)) {
-    // Tenants have the same tables.
+    // Keep the selected table when switching databases, because tenants usually have the same tables.
     open(schema.has(choice?.name) ? choice.name : [...schema.keys()][0]);
   }
   const table = schema?.get(choice.name);
@@ -110,7 +110,7 @@ function tableList(schema, page) {
 
 // --- Loading ----------------------------------------------------------------------------------------------------------
 
-/** Starts the query if the choice or the table's definition has changed. */
+/** Starts a new query if the selection or the table's definition has changed. */
 function follow(table, page) {
   const columns = new Set(table.columns.map(({ column }) => column));
   choice.filters = choice.filters.filter(({ column }) => columns.has(column));
@@ -124,7 +124,8 @@ function follow(table, page) {
 }
 
 function feedPath({ type }) {
-  // The feed has no events for virtual tables. A view can depend on any table, and the list is split at commas.
+  // Virtual tables have no feed. Watch all tables for a view, or for a name with a comma, which `tables` cannot
+  // express.
   if (type === 'virtual') return undefined;
   const isNamed = type === 'table' && !choice.name.includes(',');
   return pathOf(isNamed ? `changes?tables=${encodeURIComponent(choice.name)}` : 'changes');
@@ -140,7 +141,7 @@ function start(page) {
     if (signal.aborted) return false;
     own.error = outcome.error;
     if (outcome.error === undefined) take(own, outcome.rows);
-    // The change or the error may come from a new definition of the table.
+    // Check the schema, because a schema change may have caused this refresh or its error.
     if (own.round++ > 0) void checkSchema(page);
     page.redraw();
     return outcome.error === undefined;
@@ -174,7 +175,7 @@ function heading(page) {
     if (!isPaused || shown.rows === undefined) start(page);
     page.redraw();
   };
-  // A disabled button would lose the keyboard focus.
+  // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
   const turn = (text, isPossible, to) =>
     smallButton(text, () => isPossible && change({ offset: to }, page), { 'aria-disabled': !isPossible && 'true' });
   const [level, state] = isPaused ? ['quiet', 'Paused'] : isLive ? ['good', 'Live'] : ['warn', 'Polling'];
@@ -269,7 +270,7 @@ function line({ values, changed }, position, columns) {
       ),
     );
   const cells = values.map(value => cell(value));
-  // A different name restarts the animation when a value changes twice in a row.
+  // Alternate the class name, so that the animation restarts when a value changes twice in a row.
   for (const [i, element] of cells.entries()) if (changed[i]) element.classList.add(`fresh${shown.round % 2}`);
   const button = h('button', { type: 'button', onclick: details, 'aria-label': `Show row ${name}` }, name);
   return h('tr', {}, h('td.position', {}, button), ...cells);

@@ -5,7 +5,7 @@ import { h, show } from './dom.js';
 import { askPast } from './past.js';
 import { counted, sentence } from './words.js';
 
-/** More tables do not fit into a dialog. */
+/** The maximum number of tables that a dialog lists. */
 const MAX_NAMED = 8;
 
 const reversible = () =>
@@ -20,7 +20,7 @@ async function undo(database, question, name, done) {
 
 const OBJECTS = { fts5: 'search index', sequence: 'AUTOINCREMENT counter of', pragma: 'setting' };
 
-/** Returns what a difference is about, if that is not a table: "index", "view" and so on. */
+/** Returns the kind of object in a difference, such as "index" or "view". Undefined for a table. */
 export const kindOf = ({ type }) => OBJECTS[type] ?? type;
 
 const earlierValues = changed => `${counted(changed, 'changed row')} will be reverted`;
@@ -53,7 +53,7 @@ function effects(tables, missing, addedRow = 'newer row') {
   return h('ul.effects', {}, ...tables.slice(0, MAX_NAMED).map(item), others > 0 && h('li', {}, `and ${others} more`));
 }
 
-/** `found`: the node's answer to the comparison, and `since`, the restore point. */
+/** Opens the dialog that restores a whole database. The second argument is the comparison result plus the restore point. */
 export function bringAllBack(database, { at, since, tables }, done) {
   confirm({
     title: `Restore all of ${database}?`,
@@ -117,14 +117,14 @@ export function bringBack(database, { at, since, tables }, { table, type, state,
   void update();
 }
 
-/** The node's messages name the options of its API. */
+/** Rewrites the API option names in a message from the node to the console's labels. */
 export function inConsoleWords(text) {
   const words = text
     .replaceAll(/\. The "force" option [^.]*/g, '')
     .replaceAll('use the "trustKeys" option', 'select "Trust keys"')
     .replaceAll('use the "merge" option', 'select "Merge"')
     .replaceAll('the "missing" option', '"Missing rows only"');
-  // A name before a colon is that of a table, and keeps its case.
+  // Do not capitalize a leading "name:", which is a table name.
   return /^\S+: /.test(words) ? words : sentence(words);
 }
 

@@ -1,4 +1,4 @@
-/** What the members have measured and logged in the last hour. Each node keeps its own, and any node passes on what others have. */
+/** Polls the metrics and log events of the last hour. Each member keeps its own, and this node fetches them from the others. */
 
 import { ask } from './node.js';
 
@@ -6,13 +6,13 @@ const EVERY_MS = 4000;
 const DEADLINE_MS = 3000;
 export const HOUR_MS = 3_600_000;
 
-/** By the ids of members: the names of the figures, and a row for each 10 s. */
+/** The metric history of each member, keyed by member id: column names, and one row per 10 s. */
 const histories = new Map();
-/** The newest first. */
+/** The log events of all members, newest first. */
 let events = [];
 let askedMs = -Infinity;
 
-/** Returns what is known, and asks for what is new. The page is drawn again when that has come. */
+/** Returns the cached metrics and events, and polls for new ones. The page is redrawn when they arrive. */
 export function recent({ members }, page) {
   const nowMs = performance.now();
   if (nowMs - askedMs >= EVERY_MS) {
@@ -31,7 +31,7 @@ async function learn({ id, address }) {
   const old = histories.get(id)?.rows ?? [];
   const since = events.find(event => event.node === id)?.at ?? 0;
   const signal = AbortSignal.timeout(DEADLINE_MS);
-  // A member may be gone by now, or the user may not see its messages.
+  // Ignore errors: the member may be down, or the user may not be allowed to read its log.
   const [figures, messages] = await Promise.all([
     ask(`history?node=${id}&after=${old.at(-1)?.[0] ?? 0}`, undefined, signal).catch(() => undefined),
     ask(`events?node=${id}&after=${since}`, undefined, signal).catch(() => []),

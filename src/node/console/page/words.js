@@ -1,4 +1,4 @@
-/** Numbers as people read them. */
+/** Formats numbers, sizes, durations and times for display. */
 
 const DAY_MS = 86_400_000;
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -28,7 +28,7 @@ export const counted = (count, one, many = `${one}s`) => `${number(count)} ${cou
 
 export const sentence = text => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
 
-/** The time of day, with the date if that is not today. */
+/** Formats a time of day, with the date unless it is today. */
 export function clock(time) {
   const date = new Date(time);
   const isToday = date.toDateString() === new Date().toDateString();

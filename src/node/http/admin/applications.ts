@@ -10,7 +10,7 @@ export function handleApplications(exchange: Exchange, { leases }: AdministeredN
   sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
 }
 
-/** Responds when the move has begun. Rejects with Failure or SqlError. */
+/** Starts moving an application, and responds without waiting for the move to finish. Rejects with Failure or SqlError. */
 export async function moveApplication(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const application = fields['name'] === undefined ? undefined : text(fields, 'name');
   const move = { kind: 'move', application, address: text(fields, 'move') } as const;

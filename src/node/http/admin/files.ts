@@ -1,4 +1,4 @@
-/** Sends databases as SQLite files, and receives such files. */
+/** Downloads and uploads databases as SQLite files. */
 
 import type { IncomingMessage } from 'node:http';
 import { Writer } from '../../../base/lib/bytes.ts';
@@ -72,13 +72,13 @@ export async function receiveFile(
   sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
 }
 
-/** Returns whether a URL has the parameter `replace`. */
+/** Returns whether the URL enables the `replace` parameter. */
 function replaces(url = ''): boolean {
   const value = new URLSearchParams(url.split('?')[1]).get('replace');
   return value !== null && value !== '0' && value !== 'false';
 }
 
-/** Splits the body into pieces for the engine. Each is valid until the next one is requested. */
+/** Splits the request body into chunks for the engine. Each chunk is valid only until the next one is requested. */
 async function* chunksOf(
   request: IncomingMessage,
   held: HeldRequest,

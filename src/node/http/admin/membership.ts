@@ -40,11 +40,11 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
   sendText(exchange, 200, '{"done":true}', 'application/json');
 }
 
-/** Throws Failure. */
+/** Parses a membership request. Throws Failure. */
 function changeOf(fields: Fields): MemberChange {
   if (fields['witness'] !== undefined) {
     const location = text(fields, 'witness');
-    // Check it before the request is logged, because it may contain credentials.
+    // Validate the location before the request is logged, because an invalid one may contain credentials.
     const invalid = location === '' ? undefined : witnessLocationError(location);
     if (invalid !== undefined) throw new Failure('REQUEST_INVALID', invalid);
     return { kind: 'witness', location };

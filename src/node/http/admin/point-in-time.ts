@@ -15,7 +15,7 @@ const [DEFAULT_ENTRIES, MAX_ENTRIES] = [30, 500];
 const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
 export interface HistoryReader {
-  /** Resolves with JSON, rejects with DqliteError. */
+  /** Runs a task on the archive. Resolves with the result as JSON, or rejects with DqliteError. */
   ask(at: RestorePointText | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
 }
 
@@ -41,13 +41,13 @@ export async function handleHistory(
     );
     response.end(`{"result":${answer}${understood}}\n`);
   } catch (error) {
-    // The hints are shared with the command line.
+    // Hints are written for the command line, so translate `--at` to the JSON field.
     const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
     response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${understood}}\n`);
   }
 }
 
-/** Throws Failure. */
+/** Parses the body of a historical request. Throws Failure. */
 function taskOf(database: string, fields: Fields): PastTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
   const kind = text(fields, 'do');
@@ -87,7 +87,7 @@ function taskOf(database: string, fields: Fields): PastTask {
   return { database, kind, tables, missing: flag('missing'), trustKeys: flag('trustKeys'), force: flag('force') };
 }
 
-/** Throws Failure. */
+/** Parses a restore point from the field `name`. Throws Failure. */
 function restorePointOf(fields: Fields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;

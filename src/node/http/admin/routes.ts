@@ -37,7 +37,7 @@ export class AdminRoutes {
     this.#activities = new Activities(node.engine);
   }
 
-  /** Returns undefined if the request is not administrative. */
+  /** Serves an administrative request. Returns undefined for any other request. */
   answer(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
     const { engine } = this.#node;
     const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
@@ -66,7 +66,7 @@ export class AdminRoutes {
         return this.#newItems(exchange, after => this.#node.history(after));
       case 'GET events':
         return this.#newItems(exchange, after => {
-          // Log messages can contain SQL with user data.
+          // Require the admin permission, because log messages can contain SQL with user data.
           engine.permissions.check(exchange.user, '', 'admin');
           return this.#node.events(after);
         });
@@ -81,7 +81,7 @@ export class AdminRoutes {
     );
   }
 
-  /** `after` is the client's newest item. */
+  /** Responds with the items newer than `?after`, which identifies the newest item that the client has. */
   #newItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
     const after = Number(parametersOf(exchange).get('after') ?? 0);
     return this.#atMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));

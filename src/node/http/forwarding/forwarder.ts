@@ -25,9 +25,9 @@ const HOP_HEADERS = [
 export type Body = Uint8Array | http.IncomingMessage;
 
 /**
- * Sends a client's request to a member, and resolves with the response. Resolves with undefined if the request had no
- * effect because the member is unreachable or is not the leader. Rejects with LeaderGone if the connection breaks or the
- * signal aborts, and with another Failure otherwise.
+ * Sends a client's request to a member, and resolves with the response. Resolves with undefined if the request had no effect
+ * because the member is unreachable or is not the leader. Rejects with LeaderLost if the connection breaks or the signal aborts,
+ * and with another Failure otherwise.
  */
 export function sendToMember(
   agent: MemberAgent,

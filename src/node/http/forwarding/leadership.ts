@@ -28,7 +28,7 @@ export interface LeaderTask {
   readonly body: Body;
   /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
   readonly here: () => Promise<void>;
-  /** Whether the request may be repeated if the leader fails while it runs. */
+  /** Whether the request may be retried if the leader fails while running it. */
   readonly isRepeatable: () => boolean;
   /** Whether the request has an idempotency key. */
   readonly hasKey?: boolean;
@@ -38,7 +38,7 @@ export interface LeaderTask {
 
 export const NO_BODY: Omit<LeaderTask, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
 
-/** How long a request waits until there is a leader. */
+/** How long a request waits for a leader by default. */
 const LEADER_MS = 10_000;
 const RETRY_MS = 50;
 /**
@@ -120,8 +120,8 @@ export class Leadership {
   }
 
   /**
-   * Forwards a request and its response. Resolves with false if the request had no effect. Rejects with LeaderGone if
-   * that is not known.
+   * Forwards a request and relays its response. Resolves with false if the request had no effect. Rejects with LeaderLost if the
+   * outcome is unknown.
    */
   async forward(exchange: Exchange, address: string, body: Body, doubt?: Doubt): Promise<boolean> {
     const { response } = exchange;

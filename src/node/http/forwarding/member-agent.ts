@@ -22,7 +22,7 @@ export interface AgentHost {
   readonly clock: Clock;
 }
 
-/** No request was sent. */
+/** The member could not be reached, so no request was sent. */
 export class Unreachable extends Error {}
 
 const CONNECT_MS = 3000;
@@ -36,14 +36,14 @@ export class MemberAgent extends http.Agent {
   readonly #host: AgentHost;
   readonly #address: string | undefined;
 
-  /** `address`: the member for all requests. By default the host of each request is the address of a member. */
+  /** If `address` is set, all requests go to that member. Otherwise each request's `host` is the member's address. */
   constructor(host: AgentHost, address?: string) {
     super({ keepAlive: true, maxFreeSockets: MAX_FREE_CONNECTIONS });
     this.#host = host;
     this.#address = address;
   }
 
-  /** Fails with Unreachable or NoHttp. */
+  /** Connects to a member. Passes Unreachable or NoHttp to the callback on failure. */
   override createConnection(
     { host }: http.ClientRequestArgs,
     created: (error: Error | null, stream: Duplex) => void = () => {},
@@ -55,7 +55,7 @@ export class MemberAgent extends http.Agent {
     );
   }
 
-  /** Probes the member first, because C dqlite 1.11 ignores unknown requests and leaves the socket open. */
+  /** Opens the connection with a handshake first, because C dqlite 1.11 ignores unknown requests and leaves the socket open. */
   async #open(address: string, stream: ConnectionStream): Promise<void> {
     const { net, clock } = this.#host;
     const handshake = new Handshake();

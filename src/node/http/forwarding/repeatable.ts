@@ -6,7 +6,7 @@
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { list, object, type Fields } from '../shape.ts';
 
-/** Returns whether a request without a baton changes nothing. */
+/** Returns whether a request is read-only. Applies only to requests without a Hrana baton, which start a new stream. */
 export function onlyReads(request: Fields): boolean {
   return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
 }

@@ -6,7 +6,7 @@ import type { UnreadResponse } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
 import type { JsonOutput } from '../statement.ts';
 
-/** When this many entries are held, the statement must wait for the client. */
+/** When this many entries are buffered, the statement pauses until the client fetches some. */
 const MAX_HELD = 1000;
 
 interface EntryChunk {
@@ -16,13 +16,11 @@ interface EntryChunk {
 
 export class Entries {
   readonly output: JsonOutput;
-  /** Each entry as JSON. */
+  /** The buffered entries, each as a JSON string. */
   #held: string[] = [];
   #isDone = false;
   #failure: unknown = undefined;
-  /**
-   * Settles when the last fetch has ended. Clients may request several pieces at the same time, and get them in order.
-   */
+  /** Settles when the latest fetch has finished. Concurrent fetches are chained on it, so that they are answered in order. */
   #fetched: Promise<unknown> = Promise.resolve();
   #wakeReader: () => void = () => {};
   #wakeWriter: () => void = () => {};
@@ -31,14 +29,14 @@ export class Entries {
   readonly #unread: UnreadResponse;
   readonly #clock: Clock;
 
-  /** `unread` counts the entries that are held. */
+  /** `unread` accounts for the memory of the buffered entries. */
   constructor(unread: UnreadResponse, clock: Clock) {
     this.#unread = unread;
     this.#clock = clock;
     this.output = { writer: new Writer(), flush: () => this.#flush() };
   }
 
-  /** Must be called at the end of the batch. `failure`: the error that ended it. */
+  /** Must be called when the batch ends. `failure` is the error that ended it, if any. */
   finished(failure?: unknown): void {
     this.#take();
     this.#isDone = true;

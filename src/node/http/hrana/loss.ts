@@ -12,7 +12,7 @@ export type StreamState = 'none' | 'transaction' | 'settings';
 export interface Loss {
   readonly failure: Failure;
   readonly state: StreamState;
-  /** Another request has used the baton, so this one may be a duplicate. */
+  /** Whether an earlier request already used the baton, in which case this request may be a duplicate. */
   readonly wasUsed: boolean;
 }
 

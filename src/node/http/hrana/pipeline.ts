@@ -16,8 +16,8 @@ export interface StreamHolder {
   /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
   admit(): void;
   /**
-   * Returns a baton, with which the client names the stream in its next request. `interrupt` is called if that request comes
-   * while this one still runs.
+   * Keeps the stream, and returns the baton that identifies it in the client's next request. `interrupt` is called if that
+   * request arrives while the current one is still running.
    */
   keep(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
@@ -30,7 +30,7 @@ const CLOSED_WITHIN =
   'the client closed the stream during a write transaction, so the transaction was rolled back. With the libsql ' +
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
-/** The entries of a cursor are sent in pieces of about this many bytes. */
+/** The entries of a cursor are sent in chunks of about this many bytes. */
 const CHUNK_SIZE = 16 * 1024;
 
 export async function pipeline(
@@ -104,14 +104,15 @@ export async function cursor(
   let hasBegun = false;
   const gone = (): void => stream.endResult();
   const begin = (): void => {
-    // Nobody would use the baton.
+    // Do not keep the stream for a client that has disconnected and will never receive the baton.
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     hasBegun = true;
-    // The next request may come before the client has read all entries, and on another connection.
+    // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add
+    // state.
     const state = isComplete || list(batch, 'steps').length <= 1 ? stream.state : 'settings';
     const baton = stream.isOver ? null : keeper.keep(state, () => response.destroy());
     response.once('close', gone);
-    // Statements that still have to run may write.
+    // Send a read token only if the batch is complete, because its remaining statements may write.
     if (isComplete) response.setHeader(READ_TOKEN_HEADER, seen());
     response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     response.write(`${JSON.stringify({ baton, base_url: keeper.baseUrl ?? null })}\n`);
@@ -124,7 +125,7 @@ export async function cursor(
       response.uncork();
       await sent;
     } catch (error) {
-      // The client gets the error in place of these entries.
+      // Discard these entries. The client receives the error instead.
       writer.clear();
       throw error;
     }

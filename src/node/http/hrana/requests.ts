@@ -27,7 +27,7 @@ import type { HttpMemory } from '../memory.ts';
 import { StoredTexts } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
-/** Created once, because creating an error costs more than a short request. */
+/** The error for closing a session. It is created once, because creating an error costs more than a short request. */
 const CLOSED = noDatabase();
 /** An idle write transaction is rolled back after this long, because it blocks other writers. */
 export const WRITER_IDLE_MS = 4000;
@@ -59,14 +59,14 @@ export class HranaStream {
   #session: Session | undefined = undefined;
   #hasRun = false;
   #isLocal: boolean;
-  /** The client has disconnected. */
+  /** Whether the client has disconnected. */
   #isDisconnected = false;
   /** Set if this stream replaces a lost one that the client thinks it still has. */
   #loss: Loss | undefined = undefined;
   /** Whether this request has reported the loss to the client. */
   #isClosed = false;
 
-  /** `texts`: stored SQL that is shared with other streams. By default, stored SQL is private to the stream. */
+  /** `texts` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
   constructor(options: HranaStreamOptions, texts?: StoredTexts) {
     const { memory, user, version, isLocal = false } = options;
     this.#options = options;
@@ -78,8 +78,8 @@ export class HranaStream {
   }
 
   /**
-   * Whether a request has run, even if it failed: the next leader may still commit a write whose outcome is not known.
-   * From then on only this node can continue the stream.
+   * Whether a request has run on this stream, after which only this node can continue it. A failed request counts too, because
+   * the next leader may still commit a write whose outcome is unknown.
    */
   get hasRun(): boolean {
     return this.#hasRun;
@@ -92,7 +92,7 @@ export class HranaStream {
 
   /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
   resume(): void {
-    // The next request may write.
+    // Drop a local-read session, because the next request may write.
     if (this.#isLocal) this.#session?.forget(CLOSED);
     this.#isLocal = false;
     if (this.#session?.isClosed !== true) return;
@@ -102,7 +102,7 @@ export class HranaStream {
     if (state !== 'none') this.#loss = { failure: replaced(), state, wasUsed: false };
   }
 
-  /** Undefined unless this stream replaces a lost one. */
+  /** How the previous stream was lost, if this stream replaces one. */
   get loss(): Loss | undefined {
     return this.#loss;
   }
@@ -416,7 +416,7 @@ function valueOf(value: Fields): BoundValue {
       return null;
     case 'integer': {
       if (typeof value['value'] === 'number' && Math.abs(value['value']) > Number.MAX_SAFE_INTEGER) {
-        // The parser may have changed the last digits.
+        // `JSON.parse` may already have rounded the number.
         throw new Failure('REQUEST_INVALID', 'an integer beyond 2^53 must be sent as a JSON string, not a number');
       }
       const digits = value['value'];

@@ -1,6 +1,6 @@
 /**
- * Hrana over one WebSocket (versions 1 to 3, JSON). The client has many streams at the same time. The requests of each
- * stream run in order. All streams end with the connection.
+ * Hrana over one WebSocket (versions 1 to 3, JSON). A client can have many concurrent streams, and each stream runs its requests
+ * in order. All streams end with the connection.
  */
 
 import type { Timer } from '../../../base/host/types.ts';
@@ -18,13 +18,13 @@ import type { WebSocket } from 'ws';
 
 /** What a WebSocket needs from the node. */
 export interface SocketHost extends HranaStreamOptions {
-  /** Logs an error that should be impossible. */
+  /** Logs an unexpected internal error. */
   defect(error: unknown): void;
 }
 
 const MAX_STREAMS = 1000;
 const MAX_CURSORS = 1000;
-/** When this many requests wait or run, or when they have this many bytes, no more messages are read. */
+/** Reading from the socket pauses when the requests in progress reach this count or this total size. */
 const MAX_REQUESTS = 1000;
 const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
 /**
@@ -42,7 +42,7 @@ export const TRY_AGAIN = 1013;
 
 interface Stream {
   readonly hrana: HranaStream;
-  /** Settles when the last request has ended. */
+  /** Settles when the stream's latest request has finished. */
   last: Promise<void>;
 }
 
@@ -59,7 +59,7 @@ export class HranaSocket {
   readonly #socket: WebSocket;
   readonly #host: SocketHost;
   readonly #texts: StoredTexts;
-  /** Keyed by stream id. */
+  /** The open streams, keyed by stream id. */
   readonly #streams = new Map<number, Stream>();
   /** Open streams, and those that will close when their last request ends. */
   readonly #liveStreams = new Set<Stream>();
@@ -70,9 +70,9 @@ export class HranaSocket {
   #runningBytes = 0;
   #timer: Timer;
   #isAlive = true;
-  /** Requests so far. */
+  /** The number of requests received so far. */
   #received = 0;
-  /** `#received` at the last ping, if no request was running then. */
+  /** The value of `#received` at the last ping, if no request was running at that time. */
   #idleSince: number | undefined = undefined;
   #respondsWhenIdle = false;
 
@@ -93,7 +93,7 @@ export class HranaSocket {
     return this.#running === 0 && this.#cursors.size === 0;
   }
 
-  /** Handles a request of the client. `size`: the length of the message in bytes. */
+  /** Handles a client request. `size` is the length of the message in bytes. */
   received(message: Fields, size: number): void {
     let id: number;
     let request: Fields;
@@ -116,13 +116,13 @@ export class HranaSocket {
     this.#runningBytes += size;
     if (this.#isFull) this.#socket.pause();
     void this.#answer(id, request).finally(() => {
-      // A cursor is open before its batch has run. The batch needs the memory of the request until then.
+      // `open_cursor` is answered before its batch has run, so keep counting the request's memory until the batch ends.
       void (this.#batches.get(request) ?? Promise.resolve()).then(() => held.release());
       this.#running--;
       this.#runningBytes -= size;
       if (this.#isFull || !this.#socket.isPaused) return;
       this.#socket.resume();
-      this.#isAlive = true; // its pong may still wait behind its requests
+      this.#isAlive = true; // The pong may still be queued behind unread requests.
     });
   }
 
@@ -156,7 +156,7 @@ export class HranaSocket {
       }
       json(writer, { type: 'response_error', request_id: id, error: failure.report });
       if (error instanceof Misdirected) {
-        // The client connects again and then reaches the new leader.
+        // Close the socket, so that the client reconnects and reaches the new leader.
         this.#socket.send(writer.written(), { binary: false });
         return this.#socket.close(RESTART, 'the leader changed');
       }

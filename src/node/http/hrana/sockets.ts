@@ -21,7 +21,7 @@ export interface SocketsNode extends Omit<SocketHost, 'database' | 'user' | 'ver
 const PROTOCOLS = ['hrana3', 'hrana2', 'hrana1'];
 const HELLO_MS = 10_000;
 const CONNECT_MS = 5000;
-/** Time for a client to answer a close message. */
+/** How long a client may take to answer a close frame. */
 const CLOSE_MS = 2000;
 /** Reading from one side pauses while the other side has this many unsent bytes. */
 const MAX_PENDING_BYTES = 1024 * 1024;
@@ -80,7 +80,7 @@ export class Sockets {
       const link: Link = { inbox, isIdle: () => true, user: undefined };
       this.#open.set(client, link);
       client.on('close', () => this.#open.delete(client));
-      client.on('error', () => {}); // 'close' follows
+      client.on('error', () => {}); // A 'close' event follows.
       let helloBytes = head.length;
       const count = (bytes: Buffer): void => {
         helloBytes += bytes.length;
@@ -153,7 +153,7 @@ export class Sockets {
     inbox.deliver((data, isBinary) => {
       const message = messageIn(data, isBinary);
       if (message?.['type'] === 'request') socket.received(message, data.length);
-      // Clients may send a new token at any time. It changes nothing.
+      // Clients may send a new token at any time. It is acknowledged but ignored.
       else if (message?.['type'] === 'hello') client.send('{"type":"hello_ok"}', { binary: false });
       else inbox.close(PROTOCOL_ERROR, 'invalid Hrana message');
     });
@@ -197,7 +197,7 @@ export class Sockets {
     });
     leader.on('ping', data => client.ping(data));
     client.on('pong', data => {
-      // `ws` throws before the connection is open.
+      // `pong` throws if the connection is not open yet.
       if (leader.readyState === leader.OPEN) leader.pong(data);
     });
     leader.on('error', error => {
@@ -205,7 +205,7 @@ export class Sockets {
     });
     leader.on('close', (code, reason) => {
       agent.destroy();
-      // Do not pass on other codes: 1005 and 1006 only say that no close message arrived, and must not be sent.
+      // Pass on only RESTART. Codes such as 1005 and 1006 mean that no close frame arrived, and must never be sent.
       inbox.close(code === RESTART ? RESTART : TRY_AGAIN, String(reason));
     });
     client.on('close', () => {
@@ -215,10 +215,10 @@ export class Sockets {
   }
 }
 
-/** The header of a ping or pong that a client sends. */
+/** The header size of a client's ping or pong frame. */
 const CONTROL_HEADER_BYTES = 6;
 
-/** Counts the memory of a message that the client has not sent completely. Must be called before others listen. */
+/** Accounts for the memory of partially received messages. Must be called before other listeners are added. */
 function countUnfinished(client: WebSocket, socket: Duplex, memory: HttpMemory): void {
   const held = new HeldRequest(memory, () => client.terminate());
   const count = (size: number): void => {
@@ -228,7 +228,7 @@ function countUnfinished(client: WebSocket, socket: Duplex, memory: HttpMemory):
       client.terminate();
     }
   };
-  // Count the bytes before `ws` takes them, because it may complete the message at once.
+  // Count the bytes before `ws` processes them, because it may complete and release the message immediately.
   socket.prependListener('data', (bytes: Buffer) => count(bytes.length));
   client.on('message', () => held.release());
   const ignore = (data: Buffer): void => count(-data.length - CONTROL_HEADER_BYTES);
@@ -239,7 +239,7 @@ function countUnfinished(client: WebSocket, socket: Duplex, memory: HttpMemory):
 
 type Receiver = (data: Buffer, isBinary: boolean) => void;
 
-/** Keeps the messages of a client until there is a receiver. Several can arrive at the same time. */
+/** Buffers a client's messages while there is no receiver. Several can arrive before the socket is paused. */
 class Inbox {
   readonly #socket: WebSocket;
   readonly #held: Parameters<Receiver>[] = [];
@@ -271,7 +271,7 @@ class Inbox {
   }
 }
 
-/** Sends a message to the other side, and calls `sent` afterwards. Pauses reading if that side accepts no more. */
+/** Relays a message, and calls `sent` once it is written. Pauses `from` while `to` has too many unsent bytes. */
 function pass(from: WebSocket, to: WebSocket, data: Buffer, binary: boolean, sent = (): void => {}): void {
   to.send(data, { binary }, () => {
     sent();

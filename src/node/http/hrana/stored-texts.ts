@@ -12,8 +12,8 @@ const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
 const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
 /**
- * The Rust client begins read-only transactions with BEGIN READONLY, which only libSQL accepts. After BEGIN
- * TRANSACTION, SQLite accepts any word, as a name.
+ * Rewrites BEGIN READONLY, which the Rust client sends but only libSQL accepts. SQLite parses the word after BEGIN TRANSACTION as
+ * a name and ignores it.
  */
 const standard = (sql: string): string =>
   sql.length < 20 && /^BEGIN READONLY;?$/i.test(sql) ? 'BEGIN TRANSACTION READONLY' : sql;

@@ -10,7 +10,7 @@ import { Failure } from '../failure.ts';
 import { WRITER_IDLE_MS, type HranaStream } from './requests.ts';
 import type { Loss, StreamState } from './loss.ts';
 
-/** How long a stream is kept for the next request. With a write transaction the time is `WRITER_IDLE_MS`. */
+/** How long an idle stream is kept. A stream in a write transaction uses `WRITER_IDLE_MS` instead. */
 const IDLE_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
@@ -25,10 +25,10 @@ export interface StreamLease {
 interface IdleStream {
   readonly stream: HranaStream;
   readonly database: string;
-  /** Ends the request that still uses the stream. */
+  /** Interrupts the request that is still using the stream. */
   readonly interrupt: () => void;
   timer: Timer | undefined;
-  /** The next request waits for the stream. */
+  /** Wakes the next request, if it is waiting for the stream to be released. */
   released: (() => void) | undefined;
 }
 
@@ -62,7 +62,7 @@ export class Streams {
     const kept: IdleStream = { stream, database, interrupt, timer: undefined, released: undefined };
     this.#idle.set(baton, kept);
     const release = (): void => {
-      // The next request has taken the stream already, or the node is being stopped.
+      // The next request has already claimed the stream, or the node is stopping.
       if (!this.#idle.has(baton)) return kept.released?.();
       const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_MS;
       kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
@@ -95,7 +95,7 @@ export class Streams {
     this.#idle.delete(baton);
     if (timer !== undefined) timer.cancel();
     else {
-      // The client has read only a part of a cursor.
+      // The previous request is still streaming a cursor, so interrupt it and wait for it to release the stream.
       await new Promise<void>(resolve => {
         kept.released = resolve;
         kept.interrupt();
@@ -109,7 +109,7 @@ export class Streams {
     const [node = '', number = '', signature = ''] = baton.split('.');
     const expected = Buffer.from(this.#sign(`${node}.${number}`));
     const given = Buffer.from(signature);
-    // After a restart the node has a new key.
+    // The signature also fails for batons from before a restart, because the node then has a new key.
     if (given.length !== expected.length || !timingSafeEqual(given, expected)) return remoteLoss(baton, GONE);
     const state = this.#expired.get(baton);
     if (state === undefined) return { failure: reused(), state: stateIn(baton), wasUsed: true };
@@ -140,7 +140,7 @@ const idle = (): Failure => {
   );
 };
 
-/** The message makes no claim about the stream, which may still be open or may have been closed after a COMMIT. */
+/** The error for a reused baton. It says nothing about the stream, which may be open or may have closed after a COMMIT. */
 const reused = (): Failure =>
   new Failure(
     'BATON_REUSED',
@@ -160,7 +160,7 @@ function stateIn(baton: string): StreamState {
   return state === 'none' || state === 'transaction' ? state : 'settings';
 }
 
-/** Returns the id of the node that has the stream of a baton; undefined if the text is not a baton. */
+/** Returns the id of the node that holds a baton's stream, or undefined if the baton is malformed. */
 export function holderOf(baton: string): bigint | undefined {
   const [node] = baton.split('.');
   if (node === undefined || !/^[0-9a-z]{1,13}$/.test(node)) return undefined;

@@ -12,7 +12,7 @@ const VALUES: ValueStyle = {
   null: encodeUtf8('{"type":"null"}'),
   isUnpadded: true,
 };
-/** Clients in Go and Rust cannot parse `1e999`, and would lose the whole answer. They read an infinite REAL as NULL. */
+/** Hrana 3 sends an infinite REAL as NULL, because the Go and Rust clients cannot parse `1e999` and would fail the response. */
 const VALUES_3: ValueStyle = { ...VALUES, infinite: VALUES.null };
 
 /** The columns and rows of a StmtResult. */

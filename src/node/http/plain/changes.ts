@@ -10,9 +10,9 @@ import { Failure, failureOf } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
 import { encoded, expanded } from './event-text.ts';
 
-/** `x-accel-buffering` stops nginx from collecting the events. */
+/** The response headers. `x-accel-buffering` stops nginx from buffering the events. */
 const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' };
-/** A reconnect needs a new connection, so that a TCP load balancer can choose another node. */
+/** Disables keep-alive, so that a reconnect opens a new connection and a TCP load balancer can choose another node. */
 const STREAM_HEADERS = { ...HEADERS, connection: 'close' };
 /** How long a browser waits before it reconnects. */
 const RETRY_MS = 500;
@@ -27,7 +27,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
   if (request.method === 'HEAD') return void response.writeHead(200, HEADERS).end();
   const begin = (): void => void response.writeHead(200, STREAM_HEADERS).write(`retry: ${RETRY_MS}\n\n`);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
-  /** The rest of the event that is being written. */
+  /** The unwritten chunks of the current event. */
   let rest: Iterator<Uint8Array> | undefined;
   let restBytes = 0;
   const pump = (): void => {
@@ -45,7 +45,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     },
     beat: position => void response.write(position === undefined ? ':\n\n' : `id: ${position}\n\n`),
     end: error => {
-      // Nothing can follow half an event.
+      // An error event cannot follow a partially written event, so drop the connection.
       if (rest !== undefined && restBytes > 0) return void response.destroy();
       rest = undefined;
       response.end(`event: failure\ndata: ${JSON.stringify({ error: reportOf(error) })}\n\n`);
@@ -56,7 +56,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     begin();
     response.on('drain', () => {
       unread.set(0);
-      // A fast reader must not keep the event loop from its other work.
+      // Defer the next write, so that a fast reader cannot starve the event loop.
       realClock.defer(() => {
         if (response.destroyed) return;
         pump();
@@ -68,13 +68,13 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
     subscription.close();
   } catch (error) {
     if (!(error instanceof SqlError) || error.code !== SQLITE_IOERR_NOT_LEADER) throw error;
-    // EventSource gives up after any other status than 200, but reconnects when a stream ends.
+    // Respond with 200 and end the stream: EventSource then reconnects, but it gives up on any other status.
     begin();
     sink.end(error);
   }
 }
 
-/** Writes pieces until the response is full. Returns whether that was all of them. */
+/** Writes chunks until the response buffer is full. Returns whether all of them were written. */
 function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array>): boolean {
   try {
     for (let piece = pieces.next(); piece.done !== true; piece = pieces.next()) {
@@ -82,7 +82,7 @@ function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array
     }
     return true;
   } catch {
-    // A page is unreadable. The client reconnects, and gets the error then.
+    // A database page could not be read. The client receives the error when it reconnects.
     response.destroy();
     return false;
   }
@@ -91,7 +91,7 @@ function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array
 const reportOf = (error: SqlError): object =>
   error.code === SQLITE_IOERR_NOT_LEADER ? { message: error.message, code: 'NOT_READY' } : failureOf(error).report;
 
-/** Throws Failure. */
+/** Parses the feed options from the query string and `Last-Event-ID`. Throws Failure. */
 function optionsOf({ request }: Exchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));

@@ -7,23 +7,23 @@ import { SqlError } from '../../../core/engine/index.ts';
 import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
 
 const UNKNOWN = outcomeUnknown('the leader changed');
-/** The key was found or stored, for this request (200) or for a different one (422). */
+/** The statuses that settle the outcome: the key is stored for this request (200) or for a different one (422). */
 const SETTLED = [200, 422];
 
 export class Doubt {
   #isRaised = false;
 
-  /** Must be called with the error of each attempt. Returns whether it leaves the outcome unknown. */
+  /** Records the error of an attempt. Returns whether that error leaves the outcome unknown. */
   note(error: unknown): boolean {
     const isUnknown = isExpected(error) && failureOf(error).code === UNKNOWN.code;
     this.#isRaised ||= isUnknown;
     return isUnknown;
   }
 
-  /** Returns the error that replaces a response of the leader with this status; undefined if the response is passed on. */
+  /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
   insteadOf(status: number): Failure | undefined {
     if (status === UNKNOWN.status) return UNKNOWN;
-    // `final` turns this into OUTCOME_UNKNOWN. With that code here, the request would be retried again.
+    // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
     return this.#hides(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
   }
 

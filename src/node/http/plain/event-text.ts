@@ -12,10 +12,10 @@ import {
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { ascii, json, real } from '../../../base/lib/json-text.ts';
 
-/** A multiple of 3, so that the slices of base64 have no padding between them. */
+/** The slice size for large values. It is a multiple of 3, so that base64 slices need no padding between them. */
 const SLICE_BYTES = 3 * 64 * 1024;
 
-/** Finished text, or the content of a JSON string that is not encoded yet. */
+/** Either encoded bytes, or a large value that is encoded later as the content of a JSON string. */
 type TextChunk = Uint8Array | { readonly large: string | Uint8Array | LargeValue };
 
 class EventText {
@@ -42,7 +42,7 @@ export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeByt
     const text = new EventText();
     ascii(text.writer, `id: ${event.position}\ndata: `);
     json(text.writer, event);
-    text.writer.offset--; // reopens the object
+    text.writer.offset--; // Remove the closing brace, to add more fields.
     ascii(text.writer, ',"changes":[');
     for (const [i, table] of tables.entries()) {
       if (i > 0) ascii(text.writer, ',');

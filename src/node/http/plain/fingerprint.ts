@@ -11,7 +11,7 @@ import type { TimeSlicer } from '../time-slicer.ts';
 
 export type SqlRoute = 'query' | 'execute' | 'batch';
 
-/** `json`: the raw request body. Rejects with Failure if it is malformed. */
+/** Returns the hash of a request. `json` is its raw body. Rejects with Failure if the request is malformed. */
 export async function fingerprintOf(
   endpoint: SqlRoute,
   fields: Fields,

@@ -14,7 +14,7 @@ import { endsTransaction, onlyReads } from '../forwarding/repeatable.ts';
 import type { Fields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
-/** Returns the key of a request; undefined if it has none, or only reads. Throws Failure. */
+/** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws Failure. */
 export function keyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
   const { 'idempotency-key': key } = headers;
   if (key === undefined || onlyReads(fields)) return undefined;
@@ -26,7 +26,7 @@ export function keyOf({ headers }: IncomingMessage, fields: Fields): string | un
   throw new Failure('REQUEST_INVALID', message);
 }
 
-/** A plain JSON write with a key. */
+/** A plain JSON write with an idempotency key. */
 export interface KeyedRequest {
   readonly key: string;
   /** Resolves with a hash of what the request does. Rejects with Failure if it is malformed. */
@@ -56,7 +56,7 @@ async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { 
   const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
   if (taken === undefined) {
     const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
-    // The client's `once`, and nodes of version 0.3.0, store no fingerprint.
+    // The fingerprint is NULL if the key was stored by the client's `once` or by a node of version 0.3.0.
     if (request !== null && request !== (await fingerprint())) {
       const message =
         'this Idempotency-Key was already used with a different request, so nothing was executed: use a new key';
@@ -78,7 +78,7 @@ async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[])
   return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
 }
 
-/** Runs work that uses the table of keys, and creates the table if it does not exist. */
+/** Runs `work`. If the table of idempotency keys does not exist, creates it and runs `work` again. */
 async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
   try {
     return await work();

@@ -41,7 +41,7 @@ export class PlainSql {
   readonly #json: string;
   #hasRun = false;
 
-  /** `json`: the raw request body. */
+  /** `json` is the raw request body. */
   constructor(session: Session, clock: Clock, json: string) {
     this.#session = session;
     this.#clock = clock;
@@ -53,7 +53,7 @@ export class PlainSql {
     return this.#requireCommitted(() => this.step(statement, output));
   }
 
-  /** Runs one statement of a transaction that the caller ends. */
+  /** Runs one statement inside a transaction that the caller manages. */
   step(statement: unknown, output: JsonOutput): Promise<void> {
     const fields = statementOf(statement);
     return this.#run(text(fields, 'sql'), 'query', parametersOf(fields, this.#json), output);
@@ -129,14 +129,14 @@ export class PlainSql {
   }
 }
 
-/** Returns the fields of a statement, which may also be just its SQL. */
+/** Returns the fields of a statement. A plain string is short for `{ sql }`. */
 export const statementOf = (statement: unknown): Fields =>
   typeof statement === 'string' ? { sql: statement } : object(statement, 'statement');
 
 const isEmpty = (args: unknown): boolean =>
   args === null || (typeof args === 'object' && Object.keys(args).length === 0);
 
-/** Reads `args`: a list of values by position, or an object of values by name. `json`: the whole request. */
+/** Parses `args`, an array of positional values or an object of named values. `json` is the raw request body. */
 export function parametersOf(fields: Fields, json: string): Parameters {
   const { args } = fields;
   if (args === undefined || args === null || Array.isArray(args)) {
@@ -153,7 +153,7 @@ function valueOf(value: unknown, json: string): BoundValue {
   if (typeof value === 'number') {
     if (Number.isSafeInteger(value)) return BigInt(value);
     if (!Number.isInteger(value) || !hasDigits(json, value)) return value;
-    // The parser may have changed the last digits.
+    // `JSON.parse` may already have rounded the number.
     const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
     throw new Failure('REQUEST_INVALID', message);
   }

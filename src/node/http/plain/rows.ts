@@ -21,7 +21,7 @@ const LINES: RowStyle = {
   end: '',
 };
 
-/** Whether the statement may change something. */
+/** Whether the request permits its statement to write. */
 export const allowsChanges = (fields: Fields): boolean => fields['changes'] === true;
 
 /**
