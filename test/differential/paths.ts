@@ -107,7 +107,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'takeOver',
   ),
   'transaction that ships pages': path('sync', 'core/engine/session/shipped-pages', 'shipPages'),
-  'synchronous transaction at the leader': path('sync-fallback', 'drivers/sync/replicated/cursors', 'withNumbers'),
+  'synchronous transaction at the leader': path('sync-fallback', 'drivers/sync/replicated/cursors', 'toSafeNumbers'),
   'statement of the sqlite3 API': path('sqlite3', 'drivers/sync/sqlite3/replicated', '#call'),
   'statement of the libsql API': path('libsql', 'drivers/sync/libsql/index', '#execute'),
   "read after a sibling's commit": path('libsql', 'drivers/sync/thread/databases', '#refresh'),

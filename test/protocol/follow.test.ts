@@ -30,11 +30,11 @@ class Copy {
   hasEnded = false;
   isRefused = false;
 
-  readonly refused = (): void => {
+  readonly onRefused = (): void => {
     this.isRefused = true;
   };
 
-  readonly received = ({ index, size, isLast, pages }: MirrorUpdate): void => {
+  readonly onUpdate = ({ index, size, isLast, pages }: MirrorUpdate): void => {
     for (let start = 0; start < pages.length; start += 4104) {
       this.pages.set(uint32At(pages, start), Buffer.from(pages.subarray(start + 8, start + 4104)).toString('latin1'));
     }
@@ -44,7 +44,7 @@ class Copy {
     this.states++;
   };
 
-  readonly ended = (): void => {
+  readonly onEnd = (): void => {
     this.hasEnded = true;
   };
 
@@ -70,7 +70,7 @@ test('a mirror tracks every kind of change to its database and reports its posit
   }
   const { states } = copy;
   const index = node.node.metrics().appliedIndex;
-  stream.want(index);
+  stream.requestIndex(index);
   await until(() => copy.states > states && copy.index >= index, 'an answer without pages');
   stream.close();
   await until(() => copy.hasEnded, 'the end');
@@ -97,13 +97,13 @@ test('a partial mirror gets the numbers of changed pages, and only the pages tha
   const copy = new Copy();
   const copied = (update: MirrorUpdate): void => {
     updates.push(update);
-    copy.received(update);
+    copy.onUpdate(update);
   };
   const wanted = { database: 'big', maxBytes: 4096, acceptsPartial: true };
   const stream = await MirrorStream.open(nodeHost().net, node.address, wanted, {
-    received: copied,
-    refused: copy.refused,
-    ended: copy.ended,
+    onUpdate: copied,
+    onRefused: copy.onRefused,
+    onEnd: copy.onEnd,
   });
   const next = async (cause: () => unknown): Promise<[MirrorUpdate['changed'], number[]]> => {
     copy.pages.clear();

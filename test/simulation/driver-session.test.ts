@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import { callErrorOf } from '../../src/drivers/sync/thread/failures.ts';
+import { toCallError } from '../../src/drivers/sync/thread/failures.ts';
 import { DriverSession } from '../../src/drivers/sync/thread/session.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
@@ -52,7 +52,7 @@ async function play(work: (scene: Scene) => Promise<void>): Promise<void> {
 async function interrupt(world: ClusterWorld, call: Promise<object>, delayMs: number, all = false): Promise<unknown> {
   const victims = all ? world.members : [world.leader()!];
   const killed = world.sleep(delayMs).then(() => victims.forEach(member => member.end('kill')));
-  const outcome = await call.catch((error: unknown) => callErrorOf(error, undefined).code);
+  const outcome = await call.catch((error: unknown) => toCallError(error, undefined).code);
   await killed;
   return outcome;
 }

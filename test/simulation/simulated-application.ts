@@ -9,7 +9,7 @@ import type { MessagePort } from '../../src/base/host/mailbox.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
-import type { CallReply, Calls } from '../../src/drivers/sync/replicated/messages.ts';
+import type { CallReply, DriverCalls } from '../../src/drivers/sync/replicated/messages.ts';
 import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
 import type { NodeThread } from '../../src/drivers/sync/replicated/node-thread.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
@@ -24,8 +24,8 @@ const TIMEOUT_MS = 1000;
 /** A call may wait for several leaders, one after the other. */
 const ANSWER_MS = 180_000;
 
-type Method = Exclude<keyof Calls, 'start' | 'end' | 'open'>;
-type Values<M extends Method> = Parameters<Calls[M]> extends [number, ...infer Rest] ? Rest : never;
+type Method = Exclude<keyof DriverCalls, 'start' | 'end' | 'open'>;
+type Values<M extends Method> = Parameters<DriverCalls[M]> extends [number, ...infer Rest] ? Rest : never;
 
 const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefined, false);
 
@@ -63,7 +63,7 @@ class Process {
       follow: (wanted, receiver) => MirrorStream.open(host.net, member.address, wanted, receiver),
       report: () => {},
     });
-    this.#databases.started();
+    this.#databases.markStarted();
     const share = (name: string, port: MessagePort): void => this.#databases.share(name, port);
     this.#near = new LocalConnection({ share } as NodeThread, database, host.blockingFile);
   }
@@ -79,12 +79,12 @@ class Process {
     return this.#isKilled ? new Promise(() => {}) : result;
   }
 
-  async #call<M extends Method>(method: M, ...values: Values<M>): Promise<ReturnType<Calls[M]>> {
+  async #call<M extends Method>(method: M, ...values: Values<M>): Promise<ReturnType<DriverCalls[M]>> {
     const opening = { database: this.#database, timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const { value: id } = await this.#alive((this.#id ??= this.#databases.call('open', [opening])));
     const { value, failed, ...state } = await this.#alive(this.#databases.call(method, [id, ...values]));
     this.#state = state;
-    if (failed === undefined) return value as ReturnType<Calls[M]>;
+    if (failed === undefined) return value as ReturnType<DriverCalls[M]>;
     throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
   }
 

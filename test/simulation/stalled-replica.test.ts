@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import type { CallReply, Calls } from '../../src/drivers/sync/replicated/messages.ts';
+import type { CallReply, DriverCalls } from '../../src/drivers/sync/replicated/messages.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 import { MirrorStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
@@ -28,7 +28,7 @@ async function play(isPrimary: boolean): Promise<void> {
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
     const { value: id } = await databases.call('open', [opening]);
-    const call = async (method: keyof Calls, ...values: unknown[]): Promise<CallReply & { waits: number }> => {
+    const call = async (method: keyof DriverCalls, ...values: unknown[]): Promise<CallReply & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
       const answer = await databases.call(method, [id, ...values]);
       assert.equal(answer.failed, undefined);

@@ -7,7 +7,7 @@ import { importDatabase, SourceDatabase, UNFINISHED_IMPORT } from '../../recover
 import { openSource } from '../../recovery/source/index.ts';
 import type { CallOptions, Client, DatabaseSummary } from '../../client/index.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
-import { CREATE } from '../sync/replicated/pragmas.ts';
+import { CREATE_DATABASE_SCRIPT } from '../sync/replicated/pragmas.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import type { ReplicatedFile } from './patterns.ts';
 
@@ -238,7 +238,7 @@ export class Catalog {
       }
       // A database without a record counts as the operator's choice, which ends the wait of a later first start.
       await this.#client.exec("INSERT OR REPLACE INTO import VALUES (?, '', '', 1)", [database]);
-      await this.#using(database, client => client.exec(CREATE));
+      await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
     });
   }
 
@@ -270,7 +270,7 @@ export class Catalog {
         });
         for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
         if (source.texts('SELECT 1 FROM sqlite_schema').length === 0)
-          await this.#using(database, client => client.exec(CREATE));
+          await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
         await this.#client.exec('UPDATE import SET is_done = 1 WHERE database = ?', [database]);
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;

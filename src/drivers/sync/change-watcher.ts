@@ -26,15 +26,15 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
   readonly #onClosed: () => void;
   #isClosed = false;
 
-  constructor(port: MessagePort, format: WatchFormat, closed: () => void) {
+  constructor(port: MessagePort, format: WatchFormat, onClosed: () => void) {
     super();
     this.#port = port;
     this.#format = format;
-    this.#onClosed = closed;
-    port.on('message', (message: FeedMessage) => this.#received(message));
+    this.#onClosed = onClosed;
+    port.on('message', (message: FeedMessage) => this.#onMessage(message));
   }
 
-  #received(message: FeedMessage): void {
+  #onMessage(message: FeedMessage): void {
     if (this.#isClosed) return;
     if ('failed' in message) {
       const { message: text, code, sqliteCode } = message.failed;
@@ -44,10 +44,10 @@ export class Watcher extends EventEmitter implements ChangeWatcher {
     }
     this.#port.postMessage('taken');
     const { event } = message;
-    this.emit('change', { ...event, changes: event.changes.map(change => this.#converted(change)) });
+    this.emit('change', { ...event, changes: event.changes.map(change => this.#convertChange(change)) });
   }
 
-  #converted({ table, kind, key, before, after }: RowChange): object {
+  #convertChange({ table, kind, key, before, after }: RowChange): object {
     const value = (stored: Value): unknown => this.#format.value(stored as RawValue);
     const row = (stored: Row | undefined): object | undefined =>
       stored && Object.fromEntries(Object.entries(stored).map(([name, one]) => [name, value(one)]));

@@ -21,7 +21,7 @@ export interface ColumnOrigin {
   readonly type: string | null;
 }
 
-export interface Compiled {
+export interface CompiledStatement {
   readonly sql: string;
   /** Whether the statement is read-only. As in SQLite, this includes BEGIN and COMMIT. */
   readonly isReadOnly: boolean;
@@ -40,13 +40,13 @@ export interface RowSet {
 }
 
 /** An exception thrown by a user function. */
-export interface Thrown {
+export interface UserException {
   readonly error: unknown;
 }
 
 /** The rows that a read produced before it finished or failed. */
 export interface PartialRows extends RowSet {
-  readonly thrown?: Thrown | undefined;
+  readonly thrown?: UserException | undefined;
 }
 
 export interface Changes {
@@ -117,18 +117,18 @@ export type Definition = UserFunction | UserAggregate | UserModule;
 export interface SyncConnection {
   readonly inTransaction: boolean;
   /** Throws RangeError unless `sql` is exactly one statement. */
-  compile(sql: string): Compiled;
-  run(statement: Compiled, values: readonly RawValue[]): Changes;
+  compile(sql: string): CompiledStatement;
+  run(statement: CompiledStatement, values: readonly RawValue[]): Changes;
   /** Returns up to `limit` rows. */
-  rows(statement: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
-  cursor(statement: Compiled, values: readonly RawValue[], bigints: boolean): Cursor;
+  rows(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
+  cursor(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
   define(definition: Definition): void;
   /** Returns the database as the contents of a SQLite file. */
   serialize(schema: string): Uint8Array;
   /** Runs `work` under a distributed lock. */
-  locked<T>(name: string, work: (signal: LockSignal) => T): T;
+  withLock<T>(name: string, work: (signal: LockSignal) => T): T;
   /** Starts a change feed, and blocks until it is running. */
   watch(options: WatchOptions, format: WatchFormat): ChangeWatcher;
   /** In defensive mode, statements cannot write to SQLite's internal tables. */
@@ -183,7 +183,7 @@ export const NO_STATEMENT = 'the SQL string contains no statement';
 export const SEVERAL_STATEMENTS = 'the SQL string contains more than one statement: use exec() to run several';
 
 /** Runs `work`, and converts its errors to those of the emulated package. */
-export function translating<T>(work: () => T, translate: (error: unknown) => unknown): T {
+export function runTranslatingErrors<T>(work: () => T, translate: (error: unknown) => unknown): T {
   try {
     return work();
   } catch (error) {

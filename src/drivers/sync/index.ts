@@ -14,10 +14,10 @@ import type { ColumnOrigin } from './connection.ts';
 import { backup, DatabaseSync } from './node-sqlite/database-sync.ts';
 import { StatementSync } from './node-sqlite/statement-sync.ts';
 
-const SqliteError: typeof ErrorClass = callable(ErrorClass);
+const SqliteError: typeof ErrorClass = callableWithoutNew(ErrorClass);
 type SqliteError = ErrorClass;
 
-const Driver: typeof DatabaseClass = callable(DatabaseClass);
+const Driver: typeof DatabaseClass = callableWithoutNew(DatabaseClass);
 type Driver = DatabaseClass;
 // As with better-sqlite3, `require()` returns the class itself, so the other exports are its properties.
 Object.assign(Driver, {
@@ -80,7 +80,7 @@ export { backup, DatabaseSync, SqliteError, StatementSync, Driver as 'module.exp
 export default Driver;
 
 /** Makes a class callable without `new`, like the classes of better-sqlite3. */
-function callable<Class extends new (...values: never[]) => object>(original: Class): Class {
+function callableWithoutNew<Class extends new (...values: never[]) => object>(original: Class): Class {
   const proxy: Class = new Proxy(original, {
     apply: (_target, _this, values) => Reflect.construct(original, values, proxy) as object,
   });

@@ -19,7 +19,7 @@ const MODES = ['ro', 'rw', 'rwc', 'memory'];
 export const isUri = (name: string): boolean => name.startsWith('file:');
 
 /** Throws SqlFailure for a URI that SQLite rejects. */
-export function locationOf(name: string): Location {
+export function parseLocation(name: string): Location {
   if (!isUri(name)) return { file: name === '' || name === ':memory:' ? undefined : name };
   const { authority = '', path = '', query } = URI.exec(name)!.groups!;
   if (authority !== '' && authority !== 'localhost') {

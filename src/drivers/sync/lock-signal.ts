@@ -16,7 +16,7 @@ export interface LockSignal {
 }
 
 /** The signal for in-memory databases, whose locks cannot be lost because no other instance can use them. */
-export const NEVER_LOST: LockSignal = { aborted: false, throwIfAborted() {} };
+export const NEVER_ABORTED_SIGNAL: LockSignal = { aborted: false, throwIfAborted() {} };
 
 /** The lease's expiry time according to `sharedNanoseconds`. */
 export type Expiry = BigInt64Array;

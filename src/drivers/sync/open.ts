@@ -3,22 +3,26 @@
 import { existsSync, statSync } from 'node:fs';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { ReplicatedConnection, type OpenSettings } from './replicated/connection.ts';
-import { checkOwner } from './replicated/files.ts';
+import { checkDatabasePath } from './replicated/files.ts';
 import { createDatabase, hasData, reportUnusedFile } from './replicated/first-use.ts';
 import { databaseForFile, databaseForMemory } from './replicated/literal-uris.ts';
 import { sqliteFailure, type SyncConnection } from './connection.ts';
-import { isUri, locationOf } from './location.ts';
+import { isUri, parseLocation } from './location.ts';
 import { MemoryConnection, type MemoryOptions } from './memory/connection.ts';
 
 /** Opens the database `name`, which is a path, `:memory:`, or a `file:` URI. */
-export function openConnection(name: string, plain: MemoryOptions, cluster: OpenSettings): SyncConnection {
+export function openConnection(name: string, inMemory: MemoryOptions, cluster: OpenSettings): SyncConnection {
   // By default, better-sqlite3 treats a URI as a path, so it may have created a file with that name.
-  const location = isUri(name) && hasData(name) ? { file: name } : locationOf(name);
+  const location = isUri(name) && hasData(name) ? { file: name } : parseLocation(name);
   const { file, sharedName, isReadOnly = false, mustExist = false } = location;
   if (file === undefined) {
     const database = isUri(name) ? databaseForMemory(name, cluster) : undefined;
     if (database !== undefined) return new ReplicatedConnection(name, { ...cluster, database });
-    return new MemoryConnection({ ...plain, sharedName, isReadOnly: isReadOnly || plain.isReadOnly === true });
+    return new MemoryConnection({
+      ...inMemory,
+      sharedName,
+      isReadOnly: isReadOnly || inMemory.isReadOnly === true,
+    });
   }
   if (existsSync(file) && statSync(file).isDirectory()) {
     throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database file: ${file} is a directory`);
@@ -37,7 +41,7 @@ function openInCluster(file: string, options: OpenSettings): SyncConnection {
   try {
     const isNew = options.isMissing === true || !connection.exists;
     if (isNew) createDatabase(connection, file, options);
-    checkOwner(file, options);
+    checkDatabasePath(file, options);
     if (!isNew && options.isPublished !== true) reportUnusedFile(file, options);
     return connection;
   } catch (error) {

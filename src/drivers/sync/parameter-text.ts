@@ -22,14 +22,14 @@ export function parametersOf(sql: string): Names {
 const MAX_PARAMETERS = 32_766;
 
 /** Returns the statement with a literal in place of each parameter. */
-export function withValues(
+export function expandParameters(
   sql: string,
   names: Names,
   values: readonly RawValue[],
   literal: (value: RawValue) => string,
 ): string {
   if (values.length === 0) return sql;
-  let shown = '';
+  let expanded = '';
   let position = 0;
   let last = 0;
   for (const { kind, start, end } of tokensOf(sql)) {
@@ -37,8 +37,8 @@ export function withValues(
     const token = sql.slice(start, end);
     const index = token === '?' ? last + 1 : names.indexOf(token) + 1 || Number(token.slice(1));
     last = Math.max(last, index);
-    shown += sql.slice(position, start) + literal(values[index - 1] ?? null);
+    expanded += sql.slice(position, start) + literal(values[index - 1] ?? null);
     position = end;
   }
-  return shown + sql.slice(position);
+  return expanded + sql.slice(position);
 }

@@ -7,7 +7,7 @@ import { retryWhileBusySync } from '../../base/host/index.ts';
 import { firstWords } from '../../base/sql/words.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from './connection.ts';
-import { locationOf } from './location.ts';
+import { parseLocation } from './location.ts';
 import { MemoryConnection } from './memory/connection.ts';
 
 /** The largest copy that is compacted. Compaction runs in memory, so a larger copy keeps its free pages. */
@@ -24,33 +24,33 @@ export function targetQueryOf(sql: string): string | undefined {
 export class VacuumTarget {
   readonly #file: string;
   /** The caller exports the database to this file, and then calls `finish`. */
-  readonly temporary: string;
+  readonly temporaryFile: string;
 
   /** `name` is the result of the target query. Throws SqlFailure, with SQLite's messages. */
   constructor(name: unknown, inTransaction: boolean) {
     if (inTransaction) throw sqliteFailure(SQLITE_ERROR, 'cannot VACUUM from within a transaction');
     if (typeof name !== 'string') throw sqliteFailure(SQLITE_ERROR, 'non-text filename');
-    const { file } = locationOf(name);
+    const { file } = parseLocation(name);
     if (file === undefined || !existsSync(path.dirname(file))) {
       throw sqliteFailure(SQLITE_CANTOPEN, `unable to open database: ${name}`);
     }
     this.#file = path.resolve(file);
-    this.#checkUnused();
-    this.temporary = path.join(path.dirname(this.#file), `.dqlite-vacuum-${randomUUID()}`);
+    this.#checkTargetEmpty();
+    this.temporaryFile = path.join(path.dirname(this.#file), `.dqlite-vacuum-${randomUUID()}`);
   }
 
-  #checkUnused(): void {
+  #checkTargetEmpty(): void {
     const size = statSync(this.#file, { throwIfNoEntry: false })?.size ?? 0;
     if (size > 0) throw sqliteFailure(SQLITE_ERROR, 'output file already exists');
   }
 
   finish(): void {
     try {
-      if (statSync(this.temporary).size <= MAX_COMPACTED_BYTES) compact(this.temporary);
-      this.#checkUnused();
-      retryWhileBusySync(() => renameSync(this.temporary, this.#file));
+      if (statSync(this.temporaryFile).size <= MAX_COMPACTED_BYTES) compact(this.temporaryFile);
+      this.#checkTargetEmpty();
+      retryWhileBusySync(() => renameSync(this.temporaryFile, this.#file));
     } finally {
-      retryWhileBusySync(() => rmSync(this.temporary, { force: true }));
+      retryWhileBusySync(() => rmSync(this.temporaryFile, { force: true }));
     }
   }
 }

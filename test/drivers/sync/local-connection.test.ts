@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/replicated/local-connection.ts';
 import type { NodeThread } from '../../../src/drivers/sync/replicated/node-thread.ts';
-import { register } from '../../../src/drivers/sync/memory/connection.ts';
+import { registerDefinition } from '../../../src/drivers/sync/memory/connection.ts';
 import type { WasmInstance } from '../../../src/core/sqlite/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
@@ -41,7 +41,7 @@ test('a read invalidated by commits leaks no statement', async t => {
       counts.push(statementsOf(sqlite, db));
       return value;
     };
-    return register(sqlite, db, { ...TOUCH, call: touch }, thrown);
+    return registerDefinition(sqlite, db, { ...TOUCH, call: touch }, thrown);
   });
   for (let i = 0; i < 5; i++) {
     assert.equal(reads.rows('SELECT touch(a) FROM t', [], false, Infinity), INVALIDATED);

@@ -6,8 +6,8 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { ReplicatedConnection } from '../../../src/drivers/sync/replicated/connection.ts';
-import { checkOwner } from '../../../src/drivers/sync/replicated/files.ts';
-import { withEnvironmentDefaults, readsOf } from '../../../src/drivers/sync/replicated/options.ts';
+import { checkDatabasePath } from '../../../src/drivers/sync/replicated/files.ts';
+import { withEnvironmentDefaults, readModeOf } from '../../../src/drivers/sync/replicated/options.ts';
 import Database, { DatabaseSync } from '../../../src/drivers/sync/index.ts';
 import { Child } from '../../support/child.ts';
 import { ROOT } from '../../support/paths.ts';
@@ -62,7 +62,7 @@ function openLiterally(name: string, sql: string): void {
   const opening = { ...options, isReadOnly: false, mustExist: false, timeoutMs: 5000 };
   const connection = new ReplicatedConnection(name, opening);
   connection.create();
-  checkOwner(name, opening);
+  checkDatabasePath(name, opening);
   connection.exec(sql);
   connection.close();
 }
@@ -139,7 +139,7 @@ test('environment variables are stripped of quotes and whitespace, and invalid o
     secretFile: 'key',
   });
   assert.deepEqual(withEnvironmentDefaults({}, { ...env, DQLITE_JOIN: '"a:1,b:1"' }).join, ['a:1', 'b:1']);
-  assert.equal(readsOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
+  assert.equal(readModeOf({}, { DQLITE_READS: '"leader" ' }), 'leader');
   for (const name of ['DQLITE_ADDRESS', 'DQLITE_JOIN', 'DQLITE_DIRECTORY']) {
     for (const value of ['', '""', '"a', 'a # the node', '~/a', '${HOME}/a']) {
       assert.throws(() => withEnvironmentDefaults({}, { ...env, [name]: value }), new RegExp(name), value);

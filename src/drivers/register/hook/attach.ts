@@ -1,7 +1,7 @@
 /** Keeps the SQL of a local database from writing to a replicated path, through ATTACH or VACUUM INTO. */
 
 import { splitStatements, wordsOf, type Word } from '../../../base/sql/words.ts';
-import { locationOf } from '../../sync/location.ts';
+import { parseLocation } from '../../sync/location.ts';
 import { implementationOf, type Class } from './either.ts';
 import { intercept } from './file-guard.ts';
 import type { Keeper } from './keeper.ts';
@@ -17,7 +17,7 @@ const WITH_PARAMETERS = ['bind', 'run', 'get', 'all', 'each', 'iterate'];
 function checkFor(keeper: Keeper, verb: string): Check {
   return name =>
     keeper.inside(() => {
-      const { file } = locationOf(name);
+      const { file } = parseLocation(name);
       const one = file === undefined || !keeper.files.mayMatch(file) ? undefined : keeper.files.find(file);
       if (one === undefined) return name;
       if (verb === 'attach') return keeper.readOnlyCopyOf(one) ?? name;

@@ -4,7 +4,7 @@ import path from 'node:path';
 import type { ClusterOptions } from '../../sync/replicated/options.ts';
 import type * as Sync from '../../sync/index.ts';
 import type * as Libsql from '../../sync/libsql/index.ts';
-import { locationOf } from '../../sync/location.ts';
+import { parseLocation } from '../../sync/location.ts';
 import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
@@ -32,7 +32,7 @@ function redirected(keeper: Keeper, api: Api): Class {
   const { Ours, Real, real } = api;
   const choose = (values: unknown[]): readonly [Class, unknown[]] => {
     const name = api.nameOf(values[0]);
-    const { file, isReadOnly, mustExist } = locationOf(name ?? '');
+    const { file, isReadOnly, mustExist } = parseLocation(name ?? '');
     const one = file === undefined ? undefined : keeper.inside(() => keeper.files.find(file));
     if (one !== undefined) {
       const exists = keeper.prepare(one, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
@@ -55,7 +55,7 @@ function redirected(keeper: Keeper, api: Api): Class {
 
 /** A native backup would write to the copy at the path, and report a restore that never reaches the database. */
 async function guardedBackup<T>(keeper: Keeper, target: unknown, backup: () => T): Promise<Awaited<T>> {
-  const file = locationOf(pathOf(target)?.trim() ?? '').file;
+  const file = parseLocation(pathOf(target)?.trim() ?? '').file;
   if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
   const result = await backup();
   if (file !== undefined) afterWrite(keeper, file);
@@ -173,7 +173,7 @@ export function sqlite3(keeper: Keeper, real: RealModule): unknown {
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
   Reflect.set(Database.prototype, 'backup', function (this: object, ...values: unknown[]) {
     const [name, , , isDestination] = values;
-    const file = typeof name === 'string' && isDestination !== false ? locationOf(name).file : undefined;
+    const file = typeof name === 'string' && isDestination !== false ? parseLocation(name).file : undefined;
     if (file !== undefined && implementationOf(this) !== ours.Database)
       keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
     return backup.apply(this, values);
@@ -184,7 +184,7 @@ export function sqlite3(keeper: Keeper, real: RealModule): unknown {
     Database,
     Statement: union(ours.Statement, native?.Statement, native?.Database),
     Backup: union(ours.Backup, native?.Backup, native?.Database),
-    cached: (load('../../sync/sqlite3/cached.js') as typeof Cached).cacheOf(() => Database),
+    cached: (load('../../sync/sqlite3/cached.js') as typeof Cached).createDatabaseCache(() => Database),
     verbose: () => {
       ours.verbose();
       native?.verbose();

@@ -236,7 +236,7 @@ export class Keeper {
       {},
       process.env,
     );
-    if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).nodeThread({});
+    if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
     const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
     const rpc = new Rpc<KeeperMethods>({ post: (...message) => thread.post(...message) });
     const thread: Host.Thread = new NodeThreads().start(

@@ -4,7 +4,7 @@
  */
 
 import path from 'node:path';
-import { locationOf } from '../../sync/location.ts';
+import { parseLocation } from '../../sync/location.ts';
 import type { Keeper } from './keeper.ts';
 import { print } from './print.ts';
 
@@ -17,7 +17,7 @@ const PRISMA_ADVICE = "Prisma's native engine. Use a driver adapter, such as @pr
 
 function refuse(keeper: Keeper, name: unknown, advice = DRIVER_ADVICE): void {
   if (typeof name !== 'string') return;
-  const { file } = locationOf(name);
+  const { file } = parseLocation(name);
   if (file === undefined) return;
   if (keeper.inside(() => keeper.files.find(file)) === undefined) return keeper.openedLocally(file);
   const message = `${file} would not be replicated, because the application opens it with ${advice}`;

@@ -5,9 +5,9 @@ import path from 'node:path';
 import { nextTurn } from '../../../base/host/index.ts';
 import { SQLITE_NOTADB } from '../../../base/lib/sqlite-codes.ts';
 import { pageCountOf, sqliteFailure, writeBackup } from '../connection.ts';
-import { translatedError } from './error.ts';
-import { attachedName, optionsOf } from './options.ts';
-import { checkOpen, type State } from './state.ts';
+import { translateError } from './error.ts';
+import { attachedName, checkedOptions } from './options.ts';
+import { checkOpen, type DatabaseState } from './state.ts';
 
 export interface BackupProgress {
   readonly totalPages: number;
@@ -20,15 +20,15 @@ export interface BackupOptions {
   readonly progress?: (state: BackupProgress) => number | void;
 }
 
-type Progress = (state: BackupProgress) => unknown;
+type ProgressCallback = (state: BackupProgress) => unknown;
 
 const PAGES_PER_STEP = 100;
-const SQLITE_FILE = 'SQLite format 3\0';
+const SQLITE_FILE_HEADER = 'SQLite format 3\0';
 
-export async function backUp(state: State, file: unknown, options: unknown): Promise<BackupProgress> {
+export async function backUpDatabase(state: DatabaseState, file: unknown, options: unknown): Promise<BackupProgress> {
   if (typeof file !== 'string') throw new TypeError('backup() requires a file name');
   const attached = attachedName(options);
-  const { progress = null } = optionsOf(options);
+  const { progress = null } = checkedOptions(options);
   const target = file.trim();
   if (target === '' || target === ':memory:') throw new TypeError('the destination of backup() must be a file');
   if (progress !== null && typeof progress !== 'function')
@@ -38,11 +38,11 @@ export async function backUp(state: State, file: unknown, options: unknown): Pro
   });
   try {
     await checkTarget(target);
-    if (progress !== null) await report(state, attached, progress as Progress);
+    if (progress !== null) await reportProgress(state, attached, progress as ProgressCallback);
     checkOpen(state);
     return { totalPages: await writeBackup(state.connection, attached, target), remainingPages: 0 };
   } catch (error) {
-    throw translatedError(error);
+    throw translateError(error);
   }
 }
 
@@ -51,13 +51,13 @@ async function checkTarget(target: string): Promise<void> {
   const file = await open(target).catch(() => undefined);
   if (file === undefined) return;
   await using _closed = file;
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(SQLITE_FILE.length));
-  if (bytesRead === 0 || buffer.toString() === SQLITE_FILE) return;
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(SQLITE_FILE_HEADER.length));
+  if (bytesRead === 0 || buffer.toString() === SQLITE_FILE_HEADER) return;
   throw sqliteFailure(SQLITE_NOTADB, `${target} is not a database, so backup() will not overwrite it`);
 }
 
 /** Calls `progress` once per simulated step. The caller writes the file afterwards, so a canceled backup leaves no file behind. */
-async function report(state: State, schema: string, progress: Progress): Promise<void> {
+async function reportProgress(state: DatabaseState, schema: string, progress: ProgressCallback): Promise<void> {
   let pages = PAGES_PER_STEP;
   for (let copied = 0; ; copied += pages) {
     await nextTurn();

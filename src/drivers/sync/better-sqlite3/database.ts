@@ -8,13 +8,21 @@ import type { DefinitionOptions, ProgramAggregate, ProgramFunction, ChangeWatche
 import type { LockSignal } from '../lock-signal.ts';
 import { toNumberIfSafe } from '../change-watcher.ts';
 import { openConnection } from '../open.ts';
-import { backUp, type BackupOptions, type BackupProgress } from './backup.ts';
-import { aggregateOf, functionOf, tableOf } from './definitions.ts';
-import { SqliteError, translated, translatedError } from './error.ts';
-import { attachedName, booleanOption, optionsOf } from './options.ts';
-import { checkIdle, checkMayChange, checkNoIterators, checkOpen, checkReady, whileBusy, type State } from './state.ts';
-import { INTERNAL, Statement, type Use } from './statement.ts';
-import { transactional, type TransactionFunction } from './transaction.ts';
+import { backUpDatabase, type BackupOptions, type BackupProgress } from './backup.ts';
+import { parseAggregateOptions, parseFunctionArguments, parseTableModule } from './definitions.ts';
+import { SqliteError, withApiErrors, translateError } from './error.ts';
+import { attachedName, booleanOption, checkedOptions } from './options.ts';
+import {
+  checkIdle,
+  checkWriteAllowed,
+  checkNoIterators,
+  checkOpen,
+  checkReady,
+  runOnConnection,
+  type DatabaseState,
+} from './state.ts';
+import { INTERNAL, Statement, type StatementPurpose } from './statement.ts';
+import { wrapInTransaction, type TransactionFunction } from './transaction.ts';
 
 const DEFAULT_TIMEOUT_MS = 5000;
 const MAX_TIMEOUT_MS = 2 ** 31 - 1;
@@ -46,7 +54,7 @@ interface OwnDefinition extends DefinitionOptions {
 
 const isMemory = (name: string): boolean => name === '' || name === ':memory:';
 
-function timeoutOf(timeout: unknown): number {
+function checkedTimeout(timeout: unknown): number {
   if (!Number.isInteger(timeout) || (timeout as number) < 0)
     throw new TypeError('timeout must be a number of milliseconds');
   if ((timeout as number) > MAX_TIMEOUT_MS) throw new RangeError(`timeout must be at most ${MAX_TIMEOUT_MS}`);
@@ -65,14 +73,14 @@ export class Database {
   declare readonly readonly: boolean;
   declare readonly open: boolean;
   declare readonly inTransaction: boolean;
-  readonly #state: State;
+  readonly #state: DatabaseState;
 
   /** `name` is a path whose base name is the database name in the cluster, `:memory:`, or a SQLite file's contents. */
   constructor(name?: string | Uint8Array | null, options?: DatabaseOptions | null) {
     const content = name instanceof Uint8Array ? name : undefined;
     const args = content === undefined ? (name ?? '') : ':memory:';
     if (typeof args !== 'string') throw new TypeError('the first argument must be a database name');
-    const checked = optionsOf(options);
+    const checked = checkedOptions(options);
     if ('readOnly' in checked) throw new TypeError('the option is spelled "readonly"');
     if ('memory' in checked) throw new TypeError('the "memory" option is not supported: use the name ":memory:"');
     const file = args.trim();
@@ -81,17 +89,17 @@ export class Database {
     const mustExist = booleanOption(checked, 'fileMustExist');
     const { timeout, verbose = null } = checked;
     if (readonly && memory && content === undefined) throw new TypeError('a new in-memory database cannot be readonly');
-    const timeoutMs = 'timeout' in checked ? timeoutOf(timeout) : DEFAULT_TIMEOUT_MS;
+    const timeoutMs = 'timeout' in checked ? checkedTimeout(timeout) : DEFAULT_TIMEOUT_MS;
     if (verbose !== null && typeof verbose !== 'function')
       throw new TypeError('the "verbose" option must be a function');
-    const connection = translated(() =>
+    const connection = withApiErrors(() =>
       openConnection(
         file,
         { content, isReadOnly: readonly, timeoutMs },
         { ...(checked as ClusterOptions), isReadOnly: readonly, mustExist, timeoutMs },
       ),
     );
-    const state: State = {
+    const state: DatabaseState = {
       connection,
       log: (verbose as ((sql: string) => void) | null) ?? undefined,
       ...{ isOpen: true, isBusy: false, iterators: 0, isUnsafe: false, bigints: false },
@@ -117,7 +125,7 @@ export class Database {
     return this.#prepare(source, 'run');
   }
 
-  #prepare(source: string, use: Use): StatementOf<unknown[], unknown> {
+  #prepare(source: string, use: StatementPurpose): StatementOf<unknown[], unknown> {
     if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     return new Statement(INTERNAL, this.#state, this, source, use);
   }
@@ -127,14 +135,14 @@ export class Database {
     if (typeof source !== 'string') throw new TypeError('the SQL must be a string');
     const state = this.#state;
     checkReady(state);
-    checkMayChange(state);
-    whileBusy(state, () => state.connection.exec(source, state.log));
+    checkWriteAllowed(state);
+    runOnConnection(state, () => state.connection.exec(source, state.log));
     return this;
   }
 
   transaction<F extends (...values: never[]) => unknown>(work: F): TransactionFunction<F, this> {
     checkOpen(this.#state);
-    return transactional(this, sql => void this.exec(sql), work);
+    return wrapInTransaction(this, sql => void this.exec(sql), work);
   }
 
   /**
@@ -149,7 +157,9 @@ export class Database {
     if (typeof work !== 'function') throw new TypeError('lock() requires a function');
     checkReady(this.#state);
     // Pass the signal only if `work` declares it, so that it does not override a default as in `migrate(dir = 'sql')`.
-    return translated(() => this.#state.connection.locked(name, work.length > 0 ? work : () => (work as () => T)()));
+    return withApiErrors(() =>
+      this.#state.connection.withLock(name, work.length > 0 ? work : () => (work as () => T)()),
+    );
   }
 
   /**
@@ -163,12 +173,12 @@ export class Database {
       if (stored instanceof Uint8Array) return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
       return state.bigints ? stored : toNumberIfSafe(stored);
     };
-    return translated(() => state.connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
+    return withApiErrors(() => state.connection.watch(options, { value, error: translateError })) as ChangeWatcher<T>;
   }
 
   pragma(source: string, options?: PragmaOptions): unknown {
     if (typeof source !== 'string') throw new TypeError('the PRAGMA must be a string');
-    const isSimple = booleanOption(optionsOf(options), 'simple');
+    const isSimple = booleanOption(checkedOptions(options), 'simple');
     const statement = this.#prepare(`PRAGMA ${source}`, 'pragma');
     return isSimple ? statement.pluck().get() : statement.all();
   }
@@ -183,22 +193,22 @@ export class Database {
   function(name: string, options: OwnDefinition, call: ProgramFunction): this;
   function(name: string, ...args: unknown[]): this;
   function(name: string, ...args: unknown[]): this {
-    return this.#define(functionOf(name, args, this.#state.bigints));
+    return this.#define(parseFunctionArguments(name, args, this.#state.bigints));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): this {
-    return this.#define(aggregateOf(name, options, this.#state.bigints));
+    return this.#define(parseAggregateOptions(name, options, this.#state.bigints));
   }
 
   table(name: string, definition: object): this {
-    return this.#define(tableOf(name, definition, this.#state.bigints));
+    return this.#define(parseTableModule(name, definition, this.#state.bigints));
   }
 
   #define(definition: Definition): this {
     const state = this.#state;
     checkReady(state);
     checkNoIterators(state);
-    whileBusy(state, () => state.connection.define(definition));
+    runOnConnection(state, () => state.connection.define(definition));
     return this;
   }
 
@@ -208,7 +218,7 @@ export class Database {
     const state = this.#state;
     checkReady(state);
     checkNoIterators(state);
-    const bytes = translated(() => state.connection.serialize(attached));
+    const bytes = withApiErrors(() => state.connection.serialize(attached));
     return Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);
   }
 
@@ -217,7 +227,7 @@ export class Database {
    * number of pages to copy in that step.
    */
   async backup(file: string, options?: BackupOptions): Promise<BackupProgress> {
-    return backUp(this.#state, file, options);
+    return backUpDatabase(this.#state, file, options);
   }
 
   loadExtension(_file: string): never {
@@ -250,13 +260,13 @@ export class Database {
 }
 
 /** A dummy constructor whose name `util.inspect` prints as the class name. */
-function Inspected(): void {}
-Object.defineProperty(Inspected, 'name', { value: 'Database' });
+function InspectedDatabase(): void {}
+Object.defineProperty(InspectedDatabase, 'name', { value: 'Database' });
 
 Object.defineProperty(Database.prototype, inspect.custom, {
   value(this: Database) {
     const { name, open, inTransaction, readonly, memory } = this;
-    const shown = Object.create({ constructor: Inspected }) as object;
+    const shown = Object.create({ constructor: InspectedDatabase }) as object;
     return Object.assign(shown, { name, open, inTransaction, readonly, memory });
   },
 });

@@ -8,24 +8,24 @@ import type {
   UserFunction,
   UserModule,
 } from '../connection.ts';
-import { booleanOption, optionsOf, type RawOptions } from './options.ts';
+import { booleanOption, checkedOptions, type RawOptions } from './options.ts';
 
 const MAX_ARGUMENTS = 100;
 /** The limit on a virtual table's parameters: the query plan records each parameter as one bit of a 32-bit mask. */
 const MAX_PARAMETERS = 32;
 
-function checkName(name: unknown, what: string): asserts name is string {
-  if (typeof name !== 'string') throw new TypeError(`the ${what} name must be a string`);
-  if (name === '') throw new TypeError(`the ${what} name cannot be empty`);
+function checkName(name: unknown, kind: string): asserts name is string {
+  if (typeof name !== 'string') throw new TypeError(`the ${kind} name must be a string`);
+  if (name === '') throw new TypeError(`the ${kind} name cannot be empty`);
 }
 
-function lengthOf({ length }: { readonly length: unknown }): number {
+function argumentCountOf({ length }: { readonly length: unknown }): number {
   if (Number.isInteger(length) && (length as number) >= 0) return length as number;
   throw new TypeError("the function's length must be a valid argument count");
 }
 
 function functionOptions(name: string, options: RawOptions, count: () => number, bigints: boolean): FunctionOptions {
-  const own = {
+  const settings = {
     name,
     bigints: 'safeIntegers' in options ? booleanOption(options, 'safeIntegers') : bigints,
     isDeterministic: booleanOption(options, 'deterministic'),
@@ -36,52 +36,53 @@ function functionOptions(name: string, options: RawOptions, count: () => number,
   if (argumentCount > MAX_ARGUMENTS) {
     throw new RangeError(`a function can have at most ${MAX_ARGUMENTS} arguments, but ${name} has ${argumentCount}`);
   }
-  return { ...own, argumentCount };
+  return { ...settings, argumentCount };
 }
 
 /** Converts bigints to numbers, even at the cost of precision, unless the user function requested bigints. */
 const convertArguments = (values: readonly RawValue[], { bigints }: { readonly bigints: boolean }): RawValue[] =>
   values.map(value => (typeof value === 'bigint' && !bigints ? Number(value) : value));
 
-export function functionOf(name: unknown, input: readonly unknown[], bigints: boolean): UserFunction {
+export function parseFunctionArguments(name: unknown, input: readonly unknown[], bigints: boolean): UserFunction {
   const [options, call] = typeof input[0] === 'function' ? [{}, input[0]] : [input[0] ?? {}, input[1]];
   checkName(name, 'function');
   if (typeof call !== 'function') throw new TypeError('the last argument of function() must be a function');
-  const own = functionOptions(name, optionsOf(options), () => lengthOf(call), bigints);
-  return { ...own, call: (...values) => (call as UserFunction['call'])(...convertArguments(values, own)) };
+  const settings = functionOptions(name, checkedOptions(options), () => argumentCountOf(call), bigints);
+  return { ...settings, call: (...values) => (call as UserFunction['call'])(...convertArguments(values, settings)) };
 }
 
-function method(options: RawOptions, name: string): ((...values: unknown[]) => unknown) | undefined {
+function callbackOption(options: RawOptions, name: string): ((...values: unknown[]) => unknown) | undefined {
   const value = options[name];
   if (value === null || value === undefined) return undefined;
   if (typeof value !== 'function') throw new TypeError(`the "${name}" option must be a function`);
   return value as (...values: unknown[]) => unknown;
 }
 
-export function aggregateOf(name: unknown, input: unknown, bigints: boolean): UserAggregate {
+export function parseAggregateOptions(name: unknown, input: unknown, bigints: boolean): UserAggregate {
   checkName(name, 'aggregate');
   if (input === null || input === undefined) throw new TypeError('aggregate() requires an options object');
-  const options = optionsOf(input);
-  const step = method(options, 'step');
+  const options = checkedOptions(input);
+  const step = callbackOption(options, 'step');
   if (step === undefined) throw new TypeError('an aggregate requires the "step" option');
-  const inverse = method(options, 'inverse');
-  const result = method(options, 'result');
+  const inverse = callbackOption(options, 'inverse');
+  const result = callbackOption(options, 'result');
   const start = 'start' in options ? options['start'] : null;
   // Subtract 1, because the first argument of `step` and `inverse` is the accumulator, not a SQL argument.
-  const count = (): number => Math.max(0, Math.max(lengthOf(step), inverse === undefined ? 0 : lengthOf(inverse)) - 1);
-  const own = functionOptions(name, options, count, bigints);
+  const count = (): number =>
+    Math.max(0, Math.max(argumentCountOf(step), inverse === undefined ? 0 : argumentCountOf(inverse)) - 1);
+  const settings = functionOptions(name, options, count, bigints);
   return {
-    ...own,
+    ...settings,
     start: () => (typeof start === 'function' ? (start as () => unknown)() : start),
-    step: (state, ...values) => step(state, ...convertArguments(values, own)),
-    inverse: inverse && ((state, ...values) => inverse(state, ...convertArguments(values, own))),
+    step: (state, ...values) => step(state, ...convertArguments(values, settings)),
+    inverse: inverse && ((state, ...values) => inverse(state, ...convertArguments(values, settings))),
     result: value => (result === undefined ? value : result(value)),
   };
 }
 
-const GENERATOR: unknown = Object.getPrototypeOf(function* () {});
+const GENERATOR_FUNCTION_PROTOTYPE: unknown = Object.getPrototypeOf(function* () {});
 
-function namesIn(definition: RawOptions, property: string, table: string): string[] {
+function checkedNames(definition: RawOptions, property: string, table: string): string[] {
   const names = definition[property];
   if (!Array.isArray(names) || !Array.from(names).every(name => typeof name === 'string')) {
     throw new TypeError(`"${property}" of the virtual table "${table}" must be an array of strings`);
@@ -101,30 +102,32 @@ function tableDefinition(definition: unknown, table: string, bigints: boolean): 
       throw new TypeError(`the virtual table "${table}" is missing the property "${name}"`);
   }
   const { rows } = options;
-  if (typeof rows !== 'function' || Object.getPrototypeOf(rows) !== GENERATOR) {
+  if (typeof rows !== 'function' || Object.getPrototypeOf(rows) !== GENERATOR_FUNCTION_PROTOTYPE) {
     throw new TypeError(`"rows" of the virtual table "${table}" must be a generator function`);
   }
-  const columns = namesIn(options, 'columns', table);
+  const columns = checkedNames(options, 'columns', table);
   if (columns.length === 0) throw new RangeError(`the virtual table "${table}" has no columns`);
   const parameters = Object.hasOwn(options, 'parameters')
-    ? namesIn(options, 'parameters', table)
-    : Array.from({ length: lengthOf(rows) }, (_, i) => `$${i + 1}`);
+    ? checkedNames(options, 'parameters', table)
+    : Array.from({ length: argumentCountOf(rows) }, (_, i) => `$${i + 1}`);
   if (parameters.length > MAX_PARAMETERS) {
     throw new RangeError(
       `a virtual table can have at most ${MAX_PARAMETERS} parameters, but "${table}" has ${parameters.length}`,
     );
   }
-  const both = parameters.find(name => columns.includes(name));
-  if (both !== undefined)
-    throw new TypeError(`"${both}" is both a column and a parameter of the virtual table "${table}"`);
+  const duplicate = parameters.find(name => columns.includes(name));
+  if (duplicate !== undefined)
+    throw new TypeError(`"${duplicate}" is both a column and a parameter of the virtual table "${table}"`);
   const generate = rows as (...values: RawValue[]) => Generator;
-  const own = { bigints: Object.hasOwn(options, 'safeIntegers') ? booleanOption(options, 'safeIntegers') : bigints };
+  const settings = {
+    bigints: Object.hasOwn(options, 'safeIntegers') ? booleanOption(options, 'safeIntegers') : bigints,
+  };
   return {
-    ...own,
+    ...settings,
     columns,
     parameters,
     isDirectOnly: booleanOption(options, 'directOnly'),
-    rows: (...values) => checkedRows(generate(...convertArguments(values, own)), columns, table),
+    rows: (...values) => checkedRows(generate(...convertArguments(values, settings)), columns, table),
   };
 }
 
@@ -148,7 +151,7 @@ function* checkedRows(rows: Iterable<unknown>, columns: readonly string[], table
   }
 }
 
-export function tableOf(name: unknown, input: unknown, bigints: boolean): UserModule {
+export function parseTableModule(name: unknown, input: unknown, bigints: boolean): UserModule {
   checkName(name, 'virtual table');
   if (typeof input === 'object' && input !== null) {
     const definition = tableDefinition(input, name, bigints);

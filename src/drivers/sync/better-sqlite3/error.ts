@@ -1,6 +1,6 @@
 /** The error class of the better-sqlite3 API. */
 
-import { SqlFailure, translating } from '../connection.ts';
+import { SqlFailure, runTranslatingErrors } from '../connection.ts';
 
 export class SqliteError extends Error {
   /** SQLite's extended code, such as `SQLITE_CONSTRAINT_UNIQUE`, or `DQLITE_OUTCOME_UNKNOWN`. */
@@ -19,11 +19,11 @@ export class SqliteError extends Error {
 Object.defineProperty(SqliteError.prototype, 'name', { value: 'SqliteError', writable: true, configurable: true });
 
 /** Runs `work`, and converts its errors to those of better-sqlite3. */
-export const translated = <T>(work: () => T): T => translating(work, translatedError);
+export const withApiErrors = <T>(work: () => T): T => runTranslatingErrors(work, translateError);
 
-export function translatedError(error: unknown): unknown {
+export function translateError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
-  const own = new SqliteError(error.message, error.code);
-  if (error.committed !== undefined) Object.defineProperty(own, 'committed', { value: error.committed });
-  return own;
+  const sqliteError = new SqliteError(error.message, error.code);
+  if (error.committed !== undefined) Object.defineProperty(sqliteError, 'committed', { value: error.committed });
+  return sqliteError;
 }

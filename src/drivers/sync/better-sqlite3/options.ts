@@ -2,7 +2,7 @@
 
 export type RawOptions = Readonly<Record<string, unknown>>;
 
-export function optionsOf(options: unknown): RawOptions {
+export function checkedOptions(options: unknown): RawOptions {
   if (options === null || options === undefined) return {};
   if (typeof options !== 'object') throw new TypeError('options must be an object');
   return options as RawOptions;
@@ -10,7 +10,7 @@ export function optionsOf(options: unknown): RawOptions {
 
 /** Returns the `attached` option, which names the database to copy. */
 export function attachedName(options: unknown): string {
-  const { attached = 'main' } = optionsOf(options);
+  const { attached = 'main' } = checkedOptions(options);
   if (typeof attached === 'string' && attached !== '') return attached;
   throw new TypeError('the "attached" option must be a database name');
 }

@@ -17,7 +17,7 @@ function parameterValue(value: unknown): RawValue {
 }
 
 /** Whether a value is an object literal or has no prototype. */
-function isPlain(value: object): boolean {
+function isPlainObject(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null;
   // Objects from other realms, such as a test runner's sandbox, have a different `Object.prototype`.
   return (
@@ -35,7 +35,7 @@ export function orderParameters(names: readonly (string | undefined)[], args: re
       // `map` would skip the holes in a sparse array.
       for (let i = 0; i < argument.length; i++) list.push(parameterValue(argument[i]));
     } else if (typeof argument === 'object' && argument !== null && !ArrayBuffer.isView(argument)) {
-      if (!isPlain(argument)) {
+      if (!isPlainObject(argument)) {
         if (hasNames) throw new TypeError('named parameters must be passed as a plain object');
         parameterValue(argument);
       }
@@ -54,9 +54,9 @@ export function orderParameters(names: readonly (string | undefined)[], args: re
     throw new RangeError(`wrong number of parameters: expected ${expected}, got ${list.length}`);
   }
   let next = 0;
-  return names.map(marked => {
-    if (marked === undefined) return list[next++]!;
-    return parameterValue(named![marked.slice(1)]);
+  return names.map(prefixedName => {
+    if (prefixedName === undefined) return list[next++]!;
+    return parameterValue(named![prefixedName.slice(1)]);
   });
 }
 

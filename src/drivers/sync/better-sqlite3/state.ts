@@ -1,9 +1,9 @@
 /** The state that a `Database` shares with its statements. */
 
 import type { SyncConnection } from '../connection.ts';
-import { translatedError } from './error.ts';
+import { translateError } from './error.ts';
 
-export interface State {
+export interface DatabaseState {
   readonly connection: SyncConnection;
   /** The `verbose` option. */
   readonly log: ((sql: string) => void) | undefined;
@@ -16,37 +16,37 @@ export interface State {
   bigints: boolean;
 }
 
-const BUSY = 'the connection is busy with another statement';
+const BUSY_MESSAGE = 'the connection is busy with another statement';
 
-export function checkOpen({ isOpen }: State): void {
+export function checkOpen({ isOpen }: DatabaseState): void {
   if (!isOpen) throw new TypeError('the database was closed');
 }
 
-export function checkIdle({ isBusy }: State): void {
-  if (isBusy) throw new TypeError(BUSY);
+export function checkIdle({ isBusy }: DatabaseState): void {
+  if (isBusy) throw new TypeError(BUSY_MESSAGE);
 }
 
-export function checkReady(state: State): void {
+export function checkReady(state: DatabaseState): void {
   checkOpen(state);
   checkIdle(state);
 }
 
-export function checkNoIterators({ iterators }: State): void {
-  if (iterators > 0) throw new TypeError(BUSY);
+export function checkNoIterators({ iterators }: DatabaseState): void {
+  if (iterators > 0) throw new TypeError(BUSY_MESSAGE);
 }
 
 /** Writes are not allowed during iteration, except in unsafe mode. */
-export function checkMayChange(state: State): void {
+export function checkWriteAllowed(state: DatabaseState): void {
   if (!state.isUnsafe) checkNoIterators(state);
 }
 
 /** Runs `work` on the connection, and converts its errors to those of better-sqlite3. */
-export function whileBusy<T>(state: State, work: () => T): T {
+export function runOnConnection<T>(state: DatabaseState, work: () => T): T {
   state.isBusy = true;
   try {
     return work();
   } catch (error) {
-    throw translatedError(error);
+    throw translateError(error);
   } finally {
     state.isBusy = false;
   }

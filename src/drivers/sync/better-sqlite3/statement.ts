@@ -1,17 +1,17 @@
 /** A statement with better-sqlite3's interface. */
 
 import { quoteText } from '../../../base/sql/quote.ts';
-import type { ColumnOrigin, Compiled, Cursor, RawValue } from '../connection.ts';
-import { withValues } from '../parameter-text.ts';
-import { translated } from './error.ts';
+import type { ColumnOrigin, CompiledStatement, Cursor, RawValue } from '../connection.ts';
+import { expandParameters } from '../parameter-text.ts';
+import { withApiErrors } from './error.ts';
 import { orderParameters } from './parameters.ts';
-import { checkIdle, checkMayChange, checkReady, whileBusy, type State } from './state.ts';
+import { checkIdle, checkWriteAllowed, checkReady, runOnConnection, type DatabaseState } from './state.ts';
 
 /** The shape of result rows. */
-type Mode = 'flat' | 'pluck' | 'raw' | 'expand';
+type RowMode = 'flat' | 'pluck' | 'raw' | 'expand';
 
 /** Which `Database` method prepared a statement. With `explain`, all parameters are bound to NULL. */
-export type Use = 'run' | 'pragma' | 'explain';
+export type StatementPurpose = 'run' | 'pragma' | 'explain';
 
 export interface RunResult {
   readonly changes: number;
@@ -39,25 +39,25 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   declare readonly reader: boolean;
   /** Whether the statement is read-only. */
   declare readonly readonly: boolean;
-  readonly #state: State;
-  readonly #compiled: Compiled;
-  #mode: Mode = 'flat';
+  readonly #state: DatabaseState;
+  readonly #compiled: CompiledStatement;
+  #mode: RowMode = 'flat';
   #bigints: boolean;
-  #bound: readonly RawValue[] | undefined = undefined;
+  #boundValues: readonly RawValue[] | undefined = undefined;
   #isIterating = false;
   #columns: readonly ColumnOrigin[] | undefined = undefined;
 
   /** @internal */
-  constructor(key: unknown, state: State, database: Owner, source: string, purpose: Use) {
+  constructor(key: unknown, state: DatabaseState, database: Owner, source: string, purpose: StatementPurpose) {
     if (key !== INTERNAL) throw new TypeError('statements can be created only with prepare()');
     checkReady(state);
     const isPragma = purpose === 'pragma';
-    if (isPragma) checkMayChange(state);
+    if (isPragma) checkWriteAllowed(state);
     this.#state = state;
-    this.#compiled = translated(() => state.connection.compile(source));
+    this.#compiled = withApiErrors(() => state.connection.compile(source));
     this.#bigints = state.bigints;
     const { isReadOnly, returnsRows, parameters } = this.#compiled;
-    if (purpose === 'explain') this.#bound = parameters.map(() => null);
+    if (purpose === 'explain') this.#boundValues = parameters.map(() => null);
     defineConstants(this, { reader: returnsRows || isPragma, readonly: isReadOnly, source, database });
   }
 
@@ -74,23 +74,23 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     if (this.#isIterating) throw new TypeError('the statement is busy: it has an open iterator');
   }
 
-  #values(args: readonly unknown[]): readonly RawValue[] {
-    if (this.#bound === undefined) return orderParameters(this.#compiled.parameters, args);
+  #resolveParameters(args: readonly unknown[]): readonly RawValue[] {
+    if (this.#boundValues === undefined) return orderParameters(this.#compiled.parameters, args);
     if (args.length > 0) throw new TypeError("the statement's parameters were already set with bind()");
-    return this.#bound;
+    return this.#boundValues;
   }
 
   #log(values: readonly RawValue[]): void {
     const { log } = this.#state;
-    if (log !== undefined) log(withValues(this.source, this.#compiled.parameters, values, formatValue));
+    if (log !== undefined) log(expandParameters(this.source, this.#compiled.parameters, values, formatValue));
   }
 
   run(...args: Parameters): RunResult {
     checkReady(this.#state);
     this.#checkNotIterating();
-    checkMayChange(this.#state);
-    const values = this.#values(args);
-    const { changes, lastInsertRowid } = whileBusy(this.#state, () => {
+    checkWriteAllowed(this.#state);
+    const values = this.#resolveParameters(args);
+    const { changes, lastInsertRowid } = runOnConnection(this.#state, () => {
       this.#log(values);
       return this.#state.connection.run(this.#compiled, values);
     });
@@ -98,19 +98,19 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   }
 
   get(...args: Parameters): Result | undefined {
-    return this.#rows('get', args, 1)[0];
+    return this.#fetchRows('get', args, 1)[0];
   }
 
   all(...args: Parameters): Result[] {
-    return this.#rows('all', args, Infinity);
+    return this.#fetchRows('all', args, Infinity);
   }
 
-  #rows(method: string, args: readonly unknown[], limit: number): Result[] {
+  #fetchRows(method: string, args: readonly unknown[], limit: number): Result[] {
     this.#checkReader(method);
     checkReady(this.#state);
     this.#checkNotIterating();
-    const values = this.#values(args);
-    const { names, rows } = whileBusy(this.#state, () => {
+    const values = this.#resolveParameters(args);
+    const { names, rows } = runOnConnection(this.#state, () => {
       this.#log(values);
       return this.#state.connection.rows(this.#compiled, values, this.#bigints, limit);
     });
@@ -124,14 +124,14 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     const state = this.#state;
     checkReady(state);
     this.#checkNotIterating();
-    const values = this.#values(args);
+    const values = this.#resolveParameters(args);
     let cursor: Cursor | undefined;
-    const end = (): { done: true; value: undefined } => {
+    const finish = (): { done: true; value: undefined } => {
       if (!isDone) {
         isDone = true;
         this.#isIterating = false;
         state.iterators--;
-        translated(() => cursor?.close());
+        withApiErrors(() => cursor?.close());
       }
       return { done: true, value: undefined };
     };
@@ -140,31 +140,31 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     state.iterators++;
     const next = (): IteratorResult<unknown> => {
       checkIdle(state);
-      if (isDone) return end();
+      if (isDone) return finish();
       try {
-        const row = whileBusy(this.#state, () => {
+        const row = runOnConnection(this.#state, () => {
           if (cursor === undefined) this.#log(values);
           cursor ??= state.connection.cursor(this.#compiled, values, this.#bigints);
           return cursor.next();
         });
-        return row === undefined ? end() : { done: false, value: this.#rowBuilder(cursor!.names)(row) };
+        return row === undefined ? finish() : { done: false, value: this.#rowBuilder(cursor!.names)(row) };
       } catch (error) {
-        end();
+        finish();
         throw error;
       }
     };
     const stop = (): IteratorResult<unknown> => {
       checkIdle(state);
-      return end();
+      return finish();
     };
     return new StatementIterator(INTERNAL, this, next, stop) as IterableIterator<Result>;
   }
 
   bind(...args: Parameters): this {
-    if (this.#bound !== undefined) throw new TypeError('bind() can be called only once per statement');
+    if (this.#boundValues !== undefined) throw new TypeError('bind() can be called only once per statement');
     checkReady(this.#state);
     this.#checkNotIterating();
-    this.#bound = orderParameters(this.#compiled.parameters, args);
+    this.#boundValues = orderParameters(this.#compiled.parameters, args);
     return this;
   }
 
@@ -180,7 +180,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
     return this.#setMode('raw', args);
   }
 
-  #setMode(mode: Mode, args: readonly unknown[]): this {
+  #setMode(mode: RowMode, args: readonly unknown[]): this {
     this.#checkReader(mode);
     checkIdle(this.#state);
     this.#checkNotIterating();
@@ -199,36 +199,36 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   columns(): ColumnOrigin[] {
     this.#checkReader('columns');
     checkReady(this.#state);
-    return translated(() => [...this.#compiled.columns()]);
+    return withApiErrors(() => [...this.#compiled.columns()]);
   }
 
   /** Returns the SQL, expanded with the values passed to `bind`. */
   toString(): string {
-    if (!this.#state.isOpen || this.#bound === undefined) return this.source;
-    return withValues(this.source, this.#compiled.parameters, this.#bound, formatValue);
+    if (!this.#state.isOpen || this.#boundValues === undefined) return this.source;
+    return expandParameters(this.source, this.#compiled.parameters, this.#boundValues, formatValue);
   }
 
   /** Returns a function that converts column values to a row in the current mode. */
   #rowBuilder(names: readonly string[]): (row: RawValue[]) => unknown {
     const bigints = this.#bigints;
-    const own = (value: RawValue): unknown => {
+    const convert = (value: RawValue): unknown => {
       if (typeof value === 'bigint') return bigints ? value : Number(value);
       return value instanceof Uint8Array ? Buffer.from(value.buffer, value.byteOffset, value.length) : value;
     };
-    if (this.#mode === 'pluck') return row => own(row[0]!);
-    if (this.#mode === 'raw') return row => row.map(own);
-    if (this.#mode === 'expand') return this.#expandedRowBuilder(names, own);
+    if (this.#mode === 'pluck') return row => convert(row[0]!);
+    if (this.#mode === 'raw') return row => row.map(convert);
+    if (this.#mode === 'expand') return this.#expandedRowBuilder(names, convert);
     const { length } = names;
     const set = names.includes('__proto__') ? define : assign;
     return row => {
       const result: Record<string, unknown> = {};
-      for (let i = 0; i < length; i++) set(result, names[i]!, own(row[i]!));
+      for (let i = 0; i < length; i++) set(result, names[i]!, convert(row[i]!));
       return result;
     };
   }
 
   /** Builds rows of the form `{ table: { column: value } }`. */
-  #expandedRowBuilder(names: readonly string[], own: (value: RawValue) => unknown): (row: RawValue[]) => unknown {
+  #expandedRowBuilder(names: readonly string[], convert: (value: RawValue) => unknown): (row: RawValue[]) => unknown {
     // Reload the column origins if the column count differs, because the schema has then changed since the last call.
     if (this.#columns?.length !== names.length) this.#columns = this.#compiled.columns();
     const sources = this.#columns;
@@ -237,7 +237,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
       for (const [i, name] of names.entries()) {
         const table = sources[i]?.table ?? '$';
         if (!Object.hasOwn(result, table)) define(result, table, {});
-        define(result[table]!, name, own(row[i]!));
+        define(result[table]!, name, convert(row[i]!));
       }
       return result;
     };
@@ -295,12 +295,12 @@ function formatValue(value: RawValue): string {
   if (typeof value === 'number') return formatReal(value);
   if (typeof value === 'bigint') return String(value);
   const bytes = Buffer.from(value as string);
-  let end = Math.min(MAX_LOGGED_BYTES, bytes.length);
+  let finish = Math.min(MAX_LOGGED_BYTES, bytes.length);
   // Do not split a UTF-8 character.
-  while (typeof value === 'string' && (bytes[end]! & 0xc0) === 0x80) end++;
-  const short = bytes.subarray(0, end);
+  while (typeof value === 'string' && (bytes[finish]! & 0xc0) === 0x80) finish++;
+  const short = bytes.subarray(0, finish);
   const text = typeof value === 'string' ? quoteText(short.toString()) : `x'${short.toString('hex')}'`;
-  return end === bytes.length ? text : `${text}/*+${bytes.length - end} bytes*/`;
+  return finish === bytes.length ? text : `${text}/*+${bytes.length - finish} bytes*/`;
 }
 
 /** Formats a REAL as SQLite does: always with a decimal point, so that it does not look like an integer. */
@@ -308,8 +308,8 @@ function formatReal(value: number): string {
   if (!Number.isFinite(value)) return value > 0 ? 'Inf' : '-Inf';
   const [digits, exponent] = value.toExponential(REAL_DIGITS - 1).split('e') as [string, string];
   const power = Number(exponent);
-  if (power >= -4 && power < REAL_DIGITS) return withPoint(String(Number(value.toPrecision(REAL_DIGITS))));
-  return `${withPoint(String(Number(digits)))}e${power < 0 ? '-' : '+'}${String(Math.abs(power)).padStart(2, '0')}`;
+  if (power >= -4 && power < REAL_DIGITS) return withDecimalPoint(String(Number(value.toPrecision(REAL_DIGITS))));
+  return `${withDecimalPoint(String(Number(digits)))}e${power < 0 ? '-' : '+'}${String(Math.abs(power)).padStart(2, '0')}`;
 }
 
-const withPoint = (text: string): string => (text.includes('.') ? text : `${text}.0`);
+const withDecimalPoint = (text: string): string => (text.includes('.') ? text : `${text}.0`);

@@ -28,16 +28,16 @@ const MODES = { default: '', deferred: ' DEFERRED', immediate: ' IMMEDIATE', exc
 /** Nested savepoints can share a name, which then refers to the innermost one. */
 const SAVEPOINT = '"dqlite-node/sync"';
 
-export function transactional<F extends Work, Database extends Owner>(
+export function wrapInTransaction<F extends Work, Database extends Owner>(
   database: Database,
   run: (sql: string) => void,
   work: F,
 ): TransactionFunction<F, Database> {
   if (typeof work !== 'function') throw new TypeError('transaction() requires a function');
-  const make = (mode: string): Work =>
+  const wrap = (mode: string): Work =>
     function transaction(this: unknown, ...values: unknown[]): unknown {
-      const isInner = database.inTransaction;
-      run(isInner ? `SAVEPOINT ${SAVEPOINT}` : `BEGIN${mode}`);
+      const isNested = database.inTransaction;
+      run(isNested ? `SAVEPOINT ${SAVEPOINT}` : `BEGIN${mode}`);
       try {
         const result: unknown = Reflect.apply(work, this, values);
         if (isPromise(result)) {
@@ -45,18 +45,18 @@ export function transactional<F extends Work, Database extends Owner>(
             'a transaction function cannot be async: the transaction would commit before the function finishes',
           );
         }
-        run(isInner ? `RELEASE ${SAVEPOINT}` : 'COMMIT');
+        run(isNested ? `RELEASE ${SAVEPOINT}` : 'COMMIT');
         return result;
       } catch (error) {
         // SQLite may have rolled back automatically.
         if (database.inTransaction) {
-          run(isInner ? `ROLLBACK TO ${SAVEPOINT}` : 'ROLLBACK');
-          if (isInner) run(`RELEASE ${SAVEPOINT}`);
+          run(isNested ? `ROLLBACK TO ${SAVEPOINT}` : 'ROLLBACK');
+          if (isNested) run(`RELEASE ${SAVEPOINT}`);
         }
         throw error;
       }
     };
-  const versions = Object.fromEntries(Object.entries(MODES).map(([name, mode]) => [name, make(mode)]));
+  const versions = Object.fromEntries(Object.entries(MODES).map(([name, mode]) => [name, wrap(mode)]));
   const properties: PropertyDescriptorMap = { database: { value: database, enumerable: true } };
   for (const [name, value] of Object.entries(versions)) properties[name] = { value };
   for (const version of Object.values(versions)) Object.defineProperties(version, properties);

@@ -1,13 +1,13 @@
 /** The API of the `libsql` package for replicated paths. `@libsql/client` uses it for `file:` URLs. */
 
 import { SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sqlite-codes.ts';
-import { transactional } from '../better-sqlite3/transaction.ts';
+import { wrapInTransaction } from '../better-sqlite3/transaction.ts';
 import {
   SqlFailure,
   sqliteFailure,
-  translating,
+  runTranslatingErrors,
   type ColumnOrigin,
-  type Compiled,
+  type CompiledStatement,
   type RawValue,
   type SyncConnection,
 } from '../connection.ts';
@@ -21,7 +21,7 @@ const LIBSQL_ONLY =
   /\b(?:ALTER\s+COLUMN|RANDOM\s+ROWID|CREATE\s+FUNCTION|REGEXP|soundex|(?:libsql_)?vector\w*(?=\s*\())/i;
 
 /** Runs `work`, which compiles `sql`. If that fails because of a libSQL-only feature, the error names the feature. */
-function explainingLibsqlErrors<T>(sql: string, work: () => T): T {
+function withLibsqlErrorHints<T>(sql: string, work: () => T): T {
   try {
     return work();
   } catch (error) {
@@ -30,7 +30,7 @@ function explainingLibsqlErrors<T>(sql: string, work: () => T): T {
       /syntax error|no such function|no such table: vector|unknown table option/.test(error.message);
     const feature = isUnknown ? LIBSQL_ONLY.exec(sql)?.[0] : undefined;
     if (!isUnknown || feature === undefined) throw error;
-    throw sqliteFailure(SQLITE_ERROR, `${error.message}. ${unsupported(`libSQL's ${feature}`).message}`);
+    throw sqliteFailure(SQLITE_ERROR, `${error.message}. ${unsupportedError(`libSQL's ${feature}`).message}`);
   }
 }
 
@@ -45,7 +45,7 @@ export interface LibsqlOptions {
   readonly encryptionKey?: string | undefined;
 }
 
-interface State {
+interface DatabaseState {
   readonly connection: SyncConnection;
   /** Runs `work` on an open database, and converts its errors. */
   call<T>(work: () => T): T;
@@ -54,12 +54,12 @@ interface State {
   isReadOnly: boolean;
 }
 
-const unsupported = (feature: string): Error =>
+const unsupportedError = (feature: string): Error =>
   new Error(
     `${feature} is not supported for a database that dqlite-node replicates: declare the file as local to use it`,
   );
 
-function valueOf(value: unknown): RawValue {
+function toSqliteValue(value: unknown): RawValue {
   if (value === null || value === undefined) return null;
   if (typeof value === 'number' || typeof value === 'string') return value;
   if (typeof value === 'bigint' && BigInt.asIntN(64, value) === value) return value;
@@ -68,18 +68,18 @@ function valueOf(value: unknown): RawValue {
 }
 
 class Statement {
-  readonly #state: State;
-  readonly #compiled: Compiled;
+  readonly #state: DatabaseState;
+  readonly #compiled: CompiledStatement;
   readonly #beginsReadOnly: boolean;
   #bigints: boolean;
   #isRaw = false;
   #isPlucked = false;
 
-  constructor(state: State, sql: string) {
+  constructor(state: DatabaseState, sql: string) {
     this.#state = state;
     this.#beginsReadOnly = BEGIN_READONLY.test(sql);
     this.#compiled = state.call(() =>
-      explainingLibsqlErrors(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
+      withLibsqlErrorHints(sql, () => state.connection.compile(this.#beginsReadOnly ? 'BEGIN' : sql)),
     );
     this.#bigints = state.bigints;
   }
@@ -120,7 +120,7 @@ class Statement {
       !ArrayBuffer.isView(first);
     const list = args.flat();
     const values = this.#compiled.parameters.map((name, i) =>
-      valueOf(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
+      toSqliteValue(isNamed ? name && Object.getOwnPropertyDescriptor(first, name.slice(1))?.value : list[i]),
     );
     return state.call(() => {
       if (state.isReadOnly && !this.#compiled.isReadOnly)
@@ -143,19 +143,19 @@ class Statement {
   }
 
   get(...args: unknown[]): unknown {
-    return this.#rows(args, 1)[0];
+    return this.#fetchRows(args, 1)[0];
   }
 
   all(...args: unknown[]): unknown[] {
-    const rows = this.#rows(args, Infinity);
+    const rows = this.#fetchRows(args, Infinity);
     return this.#isPlucked ? rows.map(row => Object.values(row)[0] as unknown) : rows;
   }
 
   iterate(...args: unknown[]): IterableIterator<unknown> {
-    return this.#rows(args, Infinity).values();
+    return this.#fetchRows(args, Infinity).values();
   }
 
-  #rows(args: readonly unknown[], limit: number): object[] {
+  #fetchRows(args: readonly unknown[], limit: number): object[] {
     if (!this.reader) {
       this.run(...args);
       return [];
@@ -180,19 +180,19 @@ export class Database {
   readonly memory = false;
   readonly readonly = false;
   readonly name = '';
-  readonly #state: State;
+  readonly #state: DatabaseState;
 
   constructor(file: string, { database, SqliteError, timeout = 0, syncUrl, encryptionKey }: LibsqlOptions) {
-    if (syncUrl) throw unsupported('syncUrl');
-    if (encryptionKey) throw unsupported('encryptionKey');
+    if (syncUrl) throw unsupportedError('syncUrl');
+    if (encryptionKey) throw unsupportedError('encryptionKey');
     const translate = (error: unknown): unknown =>
       error instanceof SqlFailure ? new SqliteError(error.message, error.code, error.sqliteCode) : error;
     const opening = { database, isPublished: true, isReadOnly: false, mustExist: false, timeoutMs: timeout };
-    const connection = translating(() => openConnection(file, {}, opening), translate);
+    const connection = runTranslatingErrors(() => openConnection(file, {}, opening), translate);
     const call = <T>(work: () => T): T => {
       if (!this.open) throw new TypeError('The database connection is not open');
       this.#state.isReadOnly &&= connection.inTransaction;
-      return translating(work, translate);
+      return runTranslatingErrors(work, translate);
     };
     this.#state = { connection, call, bigints: false, isReadOnly: false };
     // libSQL's class defines `inTransaction` on each instance, not on the prototype.
@@ -208,7 +208,7 @@ export class Database {
   exec(sql: string): void {
     const state = this.#state;
     if (BEGIN_READONLY.test(sql)) this.prepare(sql).run();
-    else state.call(() => explainingLibsqlErrors(sql, () => state.connection.exec(sql)));
+    else state.call(() => withLibsqlErrorHints(sql, () => state.connection.exec(sql)));
   }
 
   pragma(source: string, options?: { readonly simple?: boolean }): unknown {
@@ -217,7 +217,7 @@ export class Database {
   }
 
   transaction(work: (...values: never[]) => unknown): unknown {
-    return transactional(this, sql => this.exec(sql), work);
+    return wrapInTransaction(this, sql => this.exec(sql), work);
   }
 
   defaultSafeIntegers(on = true): this {
@@ -233,7 +233,7 @@ export class Database {
 
 for (const name of ['sync', 'syncUntil', 'maxWriteReplicationIndex', 'authorizer', 'loadExtension', 'interrupt']) {
   const value = (): never => {
-    throw unsupported(`${name}()`);
+    throw unsupportedError(`${name}()`);
   };
   Object.defineProperty(Database.prototype, name, { value, writable: true, configurable: true });
 }

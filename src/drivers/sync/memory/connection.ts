@@ -10,21 +10,21 @@ import {
   sqliteFailure,
   type Changes,
   type ColumnOrigin,
-  type Compiled,
+  type CompiledStatement,
   type Cursor,
   type Definition,
   type RowSet,
   type RawValue,
   type SyncConnection,
-  type Thrown,
+  type UserException,
 } from '../connection.ts';
-import { NEVER_LOST, type LockSignal } from '../lock-signal.ts';
-import { Functions, type OnError } from './functions.ts';
-import { Tables } from './tables.ts';
+import { NEVER_ABORTED_SIGNAL, type LockSignal } from '../lock-signal.ts';
+import { FunctionRegistry, type OnError } from './functions.ts';
+import { VirtualTableRegistry } from './tables.ts';
 import { bindValue, columnValue, withText } from './values.ts';
 
 /** SQLite's usual defaults. The WebAssembly build has different ones. */
-const DEFAULTS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
+const DEFAULT_PRAGMAS = 'PRAGMA page_size = 4096; PRAGMA cache_size = -16000';
 const READ_WRITE_CREATE = 6;
 const OPEN_URI = 0x40;
 const PERSISTENT = 1;
@@ -35,7 +35,7 @@ const READ_ONLY = 4;
 const FOREIGN_KEYS = 1002;
 const DEFENSIVE = 1010;
 const WRITABLE_SCHEMA = 1011;
-const QUOTED_STRINGS = [1013, 1014];
+const DOUBLE_QUOTED_STRING_OPTIONS = [1013, 1014];
 /** In the order of SQLite's SQLITE_LIMIT_* numbers. */
 const LIMITS = [
   ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
@@ -56,7 +56,7 @@ export interface MemoryOptions {
   readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
 }
 
-class MemoryStatement implements Compiled {
+class MemoryStatement implements CompiledStatement {
   readonly sql: string;
   readonly pointer: Pointer;
   readonly isReadOnly: boolean;
@@ -121,7 +121,7 @@ export class MemoryConnection implements SyncConnection {
   readonly #statements = new Set<Pointer>();
   #isOpen = true;
   /** The exception that a user function threw during the current call. */
-  #thrown: Thrown | undefined = undefined;
+  #thrown: UserException | undefined = undefined;
 
   constructor({
     content,
@@ -136,14 +136,14 @@ export class MemoryConnection implements SyncConnection {
     const uri = sharedName === undefined ? ':memory:' : `file:/${encodeURIComponent(sharedName)}?vfs=memdb`;
     const code = withText(this.#sqlite, uri, name => c.sqlite3_open_v2(name, out, READ_WRITE_CREATE | OPEN_URI, 0));
     this.#db = heap.uint32(out);
-    this.#check(code);
+    this.#checkCode(code);
     c.sqlite3_extended_result_codes(this.#db, 1);
     this.#configure(FOREIGN_KEYS, true);
-    for (const option of QUOTED_STRINGS) this.#configure(option, doubleQuotedStrings);
+    for (const option of DOUBLE_QUOTED_STRING_OPTIONS) this.#configure(option, doubleQuotedStrings);
     this.setDefensive(true);
     // For a shared database, any lock holder is in this same thread, so waiting would be pointless.
     if (sharedName === undefined) this.exec(`PRAGMA busy_timeout = ${timeoutMs}`);
-    if (content === undefined) this.exec(`${DEFAULTS}; PRAGMA query_only = ${isReadOnly}`);
+    if (content === undefined) this.exec(`${DEFAULT_PRAGMAS}; PRAGMA query_only = ${isReadOnly}`);
     else this.#load(content, isReadOnly);
     for (const [id, name] of LIMITS.entries()) {
       if (limits[name] !== undefined) c.sqlite3_limit(this.#db, id, Math.min(limits[name], 2 ** 31 - 1));
@@ -183,24 +183,24 @@ export class MemoryConnection implements SyncConnection {
   /** Compiles the first statement of a SQL string. The pointer is 0 if there is none. */
   #prepare(text: Pointer): { pointer: Pointer; tail: Pointer } {
     const { exports: c, heap, out } = this.#sqlite;
-    this.#check(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
+    this.#checkCode(c.sqlite3_prepare_v3(this.#db, text, -1, PERSISTENT, out, out + 4));
     const pointer = heap.uint32(out);
     if (pointer !== 0) this.#statements.add(pointer);
     return { pointer, tail: heap.uint32(out + 4) };
   }
 
-  run(statement: Compiled, values: readonly RawValue[]): Changes {
+  run(statement: CompiledStatement, values: readonly RawValue[]): Changes {
     const { exports: c } = this.#sqlite;
-    const { pointer } = this.#begin(statement, values);
+    const { pointer } = this.#resetAndBind(statement, values);
     const before = c.sqlite3_total_changes(this.#db);
     c.sqlite3_step(pointer);
-    this.#check(c.sqlite3_reset(pointer));
+    this.#checkCode(c.sqlite3_reset(pointer));
     const latestChanges = c.sqlite3_changes(this.#db);
     const changes = c.sqlite3_total_changes(this.#db) === before ? 0 : latestChanges;
     return { changes, latestChanges, lastInsertRowid: c.sqlite3_last_insert_rowid(this.#db) };
   }
 
-  rows(statement: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+  rows(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const cursor = this.cursor(statement, values, bigints);
     const rows: RawValue[][] = [];
     try {
@@ -215,10 +215,10 @@ export class MemoryConnection implements SyncConnection {
     return { names: cursor.names, rows };
   }
 
-  cursor(statement: Compiled, values: readonly RawValue[], bigints: boolean): Cursor {
-    const own = this.#begin(statement, values);
+  cursor(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor {
+    const memoryStatement = this.#resetAndBind(statement, values);
     const { exports: c } = this.#sqlite;
-    const { pointer } = own;
+    const { pointer } = memoryStatement;
     let isOpen = true;
     const close = (): void => {
       if (isOpen && this.#isOpen) c.sqlite3_reset(pointer);
@@ -227,7 +227,7 @@ export class MemoryConnection implements SyncConnection {
     const next = (): RawValue[] | undefined => {
       if (!isOpen) return undefined;
       const code = c.sqlite3_step(pointer);
-      if (cursor.names.length === 0) cursor.names = own.names();
+      if (cursor.names.length === 0) cursor.names = memoryStatement.names();
       if (code === SQLITE_ROW) {
         const { length } = cursor.names;
         const row: RawValue[] = [];
@@ -235,7 +235,7 @@ export class MemoryConnection implements SyncConnection {
         return row;
       }
       isOpen = false;
-      this.#check(c.sqlite3_reset(pointer));
+      this.#checkCode(c.sqlite3_reset(pointer));
       return undefined;
     };
     const cursor = { names: [] as string[], next, close };
@@ -254,7 +254,7 @@ export class MemoryConnection implements SyncConnection {
           let code;
           do code = c.sqlite3_step(pointer);
           while (code === SQLITE_ROW);
-          if (code !== SQLITE_DONE) this.#check(c.sqlite3_reset(pointer));
+          if (code !== SQLITE_DONE) this.#checkCode(c.sqlite3_reset(pointer));
         } finally {
           this.finalize(pointer);
         }
@@ -263,12 +263,12 @@ export class MemoryConnection implements SyncConnection {
   }
 
   define(definition: Definition): void {
-    this.#check(register(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
+    this.#checkCode(registerDefinition(this.#sqlite, this.#db, definition, error => (this.#thrown ??= { error })));
   }
 
   /** Runs `work` without a lock, because no other instance can use an in-memory database. */
-  locked<T>(_name: string, work: (signal: LockSignal) => T): T {
-    return work(NEVER_LOST);
+  withLock<T>(_name: string, work: (signal: LockSignal) => T): T {
+    return work(NEVER_ABORTED_SIGNAL);
   }
 
   watch(): never {
@@ -291,10 +291,10 @@ export class MemoryConnection implements SyncConnection {
   }
 
   /** Runs `work` with SQLite's checks relaxed, so that it can recreate internal tables and definitions with double-quoted strings. */
-  restoringSchema(work: () => void): void {
+  withRelaxedChecks(work: () => void): void {
     const allow = (isOn: boolean): void => {
       this.setDefensive(!isOn);
-      for (const option of [WRITABLE_SCHEMA, ...QUOTED_STRINGS]) this.#configure(option, isOn);
+      for (const option of [WRITABLE_SCHEMA, ...DOUBLE_QUOTED_STRING_OPTIONS]) this.#configure(option, isOn);
     };
     allow(true);
     try {
@@ -324,15 +324,15 @@ export class MemoryConnection implements SyncConnection {
     if (this.#isOpen && this.#statements.delete(pointer)) this.#sqlite.exports.sqlite3_finalize(pointer);
   }
 
-  #begin(statement: Compiled, values: readonly RawValue[]): MemoryStatement {
-    const own = statement as MemoryStatement;
-    this.#sqlite.exports.sqlite3_reset(own.pointer);
-    own.bind(values);
-    return own;
+  #resetAndBind(statement: CompiledStatement, values: readonly RawValue[]): MemoryStatement {
+    const memoryStatement = statement as MemoryStatement;
+    this.#sqlite.exports.sqlite3_reset(memoryStatement.pointer);
+    memoryStatement.bind(values);
+    return memoryStatement;
   }
 
   /** Throws unless `code` is SQLITE_OK. */
-  #check(code: number): void {
+  #checkCode(code: number): void {
     const thrown = this.#thrown;
     this.#thrown = undefined;
     if (code === SQLITE_OK) return;
@@ -355,12 +355,17 @@ export function memorySqlite(): WasmInstance {
 }
 
 /** WebAssembly callbacks are never freed, so all connections of a SQLite instance share one set of them. */
-const callbacks = new WeakMap<WasmInstance, { functions?: Functions; tables?: Tables }>();
+const callbacks = new WeakMap<WasmInstance, { functions?: FunctionRegistry; tables?: VirtualTableRegistry }>();
 
 /** Registers a user function, aggregate or virtual table module on `db`. Returns SQLite's result code. */
-export function register(sqlite: WasmInstance, db: Pointer, definition: Definition, onError: OnError): number {
+export function registerDefinition(
+  sqlite: WasmInstance,
+  db: Pointer,
+  definition: Definition,
+  onError: OnError,
+): number {
   const shared = callbacks.get(sqlite) ?? {};
   callbacks.set(sqlite, shared);
-  if ('make' in definition) return (shared.tables ??= new Tables(sqlite)).define(db, definition, onError);
-  return (shared.functions ??= new Functions(sqlite)).define(db, definition, onError);
+  if ('make' in definition) return (shared.tables ??= new VirtualTableRegistry(sqlite)).define(db, definition, onError);
+  return (shared.functions ??= new FunctionRegistry(sqlite)).define(db, definition, onError);
 }

@@ -12,17 +12,17 @@ const DIRECT_ONLY = 0x80000;
 export type OnError = (error: unknown) => void;
 
 /** The state of one aggregation. */
-interface State {
+interface AggregateState {
   value: unknown;
   isWindow: boolean;
   hasFailed: boolean;
 }
 
 /** The user functions of all connections in a SQLite instance. SQLite refers to each function by its id. */
-export class Functions {
+export class FunctionRegistry {
   readonly #sqlite: WasmInstance;
   readonly #definitions = new Map<number, { definition: UserFunction | UserAggregate; onError: OnError }>();
-  readonly #states = new Map<number, State>();
+  readonly #states = new Map<number, AggregateState>();
   #lastId = 0;
   readonly #call: Pointer;
   readonly #destroy: Pointer;
@@ -36,21 +36,21 @@ export class Functions {
     type Call = (context: Pointer, count: number, values: Pointer) => void;
     const call: Call = (context, count, values) =>
       this.#guard<UserFunction>(context, definition => {
-        const result = definition.call(...this.#arguments(definition, count, values));
+        const result = definition.call(...this.#readArguments(definition, count, values));
         setResult(sqlite, context, result, definition.errorPrefix);
       });
     const step =
       (name: 'step' | 'inverse'): Call =>
       (context, count, values) =>
-        this.#aggregate(context, (definition, state) => {
-          const next = definition[name]!(state.value, ...this.#arguments(definition, count, values));
+        this.#withAggregateState(context, (definition, state) => {
+          const next = definition[name]!(state.value, ...this.#readArguments(definition, count, values));
           if (next !== undefined) state.value = next;
         });
     this.#call = sqlite.install(call, 'v(iii)');
     this.#step = sqlite.install(step('step'), 'v(iii)');
     this.#inverse = sqlite.install(step('inverse'), 'v(iii)');
-    this.#value = sqlite.install((context: Pointer) => this.#result(context, false), 'v(i)');
-    this.#final = sqlite.install((context: Pointer) => this.#result(context, true), 'v(i)');
+    this.#value = sqlite.install((context: Pointer) => this.#setAggregateResult(context, false), 'v(i)');
+    this.#final = sqlite.install((context: Pointer) => this.#setAggregateResult(context, true), 'v(i)');
     this.#destroy = sqlite.install((id: number) => void this.#definitions.delete(id), 'v(i)');
   }
 
@@ -67,7 +67,7 @@ export class Functions {
     });
   }
 
-  #arguments({ bigints }: FunctionOptions, count: number, values: Pointer): RawValue[] {
+  #readArguments({ bigints }: FunctionOptions, count: number, values: Pointer): RawValue[] {
     const { heap } = this.#sqlite;
     return Array.from({ length: count }, (_, i) => argumentValue(this.#sqlite, heap.uint32(values + 4 * i), bigints));
   }
@@ -84,7 +84,7 @@ export class Functions {
     }
   }
 
-  #aggregate(context: Pointer, work: (definition: UserAggregate, state: State) => void): void {
+  #withAggregateState(context: Pointer, work: (definition: UserAggregate, state: AggregateState) => void): void {
     const state = this.#stateOf(context);
     this.#guard<UserAggregate>(context, definition => {
       if (state.hasFailed) return;
@@ -99,7 +99,7 @@ export class Functions {
   }
 
   /** Finds or creates the aggregation's state. Its id is stored in the aggregate context, which SQLite frees after `final`. */
-  #stateOf(context: Pointer): State {
+  #stateOf(context: Pointer): AggregateState {
     const { exports: c, heap } = this.#sqlite;
     const pointer = c.sqlite3_aggregate_context(context, 4);
     const known = this.#states.get(heap.uint32(pointer));
@@ -110,8 +110,8 @@ export class Functions {
     return state;
   }
 
-  #result(context: Pointer, isFinal: boolean): void {
-    this.#aggregate(context, (definition, state) => {
+  #setAggregateResult(context: Pointer, isFinal: boolean): void {
+    this.#withAggregateState(context, (definition, state) => {
       // For a window function, SQLite calls `final` only to free the state.
       if (isFinal && state.isWindow) return;
       state.isWindow ||= !isFinal;

@@ -34,45 +34,45 @@ const LIMIT = 73;
 const OFFSET = 74;
 /** `sqlite3_vtab` consists of three words. The last one points to an error message. */
 const TABLE_SIZE = 12;
-const MESSAGE = 8;
+const ERROR_MESSAGE_OFFSET = 8;
 const CURSOR_SIZE = 4;
 /** Higher than the cost of any real scan, so that the query planner avoids running the generator in an inner loop. */
-const COST = 1e9;
+const SCAN_COST = 1e9;
 
-export class Tables {
+export class VirtualTableRegistry {
   readonly #sqlite: WasmInstance;
   readonly #modules = new Map<number, Module>();
   readonly #tables = new Map<Pointer, Table>();
   readonly #scans = new Map<Pointer, Scan>();
   #lastId = 0;
   readonly #destroy: Pointer;
-  readonly #ordinary: Pointer;
-  readonly #eponymous: Pointer;
+  readonly #ordinaryModule: Pointer;
+  readonly #eponymousModule: Pointer;
 
   constructor(sqlite: WasmInstance) {
     this.#sqlite = sqlite;
     this.#destroy = sqlite.install((id: number) => void this.#modules.delete(id), 'v(i)');
-    const on =
+    const scanMethod =
       (work: (scan: Scan, ...values: never[]) => void) =>
       (cursor: Pointer, ...values: never[]): number =>
         this.#guard(this.#scans.get(cursor)!.table.module, () => work(this.#scans.get(cursor)!, ...values));
     const disconnect = (table: Pointer): number => this.#free(this.#tables, table);
     const methods = {
       xConnect: this.#connect.bind(this),
-      xBestIndex: this.#plan.bind(this),
+      xBestIndex: this.#bestIndex.bind(this),
       xDisconnect: disconnect,
       xDestroy: disconnect,
       xOpen: this.#open.bind(this),
       xClose: (cursor: Pointer) => this.#free(this.#scans, cursor),
-      xFilter: on((scan, given: number, _text, _count, values: Pointer) => this.#filter(scan, given, values)),
-      xNext: on(advance),
+      xFilter: scanMethod((scan, given: number, _text, _count, values: Pointer) => this.#filter(scan, given, values)),
+      xNext: scanMethod(advance),
       xEof: (cursor: Pointer) => Number(this.#scans.get(cursor)!.row === undefined),
-      xColumn: on(this.#column.bind(this)),
-      xRowid: on(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
+      xColumn: scanMethod(this.#column.bind(this)),
+      xRowid: scanMethod(({ count }, out: Pointer) => sqlite.heap.view.setBigInt64(out, BigInt(count), true)),
     };
     // A module is eponymous if xCreate is null or equal to xConnect. `struct` gives each member a distinct pointer.
-    this.#eponymous = sqlite.struct('sqlite3_module', methods);
-    this.#ordinary = sqlite.struct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
+    this.#eponymousModule = sqlite.struct('sqlite3_module', methods);
+    this.#ordinaryModule = sqlite.struct('sqlite3_module', { ...methods, xCreate: methods.xConnect });
   }
 
   /** Registers a virtual table module on `db`. Returns SQLite's result code. */
@@ -80,7 +80,7 @@ export class Tables {
     const { exports: c } = this.#sqlite;
     const id = ++this.#lastId;
     this.#modules.set(id, { ...module, onError });
-    const methods = module.isEponymous ? this.#eponymous : this.#ordinary;
+    const methods = module.isEponymous ? this.#eponymousModule : this.#ordinaryModule;
     return withText(this.#sqlite, module.name, name =>
       c.sqlite3_create_module_v2(db, name, methods, id, this.#destroy),
     );
@@ -125,10 +125,10 @@ export class Tables {
   }
 
   /** Selects the constraints that SQLite must pass to the generator: equality constraints on parameters. */
-  #plan(pointer: Pointer, index: Pointer): number {
+  #bestIndex(pointer: Pointer, index: Pointer): number {
     const { heap } = this.#sqlite;
     const { parameters } = this.#tables.get(pointer)!.definition;
-    const given: { readonly parameter: number; readonly use: Pointer }[] = [];
+    const given: { readonly parameter: number; readonly usagePointer: Pointer }[] = [];
     for (let i = 0; i < heap.uint32(index); i++) {
       const constraint = heap.uint32(index + 4) + 12 * i;
       const parameter = heap.uint32(constraint);
@@ -136,17 +136,17 @@ export class Tables {
       if (kind === LIMIT || kind === OFFSET || parameter >= parameters.length) continue;
       if (kind !== EQUAL) {
         const message = `the virtual table parameter "${parameters[parameter]}" supports only equality (=) constraints`;
-        this.#sqlite.exports.sqlite3_free(heap.uint32(pointer + MESSAGE));
-        heap.setUint32(pointer + MESSAGE, this.#sqlite.text(message));
+        this.#sqlite.exports.sqlite3_free(heap.uint32(pointer + ERROR_MESSAGE_OFFSET));
+        heap.setUint32(pointer + ERROR_MESSAGE_OFFSET, this.#sqlite.text(message));
         return SQLITE_ERROR;
       }
       // The constraint is not usable in this plan. Reject the plan, or the generator would run without that argument.
       if (heap.bytes[constraint + 5] === 0) return SQLITE_CONSTRAINT;
-      given.push({ parameter, use: heap.uint32(index + 16) + 8 * i });
+      given.push({ parameter, usagePointer: heap.uint32(index + 16) + 8 * i });
     }
     let mask = 0;
     let count = 0;
-    for (const { parameter, use } of given.sort((a, b) => a.parameter - b.parameter)) {
+    for (const { parameter, usagePointer: use } of given.sort((a, b) => a.parameter - b.parameter)) {
       if ((mask & (1 << parameter)) !== 0) continue;
       mask |= 1 << parameter;
       heap.setUint32(use, ++count);
@@ -154,8 +154,8 @@ export class Tables {
       heap.bytes[use + 4] = 1;
     }
     heap.setUint32(index + 20, mask);
-    heap.view.setFloat64(index + 40, COST / (count + 1), true);
-    heap.view.setBigInt64(index + 48, BigInt(Math.floor(COST / (count + 1))), true);
+    heap.view.setFloat64(index + 40, SCAN_COST / (count + 1), true);
+    heap.view.setBigInt64(index + 48, BigInt(Math.floor(SCAN_COST / (count + 1))), true);
     return SQLITE_OK;
   }
 

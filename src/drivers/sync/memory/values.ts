@@ -11,9 +11,9 @@ const BLOB = 4;
 /** SQLITE_TRANSIENT, which makes SQLite copy the bytes before the call returns. */
 const TRANSIENT = -1;
 /** Up to this length, decoding a string byte by byte is faster than using Buffer. */
-const SHORT_TEXT = 24;
+const MAX_SHORT_TEXT_BYTES = 24;
 
-type Source = Pick<WasmInstance, 'exports' | 'heap'>;
+type SqliteApi = Pick<WasmInstance, 'exports' | 'heap'>;
 
 /** Calls `work` with a temporary copy of `text` in SQLite's heap. */
 export function withText<T>(sqlite: WasmInstance, text: string, work: (pointer: Pointer) => T): T {
@@ -26,9 +26,9 @@ export function withText<T>(sqlite: WasmInstance, text: string, work: (pointer: 
 }
 
 /** Decodes a string in SQLite's heap. Replaces invalid UTF-8 with U+FFFD, as Node.js does. */
-function textAt({ heap }: Source, pointer: Pointer, size: number): string {
+function textAt({ heap }: SqliteApi, pointer: Pointer, size: number): string {
   const { bytes } = heap;
-  if (size <= SHORT_TEXT) {
+  if (size <= MAX_SHORT_TEXT_BYTES) {
     let text = '';
     let i = pointer;
     for (; i < pointer + size; i++) {
@@ -41,7 +41,7 @@ function textAt({ heap }: Source, pointer: Pointer, size: number): string {
   return Buffer.from(bytes.buffer, pointer, size).toString('utf8');
 }
 
-export function columnValue(source: Source, statement: Pointer, i: number, bigints: boolean): RawValue {
+export function columnValue(source: SqliteApi, statement: Pointer, i: number, bigints: boolean): RawValue {
   const { exports: c } = source;
   switch (c.sqlite3_column_type(statement, i)) {
     case INTEGER: {
@@ -88,7 +88,7 @@ export function argumentValue(source: WasmInstance, value: Pointer, bigints: boo
 }
 
 /** Returns SQLite's result code. A number is always bound as REAL, as in better-sqlite3 and node:sqlite. */
-export function bindValue({ exports: c, heap }: Source, statement: Pointer, index: number, value: RawValue): number {
+export function bindValue({ exports: c, heap }: SqliteApi, statement: Pointer, index: number, value: RawValue): number {
   if (value === null) return c.sqlite3_bind_null(statement, index);
   if (typeof value === 'number') return c.sqlite3_bind_double(statement, index, value);
   if (typeof value === 'bigint') return c.sqlite3_bind_int64(statement, index, value);

@@ -5,14 +5,14 @@ import { fileURLToPath } from 'node:url';
 import type { Row } from '../../../client/index.ts';
 import { nextTurn } from '../../../base/host/index.ts';
 import type { ClusterOptions } from '../replicated/options.ts';
-import { statementsOf } from '../replicated/script.ts';
+import { splitScript } from '../replicated/script.ts';
 import { NO_STATEMENT, pageCountOf, writeBackup, type RawValue, type SyncConnection } from '../connection.ts';
 import type { DefinitionOptions, ProgramAggregate, ProgramFunction, ChangeWatcher, WatchOptions } from '../types.ts';
-import { locationOf } from '../location.ts';
+import { parseLocation } from '../location.ts';
 import { toNumberIfSafe } from '../change-watcher.ts';
 import { openConnection } from '../open.ts';
-import { aggregateOf, functionOf } from './definitions.ts';
-import { codedError, translated, translatedError, wrongState, wrongType } from './errors.ts';
+import { parseAggregateOptions, parseFunctionArguments } from './definitions.ts';
+import { codedError, withApiErrors, translateError, invalidStateError, invalidTypeError } from './errors.ts';
 import { INTERNAL, StatementSync, type StatementOptions } from './statement-sync.ts';
 import { TagStore } from './tag-store.ts';
 
@@ -41,11 +41,11 @@ interface OwnDefinition extends DefinitionOptions {
   readonly useBigIntArguments?: boolean | undefined;
 }
 
-function nameOf(location: unknown): string {
+function toPathString(location: unknown): string {
   if (typeof location === 'string' && !location.includes('\0')) return location;
   if (location instanceof Uint8Array && !location.includes(0)) return Buffer.from(location).toString();
   if (location instanceof URL) return fileURLToPath(location);
-  throw wrongType('the first argument must be a database name: a string, a Uint8Array or a file URL');
+  throw invalidTypeError('the first argument must be a database name: a string, a Uint8Array or a file URL');
 }
 
 /** Lets `backup`, which is not a method, reach the private connection. */
@@ -61,13 +61,13 @@ export class DatabaseSync {
   /** `location` is `:memory:`, or a path whose base name is the database name in the cluster. */
   constructor(location: string | Uint8Array | URL, options: DatabaseSyncOptions = {}) {
     // Keep a URL that has query parameters, such as `mode=ro`, as a URI. Converting it to a path would drop them.
-    this.#location = location instanceof URL && location.search !== '' ? location.href : nameOf(location);
-    if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
-    if ('allowExtension' in options && options.allowExtension === true) throw noExtensions();
+    this.#location = location instanceof URL && location.search !== '' ? location.href : toPathString(location);
+    if (typeof options !== 'object' || options === null) throw invalidTypeError('options must be an object');
+    if ('allowExtension' in options && options.allowExtension === true) throw extensionsUnsupportedError();
     this.#options = options;
     // Libraries recognize node:sqlite by this property.
     Object.defineProperty(this, Symbol.for('sqlite-type'), { value: 'node:sqlite' });
-    connections.set(this, () => this.#opened());
+    connections.set(this, () => this.#requireConnection());
     if (options.open !== false) this.open();
   }
 
@@ -76,37 +76,38 @@ export class DatabaseSync {
   }
 
   get isTransaction(): boolean {
-    return this.#opened().inTransaction;
+    return this.#requireConnection().inTransaction;
   }
 
-  #opened(): SyncConnection {
-    if (this.#connection === undefined) throw wrongState('the database is not open');
+  #requireConnection(): SyncConnection {
+    if (this.#connection === undefined) throw invalidStateError('the database is not open');
     return this.#connection;
   }
 
   open(): void {
-    if (this.#connection !== undefined) throw wrongState('the database is already open');
+    if (this.#connection !== undefined) throw invalidStateError('the database is already open');
     const { readOnly = false, timeout = DEFAULT_TIMEOUT_MS, defensive = true, limits } = this.#options;
     const { enableForeignKeyConstraints: foreignKeys = true, enableDoubleQuotedStringLiterals } = this.#options;
-    if (limits !== undefined && translated(() => locationOf(this.#location)).file !== undefined) {
-      throw missing('the "limits" option', 'a cluster uses the limits configured on its nodes');
+    if (limits !== undefined && withApiErrors(() => parseLocation(this.#location)).file !== undefined) {
+      throw unsupportedError('the "limits" option', 'a cluster uses the limits configured on its nodes');
     }
-    if (!Number.isInteger(timeout)) throw wrongType('the "timeout" option must be an integer number of milliseconds');
+    if (!Number.isInteger(timeout))
+      throw invalidTypeError('the "timeout" option must be an integer number of milliseconds');
     const doubleQuotedStrings = enableDoubleQuotedStringLiterals === true;
-    this.#connection = translated(() =>
+    this.#connection = withApiErrors(() =>
       openConnection(
         this.#location,
         { doubleQuotedStrings, limits },
         { ...this.#options, isReadOnly: readOnly, mustExist: false, timeoutMs: Math.max(timeout, 0) },
       ),
     );
-    if (this.#options.isPublished === true) this.#file = path.resolve(locationOf(this.#location).file!);
+    if (this.#options.isPublished === true) this.#file = path.resolve(parseLocation(this.#location).file!);
     if (!foreignKeys) this.exec('PRAGMA foreign_keys = OFF');
     if (!defensive) this.#connection.setDefensive(false);
   }
 
   close(): void {
-    this.#opened().close();
+    this.#requireConnection().close();
     this.#connection = undefined;
   }
 
@@ -115,9 +116,9 @@ export class DatabaseSync {
   }
 
   exec(sql: string): void {
-    const connection = this.#opened();
-    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
-    translated(() => connection.exec(sql));
+    const connection = this.#requireConnection();
+    if (typeof sql !== 'string') throw invalidTypeError('the SQL must be a string');
+    withApiErrors(() => connection.exec(sql));
   }
 
   /**
@@ -125,28 +126,29 @@ export class DatabaseSync {
    * method returns, and its events arrive through the event loop.
    */
   changes<T = Row>(options: WatchOptions = {}): ChangeWatcher<T> {
-    const connection = this.#opened();
+    const connection = this.#requireConnection();
     const value = (stored: RawValue): unknown => (this.#options.readBigInts === true ? stored : toNumberIfSafe(stored));
-    return translated(() => connection.watch(options, { value, error: translatedError })) as ChangeWatcher<T>;
+    return withApiErrors(() => connection.watch(options, { value, error: translateError })) as ChangeWatcher<T>;
   }
 
   /** If `sql` contains several statements, only the first is prepared. */
   prepare(sql: string, options: StatementOptions = {}): StatementSync {
-    const connection = this.#opened();
-    if (typeof sql !== 'string') throw wrongType('the SQL must be a string');
-    const first = statementsOf(sql)[0]?.text;
+    const connection = this.#requireConnection();
+    if (typeof sql !== 'string') throw invalidTypeError('the SQL must be a string');
+    const first = splitScript(sql)[0]?.text;
     if (first === undefined) throw codedError(TypeError, 'ERR_INVALID_ARG_VALUE', NO_STATEMENT);
-    const compiled = translated(() => connection.compile(first));
-    const isCurrent = (): SyncConnection => {
-      if (this.#opened() !== connection) throw wrongState('the database was closed after the statement was prepared');
+    const compiled = withApiErrors(() => connection.compile(first));
+    const getConnection = (): SyncConnection => {
+      if (this.#requireConnection() !== connection)
+        throw invalidStateError('the database was closed after the statement was prepared');
       return connection;
     };
-    return new StatementSync(INTERNAL, isCurrent, compiled, { ...this.#options, ...options });
+    return new StatementSync(INTERNAL, getConnection, compiled, { ...this.#options, ...options });
   }
 
   /** Creates a statement cache for tagged templates: `` store.get`SELECT * FROM user WHERE id = ${id}` ``. */
   createTagStore(capacity: number = 1000): TagStore {
-    this.#opened();
+    this.#requireConnection();
     return new TagStore(this, capacity);
   }
 
@@ -154,57 +156,60 @@ export class DatabaseSync {
   function(name: string, options: OwnDefinition, call: ProgramFunction): void;
   function(name: string, ...args: unknown[]): void;
   function(name: string, ...args: unknown[]): void {
-    translated(() => this.#opened().define(functionOf(name, args)));
+    withApiErrors(() => this.#requireConnection().define(parseFunctionArguments(name, args)));
   }
 
   aggregate(name: string, options: OwnDefinition & ProgramAggregate): void {
-    translated(() => this.#opened().define(aggregateOf(name, options)));
+    withApiErrors(() => this.#requireConnection().define(parseAggregateOptions(name, options)));
   }
 
   /** Returns null, because databases have no file. With `dqlite-node/register`, returns the replicated path. */
   location(schema: string = 'main'): string | null {
-    this.#opened();
+    this.#requireConnection();
     return schema === 'main' ? this.#file : null;
   }
 
   serialize(schema: string = 'main'): Uint8Array {
-    const connection = this.#opened();
-    return translated(() => connection.serialize(schema));
+    const connection = this.#requireConnection();
+    return withApiErrors(() => connection.serialize(schema));
   }
 
   enableDefensive(on: boolean): void {
-    this.#opened().setDefensive(on);
+    this.#requireConnection().setDefensive(on);
   }
 
   enableLoadExtension(on: boolean): void {
-    if (on) throw noExtensions();
+    if (on) throw extensionsUnsupportedError();
   }
 
   loadExtension(_file: string): never {
-    throw noExtensions();
+    throw extensionsUnsupportedError();
   }
 
   setAuthorizer(_callback: unknown): never {
-    throw missing('setAuthorizer()', 'statements run on the leader, which cannot call back into this application');
+    throw unsupportedError(
+      'setAuthorizer()',
+      'statements run on the leader, which cannot call back into this application',
+    );
   }
 
   deserialize(_content: unknown): never {
-    throw missing('deserialize()', 'load the file with "dqlite-node import"');
+    throw unsupportedError('deserialize()', 'load the file with "dqlite-node import"');
   }
 
   createSession(_options?: unknown): never {
-    throw missing('createSession()', 'the driver does not support changesets');
+    throw unsupportedError('createSession()', 'the driver does not support changesets');
   }
 
   applyChangeset(_changes: unknown): never {
-    throw missing('applyChangeset()', 'the driver does not support changesets');
+    throw unsupportedError('applyChangeset()', 'the driver does not support changesets');
   }
 }
 
-const missing = (name: string, reason: string): Error =>
+const unsupportedError = (name: string, reason: string): Error =>
   codedError(Error, 'ERR_METHOD_NOT_IMPLEMENTED', `${name} is not supported: ${reason}`);
 
-const noExtensions = (): Error => missing('loading extensions', 'SQLite runs as WebAssembly');
+const extensionsUnsupportedError = (): Error => unsupportedError('loading extensions', 'SQLite runs as WebAssembly');
 
 /** Writes a database to a file without blocking writers. Resolves with the number of pages. */
 export async function backup(
@@ -219,9 +224,9 @@ export async function backup(
   } = {},
 ): Promise<number> {
   const connection = connections.get(source);
-  if (connection === undefined) throw wrongType('the first argument must be a DatabaseSync');
+  if (connection === undefined) throw invalidTypeError('the first argument must be a DatabaseSync');
   const { source: schema = 'main', rate = 100, progress } = options;
-  const target = path.resolve(nameOf(file));
+  const target = path.resolve(toPathString(file));
   try {
     if (typeof progress === 'function' && rate >= 1) {
       const totalPages = pageCountOf(connection(), schema);
@@ -232,6 +237,6 @@ export async function backup(
     }
     return await writeBackup(connection(), schema, target);
   } catch (error) {
-    throw translatedError(error);
+    throw translateError(error);
   }
 }

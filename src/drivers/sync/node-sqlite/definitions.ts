@@ -8,27 +8,27 @@ import {
   type UserAggregate,
   type UserFunction,
 } from '../connection.ts';
-import { codedError, wrongType } from './errors.ts';
+import { codedError, invalidTypeError } from './errors.ts';
 
 type Call = UserFunction['call'];
 type Options = Readonly<Record<string, unknown>>;
 
-function flag(options: Options, name: string): boolean {
+function booleanOption(options: Options, name: string): boolean {
   const value = options[name] ?? false;
-  if (typeof value !== 'boolean') throw wrongType(`the "${name}" option must be a boolean`);
+  if (typeof value !== 'boolean') throw invalidTypeError(`the "${name}" option must be a boolean`);
   return value;
 }
 
-function optionsFor(name: unknown, options: unknown, count: () => number): FunctionOptions {
-  if (typeof name !== 'string') throw wrongType('the function name must be a string');
-  if (typeof options !== 'object' || options === null) throw wrongType('options must be an object');
+function parseOptions(name: unknown, options: unknown, count: () => number): FunctionOptions {
+  if (typeof name !== 'string') throw invalidTypeError('the function name must be a string');
+  if (typeof options !== 'object' || options === null) throw invalidTypeError('options must be an object');
   const checked = options as Options;
   return {
     name,
-    argumentCount: flag(checked, 'varargs') ? -1 : count(),
-    isDeterministic: flag(checked, 'deterministic'),
-    isDirectOnly: flag(checked, 'directOnly'),
-    bigints: flag(checked, 'useBigIntArguments'),
+    argumentCount: booleanOption(checked, 'varargs') ? -1 : count(),
+    isDeterministic: booleanOption(checked, 'deterministic'),
+    isDirectOnly: booleanOption(checked, 'directOnly'),
+    bigints: booleanOption(checked, 'useBigIntArguments'),
     errorPrefix: `the function ${name}() returned`,
   };
 }
@@ -48,10 +48,10 @@ function checkResult(value: unknown, { errorPrefix }: FunctionOptions): unknown 
   throw sqliteFailure(SQLITE_ERROR, `${errorPrefix} ${what}, which SQLite cannot store`);
 }
 
-export function functionOf(name: unknown, input: readonly unknown[]): UserFunction {
+export function parseFunctionArguments(name: unknown, input: readonly unknown[]): UserFunction {
   const [options, call] = input.length > 1 ? input : [{}, input[0]];
-  if (typeof call !== 'function') throw wrongType('the last argument of function() must be a function');
-  const checked = optionsFor(name, options, () => call.length);
+  if (typeof call !== 'function') throw invalidTypeError('the last argument of function() must be a function');
+  const checked = parseOptions(name, options, () => call.length);
   return {
     ...checked,
     call: (...values) => {
@@ -61,17 +61,21 @@ export function functionOf(name: unknown, input: readonly unknown[]): UserFuncti
   };
 }
 
-export function aggregateOf(name: unknown, input: unknown): UserAggregate {
-  if (typeof input !== 'object' || input === null) throw wrongType('options must be an object');
+export function parseAggregateOptions(name: unknown, input: unknown): UserAggregate {
+  if (typeof input !== 'object' || input === null) throw invalidTypeError('options must be an object');
   const { start, step, result, inverse } = input as Options;
-  if (start === undefined) throw wrongType('an aggregate requires the "start" option');
-  if (typeof step !== 'function') throw wrongType('the "step" option must be a function');
+  if (start === undefined) throw invalidTypeError('an aggregate requires the "start" option');
+  if (typeof step !== 'function') throw invalidTypeError('the "step" option must be a function');
   for (const [option, value] of Object.entries({ result, inverse })) {
     if (value !== undefined && typeof value !== 'function')
-      throw wrongType(`the "${option}" option must be a function`);
+      throw invalidTypeError(`the "${option}" option must be a function`);
   }
   // Subtract 1, because the first argument of `step` and `inverse` is the accumulator, not a SQL argument.
-  const options = optionsFor(name, input, () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1);
+  const options = parseOptions(
+    name,
+    input,
+    () => Math.max(step.length, (inverse as Call | undefined)?.length ?? 0) - 1,
+  );
   const call =
     (method: unknown) =>
     (state: unknown, ...values: RawValue[]) => {

@@ -1,21 +1,21 @@
 /** The errors of the node:sqlite API: built-in error classes with a `code` property. */
 
-import { SqlFailure, translating } from '../connection.ts';
+import { SqlFailure, runTranslatingErrors } from '../connection.ts';
 import { memorySqlite } from '../memory/connection.ts';
 
-type Kind = new (message: string) => Error;
+type ErrorClass = new (message: string) => Error;
 
-export function codedError(kind: Kind, code: string, message: string): Error {
+export function codedError(kind: ErrorClass, code: string, message: string): Error {
   return Object.assign(new kind(message), { code });
 }
 
-export const wrongType = (message: string): Error => codedError(TypeError, 'ERR_INVALID_ARG_TYPE', message);
-export const wrongState = (message: string): Error => codedError(Error, 'ERR_INVALID_STATE', message);
+export const invalidTypeError = (message: string): Error => codedError(TypeError, 'ERR_INVALID_ARG_TYPE', message);
+export const invalidStateError = (message: string): Error => codedError(Error, 'ERR_INVALID_STATE', message);
 
 /** Runs `work`, and converts its errors to those of node:sqlite. */
-export const translated = <T>(work: () => T): T => translating(work, translatedError);
+export const withApiErrors = <T>(work: () => T): T => runTranslatingErrors(work, translateError);
 
-export function translatedError(error: unknown): unknown {
+export function translateError(error: unknown): unknown {
   if (!(error instanceof SqlFailure)) return error;
   const { message, code, sqliteCode, committed } = error;
   const effect = committed === undefined ? {} : { committed };

@@ -3,7 +3,7 @@
 import { isAnyArrayBuffer } from 'node:util/types';
 import { SQLITE_RANGE } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
-import { codedError, wrongState, wrongType } from './errors.ts';
+import { codedError, invalidStateError, invalidTypeError } from './errors.ts';
 
 interface NamingRules {
   /** Whether `{ a: 1 }` stands for `:a`, `@a` and `$a`. */
@@ -25,14 +25,14 @@ function parameterValue(value: unknown, position: string): RawValue {
   }
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   if (isAnyArrayBuffer(value)) return new Uint8Array(value).slice();
-  throw wrongType(`the value of parameter ${position} has a type that SQLite cannot store`);
+  throw invalidTypeError(`the value of parameter ${position} has a type that SQLite cannot store`);
 }
 
-const isNamed = (value: unknown): value is Readonly<Record<string, unknown>> =>
+const isNamedValues = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !ArrayBuffer.isView(value) && !isAnyArrayBuffer(value);
 
 /** Whether a parameter is named, unlike `?` and `?2`. */
-const isName = (name: string | undefined): boolean => name !== undefined && !name.startsWith('?');
+const isNamedParameter = (name: string | undefined): boolean => name !== undefined && !name.startsWith('?');
 
 /** Parameters without a value are NULL. */
 export function orderParameters(
@@ -42,18 +42,18 @@ export function orderParameters(
 ): RawValue[] {
   const values: RawValue[] = names.map(() => null);
   const [first] = args;
-  const rest = isNamed(first) ? args.slice(1) : args;
-  if (isNamed(first)) {
-    if (allowsBare) checkBare(names);
+  const rest = isNamedValues(first) ? args.slice(1) : args;
+  if (isNamedValues(first)) {
+    if (allowsBare) checkBareNamesUnique(names);
     for (const [name, value] of Object.entries(first)) {
       const positions = positionsOf(names, name, allowsBare);
-      if (positions.length === 0 && !allowsUnknown) throw wrongState(`the statement has no parameter "${name}"`);
+      if (positions.length === 0 && !allowsUnknown) throw invalidStateError(`the statement has no parameter "${name}"`);
       for (const position of positions) values[position] = parameterValue(value, name);
     }
   }
   let position = 0;
   for (const [i, value] of rest.entries()) {
-    while (isName(names[position])) position++;
+    while (isNamedParameter(names[position])) position++;
     const checked = parameterValue(value, String(i + 1));
     if (position >= names.length) throw sqliteFailure(SQLITE_RANGE, 'column index out of range');
     values[position++] = checked;
@@ -65,13 +65,13 @@ function positionsOf(names: readonly (string | undefined)[], name: string, allow
   const exact = names.indexOf(name);
   if (exact !== -1) return [exact];
   if (!allowsBare) return [];
-  return names.flatMap((marked, i) => (marked?.slice(1) === name ? [i] : []));
+  return names.flatMap((prefixed, i) => (prefixed?.slice(1) === name ? [i] : []));
 }
 
 /** Throws if two parameters differ only in their prefix, such as `:a` and `@a`, because the bare name would be ambiguous. */
-function checkBare(names: readonly (string | undefined)[]): void {
-  const marked = names.filter(name => name !== undefined);
-  const duplicate = marked.find((name, i) => marked.findIndex(other => other.slice(1) === name.slice(1)) < i);
+function checkBareNamesUnique(names: readonly (string | undefined)[]): void {
+  const prefixed = names.filter(name => name !== undefined);
+  const duplicate = prefixed.find((name, i) => prefixed.findIndex(other => other.slice(1) === name.slice(1)) < i);
   if (duplicate === undefined) return;
-  throw wrongState(`"${duplicate.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
+  throw invalidStateError(`"${duplicate.slice(1)}" matches two parameters: use setAllowBareNamedParameters(false)`);
 }

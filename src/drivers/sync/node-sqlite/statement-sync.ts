@@ -1,7 +1,7 @@
 /** A statement with node:sqlite's interface. */
 
-import type { ColumnOrigin, Compiled, Cursor, RawValue, SyncConnection } from '../connection.ts';
-import { codedError, translated, wrongState, wrongType } from './errors.ts';
+import type { ColumnOrigin, CompiledStatement, Cursor, RawValue, SyncConnection } from '../connection.ts';
+import { codedError, withApiErrors, invalidStateError, invalidTypeError } from './errors.ts';
 import { orderParameters } from './parameters.ts';
 
 export interface StatementOptions {
@@ -25,28 +25,28 @@ type Row = Record<string, RawValue> | RawValue[];
 /** Prevents applications from calling the constructor. */
 export const INTERNAL: unique symbol = Symbol('internal');
 
-function boolean(value: unknown): boolean {
-  if (typeof value !== 'boolean') throw wrongType('the argument must be a boolean');
+function checkedBoolean(value: unknown): boolean {
+  if (typeof value !== 'boolean') throw invalidTypeError('the argument must be a boolean');
   return value;
 }
 
-const tooLarge = (value: bigint): Error =>
+const unsafeIntegerError = (value: bigint): Error =>
   codedError(RangeError, 'ERR_OUT_OF_RANGE', `${value} does not fit in a number: use setReadBigInts(true)`);
 
 export class StatementSync {
   /** Returns the database's connection, or throws if the database was closed. */
   readonly #connection: () => SyncConnection;
-  readonly #compiled: Compiled;
+  readonly #compiled: CompiledStatement;
   #options: StatementOptions;
   #lastValues: readonly RawValue[];
   #isClosed = false;
   /** Counts executions, because running the statement again invalidates its iterator. */
-  #runs = 0;
+  #runCount = 0;
   /** The cursor of the latest iterator. */
   #cursor: Cursor | undefined = undefined;
 
   /** @internal */
-  constructor(key: unknown, connection: () => SyncConnection, compiled: Compiled, options: StatementOptions) {
+  constructor(key: unknown, connection: () => SyncConnection, compiled: CompiledStatement, options: StatementOptions) {
     if (key !== INTERNAL)
       throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'statements can be created only with prepare()');
     this.#connection = connection;
@@ -56,24 +56,24 @@ export class StatementSync {
   }
 
   get sourceSQL(): string {
-    this.#open();
+    this.#requireConnection();
     return this.#compiled.sql;
   }
 
   /** The SQL, expanded with the values from its last run. */
   get expandedSQL(): string {
-    this.#open();
+    this.#requireConnection();
     return this.#compiled.expanded(this.#lastValues);
   }
 
-  #open(): SyncConnection {
-    if (this.#isClosed) throw wrongState('the statement was closed');
+  #requireConnection(): SyncConnection {
+    if (this.#isClosed) throw invalidStateError('the statement was closed');
     return this.#connection();
   }
 
-  #values(args: readonly unknown[]): readonly RawValue[] {
+  #startExecution(args: readonly unknown[]): readonly RawValue[] {
     this.#lastValues = orderParameters(this.#compiled.parameters, args, this.#options);
-    this.#runs++;
+    this.#runCount++;
     this.#closeCursor();
     return this.#lastValues;
   }
@@ -85,9 +85,9 @@ export class StatementSync {
   }
 
   run(...args: unknown[]): StatementResult {
-    const connection = this.#open();
-    return translated(() => {
-      const { latestChanges: changes, lastInsertRowid } = connection.run(this.#compiled, this.#values(args));
+    const connection = this.#requireConnection();
+    return withApiErrors(() => {
+      const { latestChanges: changes, lastInsertRowid } = connection.run(this.#compiled, this.#startExecution(args));
       const usesBigInts = this.#options.readBigInts === true;
       if (usesBigInts) return { changes: BigInt(changes), lastInsertRowid };
       const rowid = Number(lastInsertRowid);
@@ -98,26 +98,26 @@ export class StatementSync {
   }
 
   get(...args: unknown[]): Row | undefined {
-    return this.#rows(args, 1)[0];
+    return this.#fetchRows(args, 1)[0];
   }
 
   all(...args: unknown[]): Row[] {
-    return this.#rows(args, Infinity);
+    return this.#fetchRows(args, Infinity);
   }
 
-  #rows(args: readonly unknown[], limit: number): Row[] {
-    const connection = this.#open();
-    return translated(() => {
-      const values = this.#values(args);
+  #fetchRows(args: readonly unknown[], limit: number): Row[] {
+    const connection = this.#requireConnection();
+    return withApiErrors(() => {
+      const values = this.#startExecution(args);
       const { names, rows } = connection.rows(this.#compiled, values, this.#options.readBigInts === true, limit);
-      return rows.map(row => this.#row(names, row));
+      return rows.map(row => this.#buildRow(names, row));
     });
   }
 
-  #row(names: readonly string[], row: RawValue[]): Row {
+  #buildRow(names: readonly string[], row: RawValue[]): Row {
     const usesBigInts = this.#options.readBigInts === true;
     const large = usesBigInts ? undefined : row.find(value => typeof value === 'bigint');
-    if (large !== undefined) throw tooLarge(large);
+    if (large !== undefined) throw unsafeIntegerError(large);
     if (this.#options.returnArrays === true) return row;
     const result = Object.create(null) as Record<string, RawValue>;
     for (let i = 0; i < names.length; i++) result[names[i]!] = row[i]!;
@@ -125,53 +125,54 @@ export class StatementSync {
   }
 
   iterate(...args: unknown[]): IterableIterator<Row> {
-    const connection = this.#open();
-    const values = translated(() => this.#values(args));
-    const run = this.#runs;
+    const connection = this.#requireConnection();
+    const values = withApiErrors(() => this.#startExecution(args));
+    const run = this.#runCount;
     let isDone = false;
     const end = (): { done: true; value: undefined } => {
-      if (!isDone && run === this.#runs) this.#closeCursor();
+      if (!isDone && run === this.#runCount) this.#closeCursor();
       isDone = true;
       return { done: true, value: undefined };
     };
     const next = (): IteratorResult<Row> => {
-      this.#open();
+      this.#requireConnection();
       if (isDone) return end();
-      if (run !== this.#runs) throw wrongState('this iterator is invalid because the statement was run again');
-      const row = translated(() => {
+      if (run !== this.#runCount)
+        throw invalidStateError('this iterator is invalid because the statement was run again');
+      const row = withApiErrors(() => {
         this.#cursor ??= connection.cursor(this.#compiled, values, this.#options.readBigInts === true);
         return this.#cursor.next();
       });
-      return row === undefined ? end() : { done: false, value: this.#row(this.#cursor!.names, row) };
+      return row === undefined ? end() : { done: false, value: this.#buildRow(this.#cursor!.names, row) };
     };
-    return Object.assign(Object.create(ITERATOR) as object, { next, return: end }) as IterableIterator<Row>;
+    return Object.assign(Object.create(ITERATOR_PROTOTYPE) as object, { next, return: end }) as IterableIterator<Row>;
   }
 
   columns(): ColumnOrigin[] {
-    this.#open();
-    return translated(() =>
+    this.#requireConnection();
+    return withApiErrors(() =>
       this.#compiled.columns().map(column => Object.assign(Object.create(null) as ColumnOrigin, column)),
     );
   }
 
   setReadBigInts(on: boolean): void {
-    this.#options = { ...this.#options, readBigInts: boolean(on) };
+    this.#options = { ...this.#options, readBigInts: checkedBoolean(on) };
   }
 
   setReturnArrays(on: boolean): void {
-    this.#options = { ...this.#options, returnArrays: boolean(on) };
+    this.#options = { ...this.#options, returnArrays: checkedBoolean(on) };
   }
 
   setAllowBareNamedParameters(on: boolean): void {
-    this.#options = { ...this.#options, allowBareNamedParameters: boolean(on) };
+    this.#options = { ...this.#options, allowBareNamedParameters: checkedBoolean(on) };
   }
 
   setAllowUnknownNamedParameters(on: boolean): void {
-    this.#options = { ...this.#options, allowUnknownNamedParameters: boolean(on) };
+    this.#options = { ...this.#options, allowUnknownNamedParameters: checkedBoolean(on) };
   }
 
   close(): void {
-    this.#open();
+    this.#requireConnection();
     this[Symbol.dispose]();
   }
 
@@ -182,4 +183,4 @@ export class StatementSync {
 }
 
 /** The prototype of all iterators, which has `map`, `toArray` and others in newer versions of Node. */
-const ITERATOR = Object.getPrototypeOf(Object.getPrototypeOf([][Symbol.iterator]())) as object;
+const ITERATOR_PROTOTYPE = Object.getPrototypeOf(Object.getPrototypeOf([][Symbol.iterator]())) as object;

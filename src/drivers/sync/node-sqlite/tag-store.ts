@@ -21,7 +21,7 @@ export class TagStore {
     return this.#statements.size;
   }
 
-  #of(strings: TemplateStringsArray): StatementSync {
+  #statementFor(strings: TemplateStringsArray): StatementSync {
     const sql = strings.join('?');
     const statement = this.#statements.get(sql) ?? this.db.prepare(sql);
     // A Map keeps insertion order, so the least recently used entry comes first.
@@ -32,19 +32,19 @@ export class TagStore {
   }
 
   get(strings: TemplateStringsArray, ...values: unknown[]): ReturnType<StatementSync['get']> {
-    return this.#of(strings).get(...values);
+    return this.#statementFor(strings).get(...values);
   }
 
   all(strings: TemplateStringsArray, ...values: unknown[]): ReturnType<StatementSync['all']> {
-    return this.#of(strings).all(...values);
+    return this.#statementFor(strings).all(...values);
   }
 
   iterate(strings: TemplateStringsArray, ...values: unknown[]): ReturnType<StatementSync['iterate']> {
-    return this.#of(strings).iterate(...values);
+    return this.#statementFor(strings).iterate(...values);
   }
 
   run(strings: TemplateStringsArray, ...values: unknown[]): StatementResult {
-    return this.#of(strings).run(...values);
+    return this.#statementFor(strings).run(...values);
   }
 
   clear(): void {

@@ -14,7 +14,7 @@ import {
   SqlFailure,
   sqliteFailure,
   type Changes,
-  type Compiled,
+  type CompiledStatement,
   type Cursor,
   type Definition,
   type PartialRows,
@@ -26,23 +26,32 @@ import {
 import { checkWatchOptions, Watcher } from '../change-watcher.ts';
 import type { ChangeWatcher, WatchOptions } from '../types.ts';
 import { lockSignal, newExpiry, type LockSignal } from '../lock-signal.ts';
-import { register } from '../memory/connection.ts';
+import { registerDefinition } from '../memory/connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
-import { nodeThread } from './node.ts';
-import { Handle } from './handle.ts';
-import { nodeOptionsOf, readsOf, type ClusterOptions } from './options.ts';
+import { ensureNodeThread } from './node.ts';
+import { DatabaseHandle } from './handle.ts';
+import { nodeOptionsOf, readModeOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
-import { SCHEMA, type OpenRequest, type SchemaDefinition } from './messages.ts';
+import { SCHEMA_QUERY, type OpenRequest, type SchemaDefinition } from './messages.ts';
 import { ReplicatedStatement } from './statement.ts';
 import { LocalReads } from './local-reads.ts';
 import { LocalConnection } from './local-connection.ts';
-import { cursorOf, leaderCursor, withNumbers } from './cursors.ts';
+import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
-import { CREATE, NO_ROWS, Pragmas, type Execution } from './pragmas.ts';
-import { afterCommit, endedError, behindError, busy, withReason, onlyLocal, readOnly, tooManyRows } from './errors.ts';
+import { CREATE_DATABASE_SCRIPT, NO_ROWS, PragmaRunner, type Execution } from './pragmas.ts';
+import {
+  withUnknownOutcome,
+  transactionEndedError,
+  replicaBehindError,
+  busyError,
+  withFallbackReason,
+  localStateRequiredError,
+  readOnlyError,
+  tooManyRowsError,
+} from './errors.ts';
 import { route, type ReplicaRead, type Route, type RouteStep } from './route.ts';
-import { joined, statementsOf, type SqlPart } from './script.ts';
+import { joinBatchable, splitScript, type SqlPart } from './script.ts';
 import { PragmaState, withSchemaEdits } from './settings.ts';
 
 export interface OpenSettings extends ClusterOptions {
@@ -52,39 +61,39 @@ export interface OpenSettings extends ClusterOptions {
 }
 
 export class ReplicatedConnection implements SyncConnection {
-  readonly opening: OpenRequest;
-  readonly #handle: Handle;
+  readonly openRequest: OpenRequest;
+  readonly #handle: DatabaseHandle;
   readonly #schema: SchemaCopy;
   readonly #settings: PragmaState;
   readonly #local: LocalConnection;
   readonly #reads: LocalReads;
   readonly #transaction: LocalTransaction;
-  readonly #pragmas: Pragmas;
+  readonly #pragmas: PragmaRunner;
   /** Where reads outside transactions run (the `reads` option). */
   readonly #readMode: 'local' | 'leader';
   readonly #watchers = new Set<Watcher>();
   readonly #placement = new Placement(() => this.#schema.definitions);
   /** Whether the latest transaction began on the leader because the local replica was behind. */
-  #beganBehind = false;
+  #beganWithStaleReplica = false;
   /** Whether the open transaction may have changed the schema. */
   #hasUncommittedSchema = false;
   /** The change counts and last inserted rowid that the previous statement reported. */
-  #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+  #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   constructor(file: string, options: OpenSettings) {
     const { database = path.basename(file), isReadOnly, timeoutMs } = options;
-    this.#readMode = readsOf(options, process.env);
-    const thread = nodeThread(nodeOptionsOf(options));
-    this.opening = { database, timeoutMs, isReadOnly };
+    this.#readMode = readModeOf(options, process.env);
+    const thread = ensureNodeThread(nodeOptionsOf(options));
+    this.openRequest = { database, timeoutMs, isReadOnly };
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
-    this.#handle = new Handle(thread, this.opening);
+    this.#handle = new DatabaseHandle(thread, this.openRequest);
     this.#local = new LocalConnection(thread, database);
     this.#reads = new LocalReads(this.#handle, this.#local);
     this.#transaction = new LocalTransaction(this.#handle, this.#local);
     const load = (): SchemaDefinition[] => this.#handle.call('schema');
-    this.#schema = new SchemaCopy(isNewest => this.#localSchema(!isNewest) ?? load(), this.#readMode === 'local');
+    this.#schema = new SchemaCopy(isNewest => this.#readLocalSchema(!isNewest) ?? load(), this.#readMode === 'local');
     const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
-    this.#pragmas = new Pragmas({ ...parts, local: this.#local, transaction: this.#transaction });
+    this.#pragmas = new PragmaRunner({ ...parts, local: this.#local, transaction: this.#transaction });
   }
 
   get inTransaction(): boolean {
@@ -103,21 +112,22 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   create(): void {
-    this.#handle.call('script', CREATE);
+    this.#handle.call('script', CREATE_DATABASE_SCRIPT);
   }
 
   /** Reads the schema through this thread's connection, without the leader. Returns undefined if the leader must be asked. */
-  #localSchema(mayBeOld: boolean): SchemaDefinition[] | undefined {
-    const { home } = this.#placement;
+  #readLocalSchema(allowsStale: boolean): SchemaDefinition[] | undefined {
+    const { temporaryHome: home } = this.#placement;
     if (this.#transaction.hasEnded()) {
-      if (home === 'local') throw endedError();
+      if (home === 'local') throw transactionEndedError();
       return undefined;
     }
-    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA, [], false, Infinity);
+    const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA_QUERY, [], false, Infinity);
     let found: RowSet | undefined;
-    if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA, [], false, Infinity);
-    else if (home === 'local' && !mayBeOld && this.#readMode === 'leader') found = this.#reads.blockingWriters(read);
-    else if (home === 'local' || (mayBeOld && home === undefined)) found = this.#reads.read(read, home === 'local');
+    if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
+    else if (home === 'local' && !allowsStale && this.#readMode === 'leader')
+      found = this.#reads.readWithWritersBlocked(read);
+    else if (home === 'local' || (allowsStale && home === undefined)) found = this.#reads.read(read, home === 'local');
     return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
   }
 
@@ -127,45 +137,46 @@ export class ReplicatedConnection implements SyncConnection {
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
       const isOnLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
-      if (isOnLeader && this.#placement.placeOf(sql, scanSql(sql).statements[0]!) === 'local') throw this.#notLocal();
+      if (isOnLeader && this.#placement.locationOf(sql, scanSql(sql).statements[0]!) === 'local')
+        throw this.#cannotRunLocallyError();
       throw error;
     }
   }
 
-  run(compiled: Compiled, values: readonly RawValue[]): Changes {
+  run(compiled: CompiledStatement, values: readonly RawValue[]): Changes {
     const statement = compiled as ReplicatedStatement;
     const { sql, text, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, text, values);
-    const result = this.#pragmas.run(statement, this.#forChanges(sql, values), () => this.#run(sql, text, values));
+    const result = this.#pragmas.run(statement, this.#writeExecution(sql, values), () => this.#run(sql, text, values));
     if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#handle.transaction === 'local') {
       this.#local.wantsForeignKeysOff = !isOn(pragma.value);
     }
     return result;
   }
 
-  #forChanges(sql: string, values: readonly RawValue[]): Execution<Changes> {
+  #writeExecution(sql: string, values: readonly RawValue[]): Execution<Changes> {
     return {
       local: () => this.#transaction.run(sql, values),
       onLeader: () => this.#handle.call('run', sql, values),
-      emulated: () => this.#unchanged,
+      emulated: () => this.#noChanges,
     };
   }
 
-  #forRows(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): Execution<RowSet> {
+  #readExecution(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): Execution<RowSet> {
     const convert = (value: RawValue): RawValue => (bigints && typeof value === 'number' ? BigInt(value) : value);
     return {
       local: () => this.#transaction.rows(sql, values, bigints, limit),
       onLeader: () => {
         const { names, rows } = this.#handle.call('rows', sql, values, limit);
-        return { names, rows: bigints ? rows : rows.map(withNumbers) };
+        return { names, rows: bigints ? rows : rows.map(toSafeNumbers) };
       },
       emulated: ({ names, rows }) => ({ names, rows: rows.map(row => row.map(convert)) }),
     };
   }
 
   /** The result of a statement that changes no rows. */
-  get #unchanged(): Changes {
-    return { ...this.#latest, changes: 0 };
+  get #noChanges(): Changes {
+    return { ...this.#latestChanges, changes: 0 };
   }
 
   #run(sql: string, text: StatementText, values: readonly RawValue[]): Changes {
@@ -173,18 +184,18 @@ export class ReplicatedConnection implements SyncConnection {
     if (query !== undefined) return this.#vacuumInto(query, values);
     const changes = this.#runChecked(sql, text, () =>
       isTransactionControl(text)
-        ? this.#control(sql, text)
-        : this.#runOn(this.#route(sql, text).steps, sql, text, this.#forChanges(sql, values)),
+        ? this.#runTransactionControl(sql, text)
+        : this.#runRoute(this.#route(sql, text).steps, sql, text, this.#writeExecution(sql, values)),
     );
-    this.#latest = changes ?? this.#unchanged;
-    return this.#latest;
+    this.#latestChanges = changes ?? this.#noChanges;
+    return this.#latestChanges;
   }
 
   #vacuumInto(query: string, values: readonly RawValue[]): Changes {
     const target = new VacuumTarget(this.rows(this.compile(query), values, false, 1).rows[0]?.[0], this.inTransaction);
-    this.#handle.call('export', target.temporary);
+    this.#handle.call('export', target.temporaryFile);
     target.finish();
-    return this.#unchanged;
+    return this.#noChanges;
   }
 
   /** Runs `work` with the checks and cleanup that all statements except lock-free local reads need. Returns undefined for a no-op. */
@@ -199,107 +210,112 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Runs a transaction control statement, including savepoint statements. */
-  #control(sql: string, text: StatementText): Changes {
+  #runTransactionControl(sql: string, text: StatementText): Changes {
     const { kind } = text;
     const hasEnded = this.#transaction.hasEnded();
     const begins = (kind === 'begin' || kind === 'savepoint') && !this.inTransaction;
     // The leader receives a rewritten BEGIN, so check the syntax of the original here.
     const isConcurrent = kind === 'begin' && beginMode(sql) === 'concurrent';
-    if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileAlone(sql);
-    if (begins) this.#beganBehind = false;
+    if (kind === 'begin' && !isConcurrent && !PLAIN_BEGIN.test(sql)) this.#schema.compileSchemaless(sql);
+    if (begins) this.#beganWithStaleReplica = false;
     if (begins && !this.#settings.isReadOnly && !isConcurrent) {
-      if (this.#placement.home !== 'leader' && !hasEnded && !this.#begin()) {
+      if (this.#placement.temporaryHome !== 'leader' && !hasEnded && !this.#tryBeginLocally()) {
         // The transaction is now open on the leader. If the statement is a SAVEPOINT, roll back and let the SAVEPOINT
         // open the transaction, so that its RELEASE commits.
-        if (kind === 'begin') return this.#unchanged;
+        if (kind === 'begin') return this.#noChanges;
         this.#handle.call('run', 'ROLLBACK', []);
       }
     }
-    if (this.#handle.transaction === 'local') return this.#transaction.control(sql, text);
+    if (this.#handle.transaction === 'local') return this.#transaction.runControl(sql, text);
     return this.#handle.call('run', sql, []);
   }
 
   /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
-  #begin(): boolean {
-    const { hasDefinitions, home } = this.#placement;
+  #tryBeginLocally(): boolean {
+    const { hasDefinitions, temporaryHome: home } = this.#placement;
     const isLocal = this.#transaction.begin(hasDefinitions || home === 'local');
-    this.#beganBehind = !isLocal && this.#local.hasReplica;
+    this.#beganWithStaleReplica = !isLocal && this.#local.hasReplica;
     return isLocal;
   }
 
   #route(sql: string, text: StatementText, isQuery = false): Route {
     const { transaction } = this.#handle;
-    const place = transaction === 'local' ? 'local' : this.#placement.placeOf(sql, text);
+    const place = transaction === 'local' ? 'local' : this.#placement.locationOf(sql, text);
     if (this.#transaction.hasEnded()) return { steps: place === 'any' || place === 'leader' ? ['leader'] : [] };
     return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
   }
 
   /** Tries the steps of a route until one can run the statement. */
-  #runOn<T>(steps: readonly RouteStep[], sql: string, text: StatementText, { local, onLeader }: Execution<T>): T {
-    const on = (where: 'local' | 'leader', work: () => T): T => {
+  #runRoute<T>(steps: readonly RouteStep[], sql: string, text: StatementText, { local, onLeader }: Execution<T>): T {
+    const runAt = (where: 'local' | 'leader', work: () => T): T => {
       const result = work();
-      if (mayChangeSchema(text)) this.#placement.ran(sql, where);
+      if (mayChangeSchema(text)) this.#placement.recordSchemaChange(sql, where);
       return result;
     };
     let rejection: SqlFailure | undefined;
     for (const step of steps) {
       switch (step) {
         case 'transaction':
-          return on('local', local);
+          return runAt('local', local);
         case 'autocommit':
-          if (this.#begin()) return this.#transaction.autocommit(() => on('local', local));
+          if (this.#tryBeginLocally()) return this.#transaction.autocommit(() => runAt('local', local));
           this.#handle.call('run', 'ROLLBACK', []);
           break;
         case 'leader':
-          this.#checkFirstTemporary(sql, text);
+          this.#checkFirstTemporaryObject(sql, text);
           try {
-            return on('leader', onLeader);
+            return runAt('leader', onLeader);
           } catch (error) {
             if (!this.#placement.isMissingDefinition(error)) throw error;
             rejection = error;
           }
       }
     }
-    if (this.#transaction.hasEnded()) throw endedError();
-    throw rejection === undefined || this.#beganBehind
-      ? this.#notLocal()
-      : withReason(rejection, this.#local.hasReplica);
+    if (this.#transaction.hasEnded()) throw transactionEndedError();
+    throw rejection === undefined || this.#beganWithStaleReplica
+      ? this.#cannotRunLocallyError()
+      : withFallbackReason(rejection, this.#local.hasReplica);
   }
 
   /**
    * Refuses to create the first temporary object while the replica is behind. Creating the object on the leader would
    * force all later transactions to run on the leader, which cannot call user functions.
    */
-  #checkFirstTemporary(sql: string, text: StatementText): void {
-    const isBehindForNow = this.#beganBehind && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
-    if (isBehindForNow && createsTemporary(sql) && this.#placement.placeOf(sql, text) === 'rather local')
-      throw behindError(false);
+  #checkFirstTemporaryObject(sql: string, text: StatementText): void {
+    const isTemporarilyBehind =
+      this.#beganWithStaleReplica && !this.#handle.isLeaderOld && this.#placement.hasDefinitions;
+    if (isTemporarilyBehind && createsTemporary(sql) && this.#placement.locationOf(sql, text) === 'prefer local')
+      throw replicaBehindError(false);
   }
 
-  #notLocal(): SqlFailure {
-    return this.#beganBehind ? behindError(this.#handle.isLeaderOld) : onlyLocal(this.#local.hasReplica);
+  #cannotRunLocallyError(): SqlFailure {
+    return this.#beganWithStaleReplica
+      ? replicaBehindError(this.#handle.isLeaderOld)
+      : localStateRequiredError(this.#local.hasReplica);
   }
 
   /** Returns false if the statement is a no-op on a read-only connection. Throws if it is not allowed to run now. */
   #mustRun(sql: string, text: StatementText): boolean {
     if (this.#local.isReading) {
       this.#local.abandonRead();
-      throw busy('a user-defined function cannot write during a read: the query will be restarted in a transaction');
+      throw busyError(
+        'a user-defined function cannot write during a read: the query will be restarted in a transaction',
+      );
     }
     const { mayWrite, isQueryOnly } = this.#settings;
     if (mayWrite || text.isRead || text.kind === 'pragma') return true;
-    if (isQueryOnly && text.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnly();
+    if (isQueryOnly && text.kind === 'begin' && /\b(?:IMMEDIATE|EXCLUSIVE)\b/i.test(sql)) throw readOnlyError();
     if (isTransactionControl(text)) return true;
     if (text.verb === 'CREATE' || text.verb === 'DROP') {
-      this.#schema.checkChangesNothing(sql);
+      this.#schema.checkIsNoOp(sql);
       return false;
     }
     // A compile error takes precedence over SQLITE_READONLY.
     this.#schema.compile(sql, false);
-    throw readOnly();
+    throw readOnlyError();
   }
 
-  rows(compiled: Compiled, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+  rows(compiled: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const statement = compiled as ReplicatedStatement;
     const { sql, text } = statement;
     if (text.isRead) {
@@ -311,8 +327,8 @@ export class ReplicatedConnection implements SyncConnection {
       this.#run(sql, text, values);
       return NO_ROWS;
     }
-    const execution = this.#forRows(sql, values, bigints, limit);
-    const run = (): RowSet => this.#runOn(this.#route(sql, text).steps, sql, text, execution);
+    const execution = this.#readExecution(sql, values, bigints, limit);
+    const run = (): RowSet => this.#runRoute(this.#route(sql, text).steps, sql, text, execution);
     return this.#pragmas.run(statement, execution, () => this.#runChecked(sql, text, run) ?? NO_ROWS);
   }
 
@@ -325,33 +341,33 @@ export class ReplicatedConnection implements SyncConnection {
     const { read, steps } = this.#route(sql, text, !needsCounters(sql));
     const found = read && this.#readReplica(read, sql, values, bigints, limit);
     if (found !== undefined) return found;
-    const execution = this.#forRows(sql, values, bigints, limit);
-    return this.#runChecked(sql, text, () => this.#runOn(steps, sql, text, execution)) ?? NO_ROWS;
+    const execution = this.#readExecution(sql, values, bigints, limit);
+    return this.#runChecked(sql, text, () => this.#runRoute(steps, sql, text, execution)) ?? NO_ROWS;
   }
 
   /** Runs a read on the local replica. Returns undefined if the read needs the leader or a transaction. */
   #readReplica(
-    how: ReplicaRead,
+    readKind: ReplicaRead,
     sql: string,
     values: readonly RawValue[],
     bigints: boolean,
     limit: number,
   ): PartialRows | undefined {
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
-    return how === 'locked replica'
-      ? this.#reads.blockingWriters(read)
-      : this.#reads.read(read, how === 'replica only');
+    return readKind === 'locked replica'
+      ? this.#reads.readWithWritersBlocked(read)
+      : this.#reads.read(read, readKind === 'replica only');
   }
 
-  cursor(compiled: Compiled, values: readonly RawValue[], bigints: boolean): Cursor {
+  cursor(compiled: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor {
     const statement = compiled as ReplicatedStatement;
-    if (!statement.text.isRead) return cursorOf(this.rows(compiled, values, bigints, Infinity));
+    if (!statement.text.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
     if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
     const { read } = this.#route(sql, text, !needsCounters(sql));
     const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
-    if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return cursorOf(firstRows);
-    const place = this.#placement.placeOf(sql, text);
+    if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return bufferedCursor(firstRows);
+    const place = this.#placement.locationOf(sql, text);
     if (place === 'any' || place === 'leader') {
       try {
         this.#pragmas.flush();
@@ -363,31 +379,31 @@ export class ReplicatedConnection implements SyncConnection {
     }
     // Limit the row count, because a virtual table can produce rows forever.
     const allRows = this.#query(statement, values, bigints, MAX_BUFFERED_ROWS);
-    if (allRows.rows.length < MAX_BUFFERED_ROWS) return cursorOf(allRows);
-    return cursorOf({ ...allRows, thrown: { error: tooManyRows(MAX_BUFFERED_ROWS) } });
+    if (allRows.rows.length < MAX_BUFFERED_ROWS) return bufferedCursor(allRows);
+    return bufferedCursor({ ...allRows, thrown: { error: tooManyRowsError(MAX_BUFFERED_ROWS) } });
   }
 
   exec(sql: string, log?: (sql: string) => void): void {
-    const single = statementsOf(sql);
-    const parts = log === undefined ? joined(single) : single;
+    const single = splitScript(sql);
+    const parts = log === undefined ? joinBatchable(single) : single;
     let hasCommitted = false;
-    const ran = ({ statements }: SqlPart): void => {
+    const onExecuted = ({ statements }: SqlPart): void => {
       hasCommitted ||= !this.inTransaction && statements.some(({ isRead, kind }) => !isRead && kind !== 'rollback');
     };
     for (const [i, part] of parts.entries()) {
       log?.(part.text);
       try {
-        this.#execute(part, ran);
+        this.#execute(part, onExecuted);
       } catch (error) {
         const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK && this.inTransaction;
         const end = parts.slice(i + 1).find(({ statements }) => statements[0]!.kind === 'commit');
         if (isLost && end !== undefined) this.#endLostTransaction(end);
-        throw hasCommitted ? afterCommit(error) : error;
+        throw hasCommitted ? withUnknownOutcome(error) : error;
       }
     }
   }
 
-  #execute(part: SqlPart, ran: (part: SqlPart) => void = () => {}): void {
+  #execute(part: SqlPart, onExecuted: (part: SqlPart) => void = () => {}): void {
     const { text, statements } = part;
     const first = statements[0]!;
     const { mayWrite } = this.#settings;
@@ -399,12 +415,12 @@ export class ReplicatedConnection implements SyncConnection {
     ) {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#runChecked(text, definition, () => this.#handle.call('script', text));
-    } else if (statements.length > 1) for (const single of statementsOf(text)) this.#execute(single, ran);
+    } else if (statements.length > 1) for (const single of splitScript(text)) this.#execute(single, onExecuted);
     // Run reads even though their rows are discarded, because they may call user functions.
     else if (first.isRead) this.rows(this.compile(text), [], false, Infinity);
     else if (first.kind === 'pragma') this.run(this.compile(text), []);
     else this.#run(text, first, []);
-    ran(part);
+    onExecuted(part);
   }
 
   /** Runs the script's COMMIT to end an aborted transaction, so that the application does not have to send ROLLBACK. */
@@ -422,7 +438,7 @@ export class ReplicatedConnection implements SyncConnection {
     // Like ROLLBACK, an error can end the transaction and undo a schema change.
     const mayBeUndone = this.#hasUncommittedSchema && (text.kind === 'rollbackTo' || !this.inTransaction);
     if (!mayChangeSchema(text) && !mayBeUndone && !this.#schema.isSchemaWritable) return;
-    this.#schema.forget();
+    this.#schema.invalidate();
     this.#hasUncommittedSchema = this.inTransaction;
   }
 
@@ -430,13 +446,13 @@ export class ReplicatedConnection implements SyncConnection {
   define(definition: Definition): void {
     const { name } = definition;
     this.#schema.define(definition);
-    this.#local.define((sqlite, db, onError) => register(sqlite, db, definition, onError));
+    this.#local.define((sqlite, db, onError) => registerDefinition(sqlite, db, definition, onError));
     const isFirst = !this.#placement.hasDefinitions;
     this.#placement.define(name, this.#schema.isBuiltIn(name));
     if (isFirst) this.#handle.call('ensureReplica');
   }
 
-  locked<T>(name: string, work: (signal: LockSignal) => T): T {
+  withLock<T>(name: string, work: (signal: LockSignal) => T): T {
     if (this.inTransaction) {
       throw new TypeError(
         'lock() cannot be called inside a transaction: the instance that holds the lock might be waiting for this transaction, which would deadlock',
@@ -445,7 +461,7 @@ export class ReplicatedConnection implements SyncConnection {
     const expiry = newExpiry();
     this.#handle.lock(name, expiry);
     // Discard the cached schema, because the previous owner of the lock may have changed it.
-    this.#schema.forget();
+    this.#schema.invalidate();
     const release = (): void => {
       // A closed handle has already released all its locks.
       if (!this.#handle.isClosed) this.#handle.call('unlock', name);
@@ -460,19 +476,19 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   serialize(schema: string): Uint8Array {
-    if (this.#transaction.hasEnded()) throw endedError();
+    if (this.#transaction.hasEnded()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
     const bytes = this.#reads.read(() => this.#local.serialize(), true);
     if (bytes !== undefined) return bytes;
     if (this.inTransaction) {
-      throw busy('only committed data can be copied: end the transaction first');
+      throw busyError('only committed data can be copied: end the transaction first');
     }
-    return this.#handle.call('file', this.opening.database);
+    return this.#handle.call('file', this.openRequest.database);
   }
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
-  setDefensive(on: boolean): void {
-    this.#settings.isDefensive = on;
+  setDefensive(runAt: boolean): void {
+    this.#settings.isDefensive = runAt;
   }
 
   watch(options: WatchOptions, format: WatchFormat): ChangeWatcher {

@@ -2,15 +2,15 @@
 
 import { toNumberIfSafe } from '../change-watcher.ts';
 import type { Cursor, PartialRows, RawValue } from '../connection.ts';
-import type { Handle } from './handle.ts';
+import type { DatabaseHandle } from './handle.ts';
 
 /** Converts bigints in the safe integer range to numbers, in place. */
-export const withNumbers = (row: RawValue[]): RawValue[] => {
+export const toSafeNumbers = (row: RawValue[]): RawValue[] => {
   for (let i = 0; i < row.length; i++) if (typeof row[i] === 'bigint') row[i] = toNumberIfSafe(row[i]!);
   return row;
 };
 
-export function cursorOf({ names, rows, thrown }: PartialRows): Cursor {
+export function bufferedCursor({ names, rows, thrown }: PartialRows): Cursor {
   let position = 0;
   const next = (): RawValue[] | undefined => {
     if (position === rows.length && thrown !== undefined) throw thrown.error;
@@ -21,7 +21,7 @@ export function cursorOf({ names, rows, thrown }: PartialRows): Cursor {
 
 /** Runs a query on the leader, and returns a cursor that fetches its rows in batches. */
 export function leaderCursor(
-  handle: Handle,
+  handle: DatabaseHandle,
   names: readonly string[],
   bigints: boolean,
   statement: readonly [sql: string, values: readonly RawValue[]],
@@ -38,7 +38,7 @@ export function leaderCursor(
         position = 0;
       }
       const row = rows[position++];
-      return row === undefined || bigints ? row : withNumbers(row);
+      return row === undefined || bigints ? row : toSafeNumbers(row);
     },
     close: () => {
       if (!isLast && !handle.isClosed) handle.call('stop', cursor);

@@ -3,46 +3,49 @@
 import { SQLITE_BUSY, SQLITE_ERROR, SQLITE_READONLY } from '../../../base/lib/sqlite-codes.ts';
 import { SqlFailure, sqliteFailure } from '../connection.ts';
 
-const NO_REPLICA =
+const NO_REPLICA_REASON =
   'this process has no mirror of the database: the node on this machine is unreachable, or runs a version before 0.5.0, which mirrors at most 128 MiB';
-const LEADER_TRANSACTION =
+const LEADER_TRANSACTION_REASON =
   'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 
 /** Why a statement cannot run in the application's thread. */
-const reasonOf = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION : NO_REPLICA);
+const fallbackReason = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION_REASON : NO_REPLICA_REASON);
 
 /** Extends the error to explain why a statement that needs a user function ran on the leader. */
-export function withReason({ message, code, sqliteCode, committed }: SqlFailure, hasReplica: boolean): SqlFailure {
-  const reason = `this statement ran on the leader, because ${reasonOf(hasReplica)}`;
+export function withFallbackReason(
+  { message, code, sqliteCode, committed }: SqlFailure,
+  hasReplica: boolean,
+): SqlFailure {
+  const reason = `this statement ran on the leader, because ${fallbackReason(hasReplica)}`;
   return new SqlFailure(`${message}: ${reason}`, code, sqliteCode, committed);
 }
 
 /** The error for a statement that would return a wrong result on the leader. */
-export const onlyLocal = (hasReplica: boolean): SqlFailure =>
+export const localStateRequiredError = (hasReplica: boolean): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,
-    `the statement needs temporary objects or functions that exist only in this thread, but ${reasonOf(hasReplica)}`,
+    `the statement needs temporary objects or functions that exist only in this thread, but ${fallbackReason(hasReplica)}`,
   );
 
-export const busy = (message: string): SqlFailure => sqliteFailure(SQLITE_BUSY, message);
+export const busyError = (message: string): SqlFailure => sqliteFailure(SQLITE_BUSY, message);
 
-const OLD_LEADER =
+const OLD_LEADER_MESSAGE =
   'user-defined functions, serialize() and backup() are not supported while the leader runs C dqlite or ' +
   'dqlite-node before 0.3.0. Transfer leadership to a node of this version: dqlite-node cluster transfer';
 
 /** The error for a statement that needs local state, such as temporary tables, while the replica is behind. */
-export const behindError = (isLeaderOld: boolean): SqlFailure =>
+export const replicaBehindError = (isLeaderOld: boolean): SqlFailure =>
   isLeaderOld
-    ? sqliteFailure(SQLITE_ERROR, OLD_LEADER)
-    : busy('the local replica is behind, possibly because the process that runs the node is stalled: try again');
+    ? sqliteFailure(SQLITE_ERROR, OLD_LEADER_MESSAGE)
+    : busyError('the local replica is behind, possibly because the process that runs the node is stalled: try again');
 
 /** Changes `committed: false` to `'unknown'`, for an error in a script whose earlier statements have committed. */
-export function afterCommit(error: unknown): unknown {
+export function withUnknownOutcome(error: unknown): unknown {
   if (!(error instanceof SqlFailure) || error.committed !== false) return error;
   return new SqlFailure(error.message, error.code, error.sqliteCode, 'unknown');
 }
 
-export const tooManyRows = (limit: number): SqlFailure =>
+export const tooManyRowsError = (limit: number): SqlFailure =>
   sqliteFailure(
     SQLITE_ERROR,
     `iterate() returns at most ${limit} rows if the query cannot run on the leader: call it inside a transaction`,
@@ -51,7 +54,7 @@ export const tooManyRows = (limit: number): SqlFailure =>
 const functionError = (message: string): SqlFailure =>
   sqliteFailure(SQLITE_ERROR, `${message}. End transactions outside of user-defined functions`);
 
-export const endedError = (): SqlFailure =>
+export const transactionEndedError = (): SqlFailure =>
   functionError(
     'a function has ended the transaction, so this statement cannot run until the query that called the function finishes',
   );
@@ -59,9 +62,9 @@ export const endedError = (): SqlFailure =>
 export const outdatedQueryError = (): SqlFailure =>
   functionError('the query cannot continue: a user-defined function ended its transaction, and the data has changed');
 
-export const leftOpen = (): SqlFailure =>
+export const transactionLeftOpenError = (): SqlFailure =>
   functionError(
     'a function committed changes and then left a transaction open: only the open transaction was rolled back',
   );
 
-export const readOnly = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');
+export const readOnlyError = (): SqlFailure => sqliteFailure(SQLITE_READONLY, 'attempt to write a readonly database');

@@ -7,31 +7,31 @@
 import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
-import { isUri, locationOf } from '../location.ts';
+import { isUri, parseLocation } from '../location.ts';
 import type { OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
-import { metadataOf, type DriverMetadata } from './metadata.ts';
+import { getDriverMetadata, type DriverMetadata } from './metadata.ts';
 
-const FIND = 'SELECT path FROM file WHERE database = ?';
-const URIS = `SELECT database, path FROM file WHERE path GLOB '*[/\\]file:*'`;
+const SELECT_PATHS = 'SELECT path FROM file WHERE database = ?';
+const SELECT_URI_PATHS = `SELECT database, path FROM file WHERE path GLOB '*[/\\]file:*'`;
 const DATA_DIRECTORY = '<data directory>';
 /** Records the paths if the database has no paths yet, already has one of these paths, or was named explicitly. */
-const ADD = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHERE ?3
+const INSERT_PATHS = `INSERT OR IGNORE INTO file SELECT ?1, value FROM json_each(?2) WHERE ?3
   OR NOT EXISTS (SELECT 1 FROM file WHERE database = ?1)
   OR EXISTS (SELECT 1 FROM file WHERE database = ?1 AND path IN (SELECT value FROM json_each(?2)))`;
 
-class Files {
+class FilePathRegistry {
   readonly #metadata: DriverMetadata;
   readonly #directory: string;
   /** The pairs of database and file that have passed `check`. Each key joins the two with a NUL character. */
-  readonly #checked = new Set<string>();
+  readonly #checkedPairs = new Set<string>();
   /** The databases that version 0.3.0 named after a `file:` URI, each with the file that the URI refers to. */
   readonly #uriDatabases: (readonly [database: string, file: string | undefined])[];
 
   constructor(options: OpenSettings) {
-    this.#metadata = metadataOf(options);
+    this.#metadata = getDriverMetadata(options);
     this.#directory = path.resolve(runningNodeOptions().directory);
-    this.#uriDatabases = (this.#metadata.rows(URIS) as [string, string][])
+    this.#uriDatabases = (this.#metadata.rows(SELECT_URI_PATHS) as [string, string][])
       .filter(([database, recorded]) => database === path.basename(recorded))
       .map(([database, recorded]) => [
         database,
@@ -46,29 +46,29 @@ class Files {
   check(database: string, file: string, isNamed: boolean): void {
     const absolute = path.resolve(file);
     const key = `${database}\0${absolute}`;
-    if (this.#checked.has(key)) return;
+    if (this.#checkedPairs.has(key)) return;
     const paths = this.#pathsOf(absolute);
-    if (!this.#find(database).includes(paths[0]!)) {
-      this.#metadata.run(ADD, database, JSON.stringify(paths), isNamed ? 1n : 0n);
-      const found = this.#find(database);
+    if (!this.#recordedPaths(database).includes(paths[0]!)) {
+      this.#metadata.run(INSERT_PATHS, database, JSON.stringify(paths), isNamed ? 1n : 0n);
+      const found = this.#recordedPaths(database);
       if (!found.includes(paths[0]!)) throw pathConflictError(database, file, found[0]!);
     }
-    this.#checked.add(key);
+    this.#checkedPairs.add(key);
   }
 
-  literalNames(name: string, file: string): string[] {
+  literalUriDatabases(name: string, file: string): string[] {
     const absolute = path.resolve(file);
     const names = this.#uriDatabases.filter(([, target]) => target === absolute).map(([database]) => database);
     if (!isUri(name)) return names;
     // If the URI contains `..`, resolving it as a path has removed the `file:` scheme.
     const paths = this.#pathsOf(path.resolve(name));
-    return this.#find(path.basename(name)).some(recorded => paths.includes(recorded))
+    return this.#recordedPaths(path.basename(name)).some(recorded => paths.includes(recorded))
       ? [...names, path.basename(name)]
       : names;
   }
 
-  #find(database: string): string[] {
-    return this.#metadata.rows(FIND, database).map(([found]) => found as string);
+  #recordedPaths(database: string): string[] {
+    return this.#metadata.rows(SELECT_PATHS, database).map(([found]) => found as string);
   }
 
   /**
@@ -85,7 +85,7 @@ class Files {
 function fileOfUri(resolved: string): string | undefined {
   const start = resolved.indexOf(`${path.sep}file:`) + 1;
   try {
-    const { file } = locationOf(resolved.slice(start));
+    const { file } = parseLocation(resolved.slice(start));
     return file && path.resolve(resolved.slice(0, start), file);
   } catch {
     // The URI is invalid, so it cannot be an alias of another file.
@@ -101,18 +101,18 @@ const pathConflictError = (database: string, file: string, other: string): SqlFa
       `'${database}' } if both paths refer to the same file`,
   );
 
-let files: Files | undefined;
-const filesOf = (options: OpenSettings): Files => (files ??= new Files(options));
+let files: FilePathRegistry | undefined;
+const getRegistry = (options: OpenSettings): FilePathRegistry => (files ??= new FilePathRegistry(options));
 
 /**
  * Must be called before the application uses a file's database. Throws SqlFailure if the database belongs to another
  * file.
  */
-export function checkOwner(file: string, options: OpenSettings): void {
-  filesOf(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
+export function checkDatabasePath(file: string, options: OpenSettings): void {
+  getRegistry(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
 }
 
 /** Returns the databases that version 0.3.0 created for URIs of `file`. `name` is the name that the application passed. */
-export function literalNamesOf(name: string, file: string, options: OpenSettings): string[] {
-  return filesOf(options).literalNames(name, file);
+export function findLiteralUriDatabases(name: string, file: string, options: OpenSettings): string[] {
+  return getRegistry(options).literalUriDatabases(name, file);
 }

@@ -11,19 +11,19 @@ import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure, type SqlFailure } from '../connection.ts';
 import type { ReplicatedConnection, OpenSettings } from './connection.ts';
 import { runningNodeOptions } from './node.ts';
-import { metadataOf } from './metadata.ts';
+import { getDriverMetadata } from './metadata.ts';
 import { importCommandOf } from './options.ts';
 import { STARTUP_TIMEOUT_MS } from '../thread/start.ts';
 
 const RECORD_OPENING = 'INSERT OR REPLACE INTO opening VALUES (?, ?, ?)';
-const OPENINGS = 'SELECT address, file FROM opening WHERE database = ?';
-const IS_KNOWN = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
-const IS_NEW = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
+const SELECT_OPENINGS = 'SELECT address, file FROM opening WHERE database = ?';
+const IS_FILE_RECORDED = 'SELECT 1 FROM opening WHERE database = ? AND address = ? AND file = ?';
+const IS_NEW_CLUSTER = 'SELECT count(*) FROM start WHERE at > unixepoch() - 60';
 /** In a new cluster, how long an instance waits for the others to report whether they have the file. */
-const PEERS_MS = 5000;
+const PEER_WAIT_MS = 5000;
 const PAUSE_MS = 50;
 
-const cannotOpen = (message: string): SqlFailure => sqliteFailure(SQLITE_CANTOPEN, message);
+const cannotOpenError = (message: string): SqlFailure => sqliteFailure(SQLITE_CANTOPEN, message);
 
 const sleepCell = new Int32Array(new SharedArrayBuffer(4));
 
@@ -32,7 +32,7 @@ export const hasData = (file: string): boolean => existsSync(file) && statSync(f
 /** Returns the error for a file that has not been imported into the cluster. */
 export function importRequiredError(database: string, file: string): SqlFailure {
   const message = `${file} has data, but the cluster has no database ${database} yet`;
-  return cannotOpen(
+  return cannotOpenError(
     `${message}: load it with "${importCommandOf(runningNodeOptions(), database, file)}", or move the file elsewhere`,
   );
 }
@@ -45,9 +45,9 @@ export function reportUnusedFile(file: string, options: OpenSettings): void {
   if (!hasData(file)) return;
   const { database = path.basename(file) } = options;
   const { address } = runningNodeOptions();
-  const metadata = metadataOf(options);
+  const metadata = getDriverMetadata(options);
   const absolute = path.resolve(file);
-  if (metadata.rows(IS_KNOWN, database, address, absolute).length > 0) return;
+  if (metadata.rows(IS_FILE_RECORDED, database, address, absolute).length > 0) return;
   metadata.run(RECORD_OPENING, database, address, absolute);
   const advice = 'Move the file elsewhere if its data is already in the cluster; otherwise import it under a new name';
   console.error(`dqlite-node is using the cluster database ${database}, not the file ${absolute}. ${advice}`);
@@ -57,23 +57,24 @@ export function reportUnusedFile(file: string, options: OpenSettings): void {
 export function createDatabase(connection: ReplicatedConnection, file: string, options: OpenSettings): void {
   const { database = path.basename(file), mustExist, isReadOnly } = options;
   const fileHasData = hasData(file);
-  if (!fileHasData && (mustExist || isReadOnly)) throw cannotOpen(`the cluster has no database ${database}`);
+  if (!fileHasData && (mustExist || isReadOnly)) throw cannotOpenError(`the cluster has no database ${database}`);
   const { address, join = [address] } = runningNodeOptions();
-  const metadata = metadataOf(options);
+  const metadata = getDriverMetadata(options);
   metadata.run(RECORD_OPENING, database, address, fileHasData ? path.resolve(file) : null);
   if (fileHasData) throw importRequiredError(database, file);
   const startMs = realClock.monotonicMs();
-  const isNew = metadata.rows(IS_NEW)[0]![0] !== 0;
+  const isNew = metadata.rows(IS_NEW_CLUSTER)[0]![0] !== 0;
   for (let isReported = false; !connection.exists; Atomics.wait(sleepCell, 0, 0, PAUSE_MS)) {
-    const openings = new Map(metadata.rows(OPENINGS, database) as [string, string | null][]);
+    const openings = new Map(metadata.rows(SELECT_OPENINGS, database) as [string, string | null][]);
     const withFile = [...openings].find(([, file]) => file !== null);
     const waitedMs = realClock.monotonicMs() - startMs;
     if (withFile !== undefined) {
       const reason = `${database} must first be imported from ${withFile[1]} on the machine at ${withFile[0]}`;
       if (waitedMs >= STARTUP_TIMEOUT_MS)
-        throw cannotOpen(`${reason}. Start the application on that machine to see the import command`);
+        throw cannotOpenError(`${reason}. Start the application on that machine to see the import command`);
       if (!isReported) console.error(`dqlite-node is waiting up to ${STARTUP_TIMEOUT_MS / 1000} s: ${reason}`);
       isReported = true;
-    } else if (!isNew || waitedMs >= PEERS_MS || join.every(other => openings.has(other))) return connection.create();
+    } else if (!isNew || waitedMs >= PEER_WAIT_MS || join.every(other => openings.has(other)))
+      return connection.create();
   }
 }

@@ -1,15 +1,15 @@
 /** A database that the application has opened in the node's thread, and the state of its transaction. */
 
-import type { Calls, OpenRequest } from './messages.ts';
-import { valueOf, type NodeThread } from './node-thread.ts';
+import type { DriverCalls, OpenRequest } from './messages.ts';
+import { unwrapReply, type NodeThread } from './node-thread.ts';
 import type { TransactionPlace } from './route.ts';
 
-export type Method = Exclude<keyof Calls, 'open'>;
-export type Arguments<M extends Method> = Calls[M] extends (id: number, ...values: infer Values) => unknown
+export type Method = Exclude<keyof DriverCalls, 'open'>;
+export type Arguments<M extends Method> = DriverCalls[M] extends (id: number, ...values: infer Values) => unknown
   ? Values
   : never;
 
-export class Handle {
+export class DatabaseHandle {
   #transaction: TransactionPlace = 'none';
   /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
   isLeaderOld = false;
@@ -18,11 +18,11 @@ export class Handle {
   readonly #id: number;
   readonly #database: string;
 
-  constructor(thread: NodeThread, opening: OpenRequest) {
+  constructor(thread: NodeThread, request: OpenRequest) {
     this.#thread = thread;
-    this.#database = opening.database;
-    this.#id = valueOf(thread.exchange('open', [opening])) as number;
-    thread.behind.set(opening.database, true);
+    this.#database = request.database;
+    this.#id = unwrapReply(thread.callSync('open', [request])) as number;
+    thread.isBehindByDatabase.set(request.database, true);
   }
 
   get transaction(): TransactionPlace {
@@ -36,7 +36,7 @@ export class Handle {
 
   /** Whether the local replica may be missing writes that the application made through any handle. */
   get isBehind(): boolean {
-    return this.#thread.behind.get(this.#database)!;
+    return this.#thread.isBehindByDatabase.get(this.#database)!;
   }
 
   /** Catches up with what other processes and threads of this machine have committed. */
@@ -45,13 +45,13 @@ export class Handle {
   }
 
   /** Blocks until the node's thread responds. Throws SqlFailure. */
-  call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<Calls[M]> {
-    const reply = this.#thread.exchange(method, [this.#id, ...values]);
+  call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<DriverCalls[M]> {
+    const reply = this.#thread.callSync(method, [this.#id, ...values]);
     const { inTransaction, isLeaderOld } = reply;
     this.isLeaderOld = isLeaderOld;
     if (this.#transaction !== 'local') this.#transaction = inTransaction ? 'leader' : 'none';
-    this.#thread.answered(this.#database, reply);
-    return valueOf(reply) as ReturnType<Calls[M]>;
+    this.#thread.recordReply(this.#database, reply);
+    return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
   }
 
   /**
@@ -60,7 +60,7 @@ export class Handle {
    */
   lock(...values: Arguments<'lock'>): void {
     this.call('lock', ...values);
-    const { behind } = this.#thread;
+    const { isBehindByDatabase: behind } = this.#thread;
     for (const database of behind.keys()) if (database !== this.#database) behind.set(database, true);
   }
 

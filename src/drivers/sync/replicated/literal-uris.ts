@@ -8,15 +8,15 @@ import path from 'node:path';
 import { SQLITE_CANTOPEN } from '../../../base/lib/sqlite-codes.ts';
 import { sqliteFailure } from '../connection.ts';
 import { ReplicatedConnection, type OpenSettings } from './connection.ts';
-import { literalNamesOf } from './files.ts';
+import { findLiteralUriDatabases } from './files.ts';
 import { hasData, importRequiredError } from './first-use.ts';
 import { mayHaveData } from './node.ts';
 
-const reported = new Set<string>();
+const warnedDatabases = new Set<string>();
 
-function report(name: string, database: string, advice: string): void {
-  if (reported.has(database)) return;
-  reported.add(database);
+function warnOnce(name: string, database: string, advice: string): void {
+  if (warnedDatabases.has(database)) return;
+  warnedDatabases.add(database);
   console.error(
     `dqlite-node opens ${name} as the database "${database}", because an earlier version stored its data there. ${advice}`,
   );
@@ -35,7 +35,7 @@ function hasTables(database: string, options: OpenSettings): boolean {
 export function databaseForMemory(uri: string, options: OpenSettings): string | undefined {
   const { database = path.basename(uri) } = options;
   if (!mayHaveData(options) || !hasTables(database, options)) return undefined;
-  report(uri, database, 'That database is persistent and shared. For an in-memory database, use the name :memory:');
+  warnOnce(uri, database, 'That database is persistent and shared. For an in-memory database, use the name :memory:');
   return database;
 }
 
@@ -44,7 +44,7 @@ export function databaseForMemory(uri: string, options: OpenSettings): string | 
  * the name that the application passed. Throws SqlFailure.
  */
 export function databaseForFile(name: string, file: string, options: OpenSettings): string | undefined {
-  const literal = literalNamesOf(name, file, options);
+  const literal = findLiteralUriDatabases(name, file, options);
   if (literal.length === 0) return undefined;
   const baseName = path.basename(file);
   const [used, ...others] = [...new Set([baseName, ...literal])].filter(database => hasTables(database, options));
@@ -60,6 +60,6 @@ export function databaseForFile(name: string, file: string, options: OpenSetting
     );
   }
   if (used !== baseName)
-    report(name, used, `To select that database explicitly, pass { database: ${JSON.stringify(used)} }`);
+    warnOnce(name, used, `To select that database explicitly, pass { database: ${JSON.stringify(used)} }`);
   return literal.includes(used) ? used : undefined;
 }

@@ -30,7 +30,7 @@ import {
   type PartialRows,
   type RowSet,
   type RawValue,
-  type Thrown,
+  type UserException,
 } from '../connection.ts';
 import type { OnError } from '../memory/functions.ts';
 import { withSetting } from './settings.ts';
@@ -64,15 +64,15 @@ export class LocalConnection {
   /** The connection that is up to date with all user functions, virtual tables and settings. */
   #preparedConnection: SqlConnection | undefined = undefined;
   /** The exception that a user function threw during the current call. */
-  #thrown: Thrown | undefined = undefined;
-  readonly #compiled: LocalStatementCache<LocalStatement>;
+  #userException: UserException | undefined = undefined;
+  readonly #statementCache: LocalStatementCache<LocalStatement>;
   readonly #cursors = new Set<LocalCursor>();
   /** Whether `#counters` must be copied to the connection before its next statement. */
   #hasNewCounters = false;
   /** The nesting depth of running statements. With node:sqlite, a user function can run statements too. */
   #depth = 0;
   /** The connection used by the current read, if that read is outside a transaction. */
-  #reading: SqlConnection | undefined = undefined;
+  #readConnection: SqlConnection | undefined = undefined;
   #isReadAbandoned = false;
   /** Whether the open transaction has tried to turn foreign keys off (design rules, "Foreign keys that stay on"). */
   wantsForeignKeysOff = false;
@@ -88,7 +88,7 @@ export class LocalConnection {
       ownsConnection: true,
       openFile,
     });
-    this.#compiled = new LocalStatementCache(this.#replica);
+    this.#statementCache = new LocalStatementCache(this.#replica);
   }
 
   /** Whether this process has a replica of the database. */
@@ -119,24 +119,24 @@ export class LocalConnection {
     bigints: boolean,
     limit: number,
   ): PartialRows | typeof INVALIDATED | undefined {
-    this.#thrown = undefined;
+    this.#userException = undefined;
     const read = (compiled: LocalStatement): LocalRows =>
-      readRows(compiled, values, bigints, limit, () => this.#thrown !== undefined);
+      readRows(compiled, values, bigints, limit, () => this.#userException !== undefined);
     try {
-      const outer = this.#reading;
-      const found = outer === undefined ? this.#read(sql, read) : runUncached(newStatement(outer, sql), read);
+      const outer = this.#readConnection;
+      const result = outer === undefined ? this.#read(sql, read) : runUncached(newStatement(outer, sql), read);
       if (this.#isReadAbandoned) return undefined;
-      if (found === undefined) return this.#failedRead;
-      const thrown = this.#thrown as Thrown | undefined;
-      return thrown === undefined ? found : { ...found, thrown };
+      if (result === undefined) return this.#failedReadResult;
+      const thrown = this.#userException as UserException | undefined;
+      return thrown === undefined ? result : { ...result, thrown };
     } catch (error) {
       if (this.#isReadAbandoned) return undefined;
-      const thrown = this.#thrown as Thrown | undefined;
+      const thrown = this.#userException as UserException | undefined;
       if (thrown !== undefined) throw thrown.error;
       if (error instanceof SqlError) return undefined;
       throw error;
     } finally {
-      this.#thrown = undefined;
+      this.#userException = undefined;
       if (!this.isReading) this.#isReadAbandoned = false;
     }
   }
@@ -144,23 +144,23 @@ export class LocalConnection {
   #read(sql: string, read: (compiled: LocalStatement) => LocalRows): LocalRows | undefined {
     const compiled = this.#compile(sql);
     if (compiled === undefined) return undefined;
-    const found = this.#replica.read(connection => {
+    const result = this.#replica.read(connection => {
       // The replica may run this callback twice, so discard any exception from the first run.
-      this.#thrown = undefined;
+      this.#userException = undefined;
       // A restart of SQLite replaces the connection and discards its statements.
       if (connection !== compiled.connection) return undefined;
-      if (connection !== this.#preparedConnection) this.#prepare(connection);
-      this.#reading = connection;
+      if (connection !== this.#preparedConnection) this.#configureConnection(connection);
+      this.#readConnection = connection;
       try {
         return read(compiled);
       } finally {
-        this.#reading = undefined;
+        this.#readConnection = undefined;
       }
     });
     // Cache the column names only after a valid read. A read that a concurrent commit invalidated may have seen an
     // inconsistent schema.
-    if (found !== undefined) Object.assign(compiled, { names: found.names, generation: found.generation });
-    return found;
+    if (result !== undefined) Object.assign(compiled, { names: result.names, generation: result.generation });
+    return result;
   }
 
   /**
@@ -168,7 +168,7 @@ export class LocalConnection {
    * version as the outer read.
    */
   get isReading(): boolean {
-    return this.#reading !== undefined;
+    return this.#readConnection !== undefined;
   }
 
   /** Abandons the current read because a user function tried to write. Retrying the read would repeat the write. */
@@ -176,7 +176,7 @@ export class LocalConnection {
     this.#isReadAbandoned = true;
   }
 
-  get #failedRead(): typeof INVALIDATED | undefined {
+  get #failedReadResult(): typeof INVALIDATED | undefined {
     return this.#replica.isOpen ? INVALIDATED : undefined;
   }
 
@@ -192,7 +192,7 @@ export class LocalConnection {
         bytes.set(plainFirstPage(bytes.subarray(0, PAGE_SIZE), bytes.length / PAGE_SIZE));
         return bytes;
       });
-      return bytes === undefined ? this.#failedRead : (bytes ?? undefined);
+      return bytes === undefined ? this.#failedReadResult : (bytes ?? undefined);
     } catch (error) {
       if (error instanceof SqlError) return undefined;
       throw error;
@@ -205,7 +205,7 @@ export class LocalConnection {
     this.#registrations.push(registration);
     this.#preparedConnection = undefined;
     // Clear the cache, because its statements may have been compiled with an earlier function of the same name.
-    this.#compiled.clear();
+    this.#statementCache.clear();
   }
 
   /** Applies a setting that the leader connection has accepted. */
@@ -215,10 +215,10 @@ export class LocalConnection {
     this.#preparedConnection = undefined;
   }
 
-  #prepare(connection: SqlConnection): void {
+  #configureConnection(connection: SqlConnection): void {
     const registeredCount = this.#registeredCounts.get(connection);
     for (const register of this.#registrations.slice(registeredCount)) {
-      register(connection.sqlite.instance, connection.pointer, error => (this.#thrown ??= { error }));
+      register(connection.sqlite.instance, connection.pointer, error => (this.#userException ??= { error }));
     }
     this.#registeredCounts.set(connection, this.#registrations.length);
     if (registeredCount === undefined) for (const pragma of this.#settings) connection.execute(pragma);
@@ -233,8 +233,8 @@ export class LocalConnection {
    * Begins a transaction on a version that the node has pinned. The application must hold the write lock. Returns false
    * if the transaction cannot run in this thread.
    */
-  begin(held: HeldVersion, counters: ClientCounters): boolean {
-    if (!this.#replica.begin(held)) return false;
+  begin(version: HeldVersion, counters: ClientCounters): boolean {
+    if (!this.#replica.begin(version)) return false;
     this.#counters = counters;
     this.#hasNewCounters = true;
     return true;
@@ -267,7 +267,7 @@ export class LocalConnection {
 
   /** Runs a statement in the transaction. Throws SqlFailure, or the exception of a user function. */
   run(sql: string, values: readonly RawValue[]): Changes {
-    return this.#inTransaction(connection =>
+    return this.#runInTransaction(connection =>
       this.#withStatement(connection, sql, compiled => runToEnd(compiled, values, this.wantsForeignKeysOff)),
     );
   }
@@ -280,19 +280,19 @@ export class LocalConnection {
 
   /** Like `run`, for a statement that returns rows. */
   rowsInTransaction(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
-    return this.#inTransaction(connection =>
+    return this.#runInTransaction(connection =>
       this.#withStatement(connection, sql, compiled => {
-        const found = readRows(compiled, values, bigints, limit, () => false);
-        Object.assign(compiled, { names: found.names, generation: found.generation });
-        return found;
+        const result = readRows(compiled, values, bigints, limit, () => false);
+        Object.assign(compiled, { names: result.names, generation: result.generation });
+        return result;
       }),
     );
   }
 
   cursorInTransaction(sql: string, values: readonly RawValue[], bigints: boolean): Cursor {
-    const compiled = this.#inTransaction(connection => newStatement(connection, sql));
+    const compiled = this.#runInTransaction(connection => newStatement(connection, sql));
     const closed = (closed: LocalCursor): void => void this.#cursors.delete(closed);
-    const cursor = new LocalCursor(compiled, values, bigints, work => this.#inTransaction(work), closed);
+    const cursor = new LocalCursor(compiled, values, bigints, work => this.#runInTransaction(work), closed);
     this.#cursors.add(cursor);
     return cursor;
   }
@@ -308,12 +308,12 @@ export class LocalConnection {
     return { written, counters: { ...this.#counters, totalChanges: this.#counters.totalChanges - before } };
   }
 
-  #inTransaction<T>(work: (connection: SqlConnection) => T): T {
-    this.#thrown = undefined;
+  #runInTransaction<T>(work: (connection: SqlConnection) => T): T {
+    this.#userException = undefined;
     this.#depth++;
     try {
       return this.#replica.within(connection => {
-        if (connection !== this.#preparedConnection) this.#prepare(connection);
+        if (connection !== this.#preparedConnection) this.#configureConnection(connection);
         if (this.#hasNewCounters) {
           connection.continueCounting(this.#counters);
           if (this.defersForeignKeys) connection.execute('PRAGMA defer_foreign_keys = ON');
@@ -322,12 +322,12 @@ export class LocalConnection {
         return work(connection);
       });
     } catch (error) {
-      const thrown = this.#thrown as Thrown | undefined;
+      const thrown = this.#userException as UserException | undefined;
       if (thrown !== undefined) throw thrown.error;
       if (error instanceof SqlError) throw sqliteFailure(error.code, error.message);
       throw error;
     } finally {
-      this.#thrown = undefined;
+      this.#userException = undefined;
       this.#depth--;
     }
   }
@@ -336,9 +336,9 @@ export class LocalConnection {
 
   #compile(sql: string): LocalStatement | undefined {
     return (
-      this.#compiled.get(sql) ??
-      this.#compiled.compile(sql, connection => {
-        if (connection !== this.#preparedConnection) this.#prepare(connection);
+      this.#statementCache.get(sql) ??
+      this.#statementCache.compile(sql, connection => {
+        if (connection !== this.#preparedConnection) this.#configureConnection(connection);
         return newStatement(connection, sql);
       })
     );
@@ -347,13 +347,13 @@ export class LocalConnection {
   #withStatement<T>(connection: SqlConnection, sql: string, work: (compiled: LocalStatement) => T): T {
     // A nested call must not use the cache, because the cached statement may still be running.
     if (this.#depth > 1) return runUncached(newStatement(connection, sql), work);
-    const known = this.#compiled.get(sql);
-    if (known !== undefined) return work(known);
+    const cached = this.#statementCache.get(sql);
+    if (cached !== undefined) return work(cached);
     const compiled = newStatement(connection, sql);
     // Do not cache a PRAGMA. A PRAGMA takes effect when it is compiled, so recompiling a cached one could change a
     // setting unexpectedly.
     if (scanSql(sql).statements[0]?.kind === 'pragma') return runUncached(compiled, work);
-    this.#compiled.set(sql, compiled);
+    this.#statementCache.set(sql, compiled);
     return work(compiled);
   }
 

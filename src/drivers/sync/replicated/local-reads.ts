@@ -4,19 +4,19 @@
  */
 
 import { INVALIDATED, type LocalConnection } from './local-connection.ts';
-import type { Handle } from './handle.ts';
-import { behindError, busy } from './errors.ts';
+import type { DatabaseHandle } from './handle.ts';
+import { replicaBehindError, busyError } from './errors.ts';
 
 const MAX_ATTEMPTS = 10;
 
-const unlessInvalidated = <T>(found: T | typeof INVALIDATED): T | undefined =>
-  found === INVALIDATED ? undefined : found;
+const unlessInvalidated = <T>(result: T | typeof INVALIDATED): T | undefined =>
+  result === INVALIDATED ? undefined : result;
 
 export class LocalReads {
-  readonly #handle: Handle;
+  readonly #handle: DatabaseHandle;
   readonly #local: LocalConnection;
 
-  constructor(handle: Handle, local: LocalConnection) {
+  constructor(handle: DatabaseHandle, local: LocalConnection) {
     this.#handle = handle;
     this.#local = local;
   }
@@ -31,15 +31,15 @@ export class LocalReads {
     this.#handle.catchUpWithSiblings();
     if (mustBeLocal && (this.#handle.isBehind || !this.#local.hasReplica)) this.#ensureReplica();
     if (this.#handle.isBehind && !mustBeLocal) return undefined;
-    let found = read();
+    let result = read();
     // A replica may have become available since the last read.
-    if (found === undefined && !this.#handle.isBehind && !this.#local.hasReplica) {
+    if (result === undefined && !this.#handle.isBehind && !this.#local.hasReplica) {
       this.#ensureReplica();
-      found = read();
+      result = read();
     }
-    if (found === undefined) return undefined;
-    if (found !== INVALIDATED && !this.#handle.isBehind) return found;
-    return mustBeLocal ? this.blockingWriters(read) : undefined;
+    if (result === undefined) return undefined;
+    if (result !== INVALIDATED && !this.#handle.isBehind) return result;
+    return mustBeLocal ? this.readWithWritersBlocked(read) : undefined;
   }
 
   /** Connects this thread to the node's replica or to a mirror, if either is available. */
@@ -56,19 +56,19 @@ export class LocalReads {
    * Runs a read with writers blocked. This keeps concurrent commits from invalidating a read that cannot run on the
    * leader.
    */
-  blockingWriters<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
+  readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
     this.#handle.call('blockWriters');
     try {
       // Commits that were already in flight can still invalidate the read.
       for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
-        const found = this.#handle.isBehind ? INVALIDATED : read();
-        if (found !== INVALIDATED) return found;
+        const result = this.#handle.isBehind ? INVALIDATED : read();
+        if (result !== INVALIDATED) return result;
       }
       throw this.#handle.isBehind
-        ? behindError(this.#handle.isLeaderOld)
-        : busy('this read was repeatedly invalidated by concurrent writes: try again');
+        ? replicaBehindError(this.#handle.isLeaderOld)
+        : busyError('this read was repeatedly invalidated by concurrent writes: try again');
     } finally {
       this.#handle.call('unblockWriters');
     }

@@ -3,9 +3,16 @@
 import { countersOf, finalize, runStatement } from '../../../core/engine/local.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_DONE, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { SqlError, type SqlConnection, type SqlStatement } from '../../../core/sqlite/index.ts';
-import { sqliteFailure, type Changes, type Cursor, type RowSet, type RawValue, type Thrown } from '../connection.ts';
+import {
+  sqliteFailure,
+  type Changes,
+  type Cursor,
+  type RowSet,
+  type RawValue,
+  type UserException,
+} from '../connection.ts';
 import { bindValue, columnValue } from '../memory/values.ts';
-import { cursorOf } from './cursors.ts';
+import { bufferedCursor } from './cursors.ts';
 
 export interface LocalStatement {
   readonly connection: SqlConnection;
@@ -27,10 +34,10 @@ function bind({ statement, connection }: LocalStatement, values: readonly RawVal
   }
 }
 
-const namesOf = (statement: SqlStatement): string[] =>
+const columnNamesOf = (statement: SqlStatement): string[] =>
   Array.from({ length: statement.columnCount }, (_, i) => Buffer.from(statement.columnName(i)).toString());
 
-function rowOf({ statement, connection }: LocalStatement, length: number, bigints: boolean): RawValue[] {
+function readRow({ statement, connection }: LocalStatement, length: number, bigints: boolean): RawValue[] {
   const row: RawValue[] = [];
   for (let i = 0; i < length; i++) row.push(columnValue(connection.sqlite, statement.pointer, i, bigints));
   return row;
@@ -45,7 +52,7 @@ export function readRows(
   values: readonly RawValue[],
   bigints: boolean,
   limit: number,
-  mayStop: () => boolean,
+  ignoresError: () => boolean,
 ): LocalRows {
   const { statement, connection } = compiled;
   bind(compiled, values);
@@ -53,13 +60,13 @@ export function readRows(
     const rows: RawValue[][] = [];
     let code = statement.step();
     const { generation } = statement;
-    const names = generation === compiled.generation ? compiled.names : namesOf(statement);
+    const names = generation === compiled.generation ? compiled.names : columnNamesOf(statement);
     for (; code === SQLITE_ROW; code = statement.step()) {
-      if (rows.push(rowOf(compiled, names.length, bigints)) === limit) break;
+      if (rows.push(readRow(compiled, names.length, bigints)) === limit) break;
     }
     // A write with RETURNING commits when it is reset, and that can fail.
     if (code === SQLITE_ROW) code = statement.reset();
-    if (code !== SQLITE_OK && code !== SQLITE_DONE && !mayStop()) throw connection.error(code);
+    if (code !== SQLITE_OK && code !== SQLITE_DONE && !ignoresError()) throw connection.error(code);
     return { names, generation, rows };
   } finally {
     statement.reset();
@@ -98,7 +105,7 @@ export class LocalCursor implements Cursor {
   names: readonly string[] = [];
   readonly #compiled: LocalStatement;
   readonly #bigints: boolean;
-  readonly #within: <T>(work: () => T) => T;
+  readonly #runInTransaction: <T>(work: () => T) => T;
   readonly #onClosed: (cursor: LocalCursor) => void;
   /** The rows that were read ahead because the transaction ended. */
   #bufferedRows: Cursor | undefined = undefined;
@@ -113,14 +120,14 @@ export class LocalCursor implements Cursor {
     compiled: LocalStatement,
     values: readonly RawValue[],
     bigints: boolean,
-    within: <T>(work: () => T) => T,
-    closed: (cursor: LocalCursor) => void,
+    runInTransaction: <T>(work: () => T) => T,
+    onClosed: (cursor: LocalCursor) => void,
   ) {
     this.#compiled = compiled;
     this.#bigints = bigints;
-    this.#within = within;
-    this.#onClosed = closed;
-    within(() => bind(compiled, values));
+    this.#runInTransaction = runInTransaction;
+    this.#onClosed = onClosed;
+    runInTransaction(() => bind(compiled, values));
   }
 
   next(): RawValue[] | undefined {
@@ -129,7 +136,7 @@ export class LocalCursor implements Cursor {
     let row: RawValue[] | undefined;
     this.#isStepping = true;
     try {
-      row = this.#within(() => this.#step());
+      row = this.#runInTransaction(() => this.#step());
       return row;
     } finally {
       this.#isStepping = false;
@@ -140,8 +147,8 @@ export class LocalCursor implements Cursor {
   #step(): RawValue[] | undefined {
     const { statement, connection } = this.#compiled;
     const code = statement.step();
-    if (this.names.length === 0) this.names = namesOf(statement);
-    if (code === SQLITE_ROW) return rowOf(this.#compiled, this.names.length, this.#bigints);
+    if (this.names.length === 0) this.names = columnNamesOf(statement);
+    if (code === SQLITE_ROW) return readRow(this.#compiled, this.names.length, this.#bigints);
     if (code !== SQLITE_DONE) throw connection.error(code);
     return undefined;
   }
@@ -150,14 +157,14 @@ export class LocalCursor implements Cursor {
   readAhead(): void {
     if (this.#isStepping) return;
     const rows: RawValue[][] = [];
-    let thrown: Thrown | undefined;
+    let thrown: UserException | undefined;
     try {
       for (let row = this.next(); row !== undefined; row = this.next()) rows.push(row);
     } catch (error) {
       // The error belongs to the iterator, not to the statement that ends the transaction.
       thrown = { error };
     }
-    this.#bufferedRows = cursorOf({ names: this.names, rows, thrown });
+    this.#bufferedRows = bufferedCursor({ names: this.names, rows, thrown });
   }
 
   /** Must be called when the transaction has ended. */
@@ -165,7 +172,7 @@ export class LocalCursor implements Cursor {
     if (!this.#isStepping) return this.readAhead();
     const message = 'a user-defined function ended the transaction during iteration: use all() instead of iterate()';
     const thrown = { error: sqliteFailure(SQLITE_ABORT_ROLLBACK, message) };
-    this.#bufferedRows = cursorOf({ names: this.names, rows: [], thrown });
+    this.#bufferedRows = bufferedCursor({ names: this.names, rows: [], thrown });
   }
 
   close(): void {

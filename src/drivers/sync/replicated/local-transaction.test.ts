@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { scanSql } from '../../../base/sql/statements.ts';
 import type { LocalConnection } from './local-connection.ts';
 import { LocalTransaction } from './local-transaction.ts';
-import type { Handle } from './handle.ts';
+import type { DatabaseHandle } from './handle.ts';
 
 test('a BEGIN that fails leaves no transaction at the leader', () => {
   const calls: unknown[][] = [];
@@ -12,7 +12,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
     if (values[0] === 'begin') throw new Error('the copy was lost');
   };
   // The leader has begun it before the error.
-  const handle = { call, transaction: 'leader' } as unknown as Handle;
+  const handle = { call, transaction: 'leader' } as unknown as DatabaseHandle;
   const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(true), /the copy was lost/);
   assert.deepEqual(calls, [
@@ -28,7 +28,11 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
     return {};
   };
   const places: string[] = [];
-  const handle = { call, moveTransaction: places.push.bind(places), markActivity: () => {} } as unknown as Handle;
+  const handle = {
+    call,
+    moveTransaction: places.push.bind(places),
+    markActivity: () => {},
+  } as unknown as DatabaseHandle;
   const local = {
     hasReplica: true,
     hasLostLock: false,
@@ -42,7 +46,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
   };
   const transaction = new LocalTransaction(handle, local as unknown as LocalConnection);
   transaction.begin(true);
-  const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
+  const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
   assert.deepEqual(places, ['local', 'leader']);
@@ -56,8 +60,8 @@ test('after the write lock is lost, the outermost RELEASE fails, even if the sav
   const calls: string[] = [];
   const handle = { markActivity() {}, moveTransaction() {}, call: (method: string) => calls.push(method) };
   const local = { hasLostLock: false, isOpen: true, runControl() {}, end: () => ({}) };
-  const transaction = new LocalTransaction(handle as unknown as Handle, local as unknown as LocalConnection);
-  const run = (sql: string): unknown => transaction.control(sql, scanSql(sql).statements[0]!);
+  const transaction = new LocalTransaction(handle as unknown as DatabaseHandle, local as unknown as LocalConnection);
+  const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
   run('SAVEPOINT s');
   run('SAVEPOINT s');
   local.hasLostLock = true;

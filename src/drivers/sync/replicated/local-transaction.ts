@@ -16,11 +16,11 @@ import {
   type RawValue,
 } from '../connection.ts';
 import type { LocalConnection } from './local-connection.ts';
-import type { Handle } from './handle.ts';
-import { endedError, leftOpen, outdatedQueryError } from './errors.ts';
+import type { DatabaseHandle } from './handle.ts';
+import { transactionEndedError, transactionLeftOpenError, outdatedQueryError } from './errors.ts';
 
 export class LocalTransaction {
-  readonly #handle: Handle;
+  readonly #handle: DatabaseHandle;
   readonly #local: LocalConnection;
   readonly #savepoints = new SavepointStack();
   #hasWritten = false;
@@ -28,7 +28,7 @@ export class LocalTransaction {
   /** Whether open cursors are reading their remaining rows, which may call user functions. */
   #isClosing = false;
 
-  constructor(handle: Handle, local: LocalConnection) {
+  constructor(handle: DatabaseHandle, local: LocalConnection) {
     this.#handle = handle;
     this.#local = local;
   }
@@ -41,8 +41,8 @@ export class LocalTransaction {
         this.#handle.call('ensureReplica');
         this.#local.reopen();
       }
-      const begun = this.#handle.call('begin', needsReplica);
-      if (begun === undefined || !this.#local.begin(begun, begun.counters)) return false;
+      const start = this.#handle.call('begin', needsReplica);
+      if (start === undefined || !this.#local.begin(start, start.counters)) return false;
       this.#handle.moveTransaction('local');
       return true;
     } catch (error) {
@@ -66,7 +66,7 @@ export class LocalTransaction {
   }
 
   /** Runs a transaction control statement, including savepoint statements. */
-  control(sql: string, text: StatementText): Changes {
+  runControl(sql: string, text: StatementText): Changes {
     if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
     let result: Changes;
     try {
@@ -82,7 +82,7 @@ export class LocalTransaction {
   }
 
   /** Hands the transaction to the leader, for a statement that only the leader implements. Throws SqlFailure. */
-  leave(): void {
+  moveToLeader(): void {
     if (this.#hasWritten) {
       throw sqliteFailure(SQLITE_ERROR, 'this statement must be the only one in its transaction');
     }
@@ -106,7 +106,7 @@ export class LocalTransaction {
     // shipped now, which rolls back the open transaction.
     if (isOpen && !hasCommitted) return;
     this.#end();
-    if (isOpen) throw leftOpen();
+    if (isOpen) throw transactionLeftOpenError();
   }
 
   /**
@@ -115,7 +115,7 @@ export class LocalTransaction {
    * the transaction is in the process of ending.
    */
   hasEnded(): boolean {
-    if (this.#isClosing) throw endedError();
+    if (this.#isClosing) throw transactionEndedError();
     return this.#local.isRunning && this.#handle.transaction !== 'local';
   }
 

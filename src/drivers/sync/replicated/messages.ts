@@ -10,11 +10,11 @@ import type { WatchOptions } from '../types.ts';
 import type { ThreadNodeOptions } from './options.ts';
 
 /** The indexes into the shared `threadStatus` array. This slot is incremented periodically while the node's thread is alive. */
-export const PULSE = 0;
+export const HEARTBEAT_SLOT = 0;
 /** Incremented before and after each statement of a local transaction, so it is odd while a statement runs. */
-export const ACTIVITY = 1;
-/** The id of the handle whose statement last incremented `ACTIVITY`. */
-export const ACTIVE_ID = 2;
+export const ACTIVITY_SLOT = 1;
+/** The id of the handle whose statement last incremented `ACTIVITY_SLOT`. */
+export const HANDLE_ID_SLOT = 2;
 
 export interface OpenRequest {
   readonly database: string;
@@ -36,7 +36,7 @@ export interface SchemaDefinition {
 }
 
 /** Selects the columns of `SchemaDefinition`. */
-export const SCHEMA = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
+export const SCHEMA_QUERY = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 export interface Batch {
@@ -50,8 +50,8 @@ export interface FirstBatch extends Batch {
 }
 
 /** The requests that the application can send, and their results. `id` identifies an open handle. */
-export interface Calls {
-  open(opening: OpenRequest): number;
+export interface DriverCalls {
+  open(request: OpenRequest): number;
   schema(id: number): SchemaDefinition[];
   run(id: number, sql: string, values: readonly RawValue[]): Changes;
   rows(id: number, sql: string, values: readonly RawValue[], limit: number): RowSet;
@@ -92,8 +92,8 @@ export interface Calls {
 
 /** The methods of the node's thread. */
 export interface ThreadMethods {
-  start(options: ThreadNodeOptions, signs: Int32Array): Promise<CallReply>;
-  call(method: keyof Calls, ...values: readonly unknown[]): Promise<CallReply>;
+  start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
+  call(method: keyof DriverCalls, ...values: readonly unknown[]): Promise<CallReply>;
   /** Gives the application's thread direct read access to a database. */
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */

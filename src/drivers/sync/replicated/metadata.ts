@@ -3,7 +3,7 @@
 import type { RawValue } from '../connection.ts';
 import { ReplicatedConnection, type OpenSettings } from './connection.ts';
 
-const NAME = 'dqlite-node-files';
+const METADATA_DATABASE = 'dqlite-node-files';
 const TIMEOUT_MS = 5000;
 const CREATE = `
   CREATE TABLE IF NOT EXISTS file (database TEXT, path TEXT, PRIMARY KEY (database, path)) WITHOUT ROWID;
@@ -16,13 +16,13 @@ export class DriverMetadata {
 
   constructor(options: OpenSettings) {
     const overrides = {
-      database: NAME,
+      database: METADATA_DATABASE,
       reads: 'leader',
       isReadOnly: false,
       mustExist: false,
       timeoutMs: TIMEOUT_MS,
     } as const;
-    this.#connection = new ReplicatedConnection(NAME, { ...options, ...overrides });
+    this.#connection = new ReplicatedConnection(METADATA_DATABASE, { ...options, ...overrides });
     this.#connection.exec(CREATE);
   }
 
@@ -38,4 +38,4 @@ export class DriverMetadata {
 let metadata: DriverMetadata | undefined;
 
 /** Opens the database on the first call. */
-export const metadataOf = (options: OpenSettings): DriverMetadata => (metadata ??= new DriverMetadata(options));
+export const getDriverMetadata = (options: OpenSettings): DriverMetadata => (metadata ??= new DriverMetadata(options));

@@ -1,14 +1,14 @@
-/** The application's interface to the node's thread. `exchange` blocks until the response, and `request` does not. */
+/** The application's interface to the node's thread. `callSync` blocks until the response, and `request` does not. */
 
 import type { MessagePort } from 'node:worker_threads';
 import { every, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
 import {
-  PULSE,
-  ACTIVITY,
-  ACTIVE_ID,
+  HEARTBEAT_SLOT,
+  ACTIVITY_SLOT,
+  HANDLE_ID_SLOT,
   type CallReply,
-  type Calls,
+  type DriverCalls,
   type ThreadMethods,
   type ThreadCallbacks,
 } from './messages.ts';
@@ -16,28 +16,28 @@ import type { ThreadNodeOptions } from './options.ts';
 import { Siblings } from './siblings.ts';
 
 const POLL_MS = 1000;
-/** The node's thread is considered dead after this long without a heartbeat (`PULSE`). */
-const SILENCE_MS = 60_000;
+/** The node's thread is considered dead after this long without a heartbeat (`HEARTBEAT_SLOT`). */
+const HEARTBEAT_TIMEOUT_MS = 60_000;
 /** How long an exiting process waits for its node to stop. After that, the other members continue without it. */
-const END_MS = 10_000;
+const STOP_TIMEOUT_MS = 10_000;
 
 /** Returns the value of a reply. Throws SqlFailure if the call failed. */
-export function valueOf({ value, failed }: CallReply): unknown {
+export function unwrapReply({ value, failed }: CallReply): unknown {
   if (failed === undefined) return value;
   throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
 }
 
-const exited = (): SqlFailure =>
+const threadExitedError = (): SqlFailure =>
   new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
 
 export class NodeThread {
-  readonly #signs = new Int32Array(new SharedArrayBuffer(12));
+  readonly #threadStatus = new Int32Array(new SharedArrayBuffer(12));
   readonly #rpc: Rpc<ThreadMethods>;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #timer: Timer | undefined = undefined;
   /** For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`. */
-  readonly behind: Map<string, boolean> = new Map();
+  readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
   readonly siblings: Siblings | undefined;
 
@@ -50,28 +50,28 @@ export class NodeThread {
         received: this.#rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
         ended: () => {
           this.#hasExited = true;
-          this.#rpc.rejectAll(exited());
+          this.#rpc.rejectAll(threadExitedError());
         },
       },
     );
-    valueOf(this.#rpc.callSync(this.#whileAlive(), 'start', options, this.#signs));
+    unwrapReply(this.#rpc.callSync(this.#livenessCheck(), 'start', options, this.#threadStatus));
     const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
     this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
   }
 
   /** Must be called with the response to each call of a handle. */
-  answered(database: string, { isBehind, hasCommitted }: CallReply): void {
-    this.behind.set(database, isBehind);
-    if (hasCommitted === true) this.siblings?.committed(database);
+  recordReply(database: string, { isBehind, hasCommitted }: CallReply): void {
+    this.isBehindByDatabase.set(database, isBehind);
+    if (hasCommitted === true) this.siblings?.recordCommit(database);
   }
 
-  exchange(method: keyof Calls, values: readonly unknown[]): CallReply {
-    return this.#rpc.callSync(this.#whileAlive(), 'call', method, ...values);
+  callSync(method: keyof DriverCalls, values: readonly unknown[]): CallReply {
+    return this.#rpc.callSync(this.#livenessCheck(), 'call', method, ...values);
   }
 
   /** Rejects with SqlFailure if the thread has exited. */
-  async request(method: keyof Calls, values: readonly unknown[]): Promise<CallReply> {
-    if (this.#hasExited) throw exited();
+  async request(method: keyof DriverCalls, values: readonly unknown[]): Promise<CallReply> {
+    if (this.#hasExited) throw threadExitedError();
     this.#timer ??= every(realClock, POLL_MS, () => this.#rpc.poll());
     try {
       return await this.#rpc.call('call', method, ...values);
@@ -89,20 +89,20 @@ export class NodeThread {
   }
 
   /** Must be called when the application has started up. From then on, calls wait no longer than the `timeout` option. */
-  started(): void {
+  markStarted(): void {
     this.#rpc.send('started');
   }
 
   /** Must be called before and after each statement that runs in this thread under the write lock. */
   markActivity(id: number): void {
-    Atomics.store(this.#signs, ACTIVE_ID, id);
-    Atomics.add(this.#signs, ACTIVITY, 1);
+    Atomics.store(this.#threadStatus, HANDLE_ID_SLOT, id);
+    Atomics.add(this.#threadStatus, ACTIVITY_SLOT, 1);
   }
 
   /** Transfers leadership, then stops the node. */
   end(): void {
     const checkTimeout = (waitedMs: number, hasExited: boolean): void => {
-      if (hasExited || waitedMs >= END_MS) throw exited();
+      if (hasExited || waitedMs >= STOP_TIMEOUT_MS) throw threadExitedError();
     };
     try {
       this.#rpc.callSync(checkTimeout, 'end');
@@ -111,15 +111,15 @@ export class NodeThread {
     }
   }
 
-  /** Returns a callback that throws if the node's thread has died. It watches `PULSE`, because a blocked thread gets no exit event. */
-  #whileAlive(): (waitedMs: number, hasExited: boolean) => void {
+  /** Returns a callback that throws if the node's thread has died. It watches `HEARTBEAT_SLOT`, because a blocked thread gets no exit event. */
+  #livenessCheck(): (waitedMs: number, hasExited: boolean) => void {
     let lastPulse = 0;
     let lastPulseMs = 0;
     return (waitedMs, hasExited) => {
-      const pulse = Atomics.load(this.#signs, PULSE);
+      const pulse = Atomics.load(this.#threadStatus, HEARTBEAT_SLOT);
       if (pulse !== lastPulse) lastPulseMs = waitedMs;
       lastPulse = pulse;
-      if (hasExited || waitedMs - lastPulseMs >= SILENCE_MS) throw exited();
+      if (hasExited || waitedMs - lastPulseMs >= HEARTBEAT_TIMEOUT_MS) throw threadExitedError();
     };
   }
 }

@@ -35,14 +35,14 @@ export const mayHaveData = (explicit: Partial<ThreadNodeOptions>): boolean =>
  * Returns the node's thread, which starts on the first call. Throws SqlFailure if the node does not start, and TypeError if the
  * options conflict with those of the running node.
  */
-export function nodeThread(explicit: Partial<ThreadNodeOptions>): NodeThread {
+export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThread {
   if (running === undefined) {
     const options = withEnvironmentDefaults(explicit, process.env);
     const thread = new NodeThread(options);
     running = { options, thread };
     // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
     // the first turn of the event loop.
-    nextTick(() => thread.started());
+    nextTick(() => thread.markStarted());
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());
     return thread;

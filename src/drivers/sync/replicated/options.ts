@@ -48,7 +48,7 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
       throw new TypeError(`the synchronous driver does not support the option ${name}: ${UNSUPPORTED_OPTIONS[name]}`);
     }
     // Ignoring a misspelled option could silently open an empty database.
-    const intended = NAMES.includes(name) ? undefined : NAMES.find(known => isMisspelling(name, known));
+    const intended = KNOWN_NAMES.includes(name) ? undefined : KNOWN_NAMES.find(known => isMisspelling(name, known));
     if (intended !== undefined) throw new TypeError(`unknown option "${name}": did you mean ${intended}?`);
   }
   for (const name of ['archive', 'witness'] as const) {
@@ -61,12 +61,12 @@ export function nodeOptionsOf(options: ClusterOptions): Partial<ThreadNodeOption
   return Object.fromEntries(Object.entries(options).filter(([name]) => OPTION_NAMES.includes(name)));
 }
 
-const NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(UNSUPPORTED_OPTIONS, name))];
+const KNOWN_NAMES = ['database', 'reads', ...OPTION_NAMES.filter(name => !Object.hasOwn(UNSUPPORTED_OPTIONS, name))];
 
 /** Whether two names have the same letters, ignoring case, order, and one extra or missing letter. */
 function isMisspelling(name: string, known: string): boolean {
   if (name === 'dir') return known === 'directory';
-  const [shorter, longer] = [name, known].map(one => one.toLowerCase()).toSorted((a, b) => a.length - b.length);
+  const [shorter, longer] = [name, known].map(text => text.toLowerCase()).toSorted((a, b) => a.length - b.length);
   const rest = Array.from(shorter!).reduce((letters, letter) => letters.replace(letter, ''), longer!);
   return (
     shorter!.length >= 4 &&
@@ -77,7 +77,7 @@ function isMisspelling(name: string, known: string): boolean {
 }
 
 /** Returns where reads outside transactions run. Throws TypeError. */
-export function readsOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
+export function readModeOf({ reads }: ClusterOptions, env: Environment): 'local' | 'leader' {
   const chosen = reads ?? optional(env, 'DQLITE_READS') ?? 'local';
   if (chosen === 'local' || chosen === 'leader') return chosen;
   throw new TypeError(`${reads === undefined ? 'DQLITE_READS' : 'reads'} must be local or leader, not ${chosen}`);
@@ -120,7 +120,7 @@ export function importCommandOf(options: ThreadNodeOptions, database: string, fi
 
 export const DEFAULT_DIRECTORY = 'dqlite-data';
 
-const hasNode = (directory: string): boolean =>
+const hasNodeData = (directory: string): boolean =>
   ['dqlite-node-id', 'metadata1'].some(file => existsSync(path.join(directory, file)));
 
 /**
@@ -133,12 +133,14 @@ export function dataDirectoryOf(env: Environment): string | undefined {
   const literal = env[name];
   if (literal === undefined) return undefined;
   const intended = withoutQuotes(literal);
-  if (intended === '') return literal !== '' && hasNode(literal) ? literal : decisive(env, name);
+  if (intended === '') return literal !== '' && hasNodeData(literal) ? literal : decisive(env, name);
   const spellings = new Set([intended, literal]);
   // The user may have corrected the variable after 0.3.0 created the directory.
-  if (!hasNode(intended))
+  if (!hasNodeData(intended))
     for (const other of [`"${intended}"`, `'${intended}'`, `${intended} `, `${intended}\r`]) spellings.add(other);
-  const [used, ...others] = new Map([...spellings].filter(hasNode).map(one => [path.resolve(one), one])).values();
+  const [used, ...others] = new Map(
+    [...spellings].filter(hasNodeData).map(text => [path.resolve(text), text]),
+  ).values();
   if (used === undefined) return decisive(env, name);
   const shown = (directory: string): string => JSON.stringify(path.resolve(directory));
   if (others.length > 0) {

@@ -12,37 +12,38 @@ import { SqlFailure } from '../connection.ts';
 
 /**
  * Where a statement can run. `local` and `leader` are requirements: the other connection could silently return a wrong
- * result. `rather local` is a preference: at worst, the leader is missing a user function, and the statement fails
+ * result. `prefer local` is a preference: at worst, the leader is missing a user function, and the statement fails
  * without any effect.
  */
-export type RunLocation = 'any' | 'rather local' | 'local' | 'leader';
+export type RunLocation = 'any' | 'prefer local' | 'local' | 'leader';
 
 /** Catalog tables and PRAGMAs whose results depend on the connection's temporary objects. */
 const TEMPORARY_CATALOG: ReadonlySet<string> = new Set([
   ...['sqlite_temp_master', 'sqlite_temp_schema', 'table_list', 'pragma_table_list'],
 ]);
 /** Catalog tables and PRAGMAs whose results depend on user-defined functions and modules. */
-const DEFINED_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
-const NOT_DEFINED = /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
-const NAMED_OBJECTS: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
+const FUNCTION_CATALOG = ['function_list', 'pragma_function_list', 'module_list', 'pragma_module_list'];
+const MISSING_DEFINITION_ERROR =
+  /(?:^|: )(?:no such (?:function|module)|unknown function|wrong number of arguments to function)\b/;
+const OBJECT_TYPES: ReadonlySet<string | undefined> = new Set(['table', 'view', 'index', 'trigger']);
 /** Operators that call the function of the same name. */
 const OPERATORS: ReadonlySet<string> = new Set(['like', 'glob', 'match', '->', '->>']);
 const SHADOW_SUFFIXES = Object.values(COPYABLE_MODULES).flat();
 
-interface Creation {
+interface CreatedObject {
   readonly type: string;
   readonly name: string;
   /** Whether the statement explicitly creates a temporary object. False for an index or trigger that is only implicitly temporary. */
   readonly isTemporary: boolean;
 }
 
-const namesOf = (sql: string): string[] => wordsOf(sql).map(({ name }) => name);
+const tokenNamesOf = (sql: string): string[] => wordsOf(sql).map(({ name }) => name);
 
 /** Returns the object that a CREATE statement creates. */
-function creationOf(words: readonly string[]): Creation | undefined {
+function createdObjectOf(words: readonly string[]): CreatedObject | undefined {
   if (words[0] !== 'create') return undefined;
   let isTemporary = words[1] === 'temp' || words[1] === 'temporary';
-  let next = NAMED_OBJECTS.has(words[1]) ? 1 : 2;
+  let next = OBJECT_TYPES.has(words[1]) ? 1 : 2;
   const type = words[next++] ?? '';
   if (words[next] === 'if' && words[next + 1] === 'not') next += 3;
   if (words[next + 1] === '.') {
@@ -57,20 +58,20 @@ const mayCreateTemporary = (sql: string): boolean => /temp/i.test(sql) && /creat
 
 /** Whether a statement creates a temporary table, view or trigger. */
 export const createsTemporary = (sql: string): boolean =>
-  mayCreateTemporary(sql) && creationOf(namesOf(sql))?.isTemporary === true;
+  mayCreateTemporary(sql) && createdObjectOf(tokenNamesOf(sql))?.isTemporary === true;
 
 /** Caches the tokens, so that a prepared statement is tokenized only once. */
 const wordsByStatement = new WeakMap<StatementText, readonly string[]>();
 
 export class Placement {
   /** Which connection has the temporary objects. Undefined until the first one is created. */
-  home: 'local' | 'leader' | undefined = undefined;
+  temporaryHome: 'local' | 'leader' | undefined = undefined;
   /** The names of all temporary objects. Dropped ones stay in the set, because a rollback can bring them back. */
-  readonly #temporary = new Set<string>();
+  readonly #temporaryNames = new Set<string>();
   #hasTemporaryTrigger = false;
-  readonly #defined = new Set<string>();
+  readonly #userDefinedNames = new Set<string>();
   /** User functions that override built-in functions. The leader would use the built-in version, even in triggers and indexes. */
-  readonly #overridden = new Set<string>();
+  readonly #overriddenBuiltIns = new Set<string>();
   readonly #schema: () => readonly string[];
   /** Caches whether the schema (`definitions`) has an index, trigger, view or table that calls an overridden function. */
   #overrideSearch: { readonly definitions: readonly string[]; readonly isFound: boolean } | undefined = undefined;
@@ -81,13 +82,13 @@ export class Placement {
   }
 
   get hasDefinitions(): boolean {
-    return this.#defined.size > 0;
+    return this.#userDefinedNames.size > 0;
   }
 
   /** Records a user-defined function or virtual table module. */
   define(name: string, isBuiltIn: boolean): void {
-    for (const one of [fold(name), ...DEFINED_CATALOG]) this.#defined.add(one);
-    if (isBuiltIn) this.#overridden.add(fold(name));
+    for (const word of [fold(name), ...FUNCTION_CATALOG]) this.#userDefinedNames.add(word);
+    if (isBuiltIn) this.#overriddenBuiltIns.add(fold(name));
     this.#overrideSearch = undefined;
   }
 
@@ -95,68 +96,73 @@ export class Placement {
   isMissingDefinition(error: unknown): error is SqlFailure {
     if (!(error instanceof SqlFailure) || !this.hasDefinitions) return false;
     const table = /no such table: (?:main\.)?(.*)$/.exec(error.message)?.[1];
-    return table === undefined ? NOT_DEFINED.test(error.message) : this.#defined.has(fold(table));
+    return table === undefined ? MISSING_DEFINITION_ERROR.test(error.message) : this.#userDefinedNames.has(fold(table));
   }
 
   /** Whether the leader can run these statements as one request, without routing each of them. */
   allowsBatch(sql: string): boolean {
-    return this.home === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
+    return this.temporaryHome === undefined && !this.hasDefinitions && !mayCreateTemporary(sql);
   }
 
-  placeOf(sql: string, text: StatementText): RunLocation {
+  locationOf(sql: string, text: StatementText): RunLocation {
     if (this.allowsBatch(sql)) return 'any';
-    const words = wordsByStatement.get(text) ?? namesOf(sql);
+    const words = wordsByStatement.get(text) ?? tokenNamesOf(sql);
     wordsByStatement.set(text, words);
-    if (this.home !== undefined && this.#usesTemporary(words, text)) return this.home;
-    if (this.#overridden.size > 0) {
+    if (this.temporaryHome !== undefined && this.#usesTemporary(words, text)) return this.temporaryHome;
+    if (this.#overriddenBuiltIns.size > 0) {
       if (this.#callsOverridden(words)) return 'local';
-      if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'rather local' : 'local';
+      if (this.#isOverriddenInSchema()) return text.isRead || text.kind === 'pragma' ? 'prefer local' : 'local';
       // Another instance may have just created an index that calls an overridden function.
-      if (text.kind === 'change') return 'rather local';
+      if (text.kind === 'change') return 'prefer local';
     }
-    const isPreferred = creationOf(words)?.isTemporary === true || words.some(word => this.#defined.has(word));
-    return isPreferred ? 'rather local' : 'any';
+    const isPreferred =
+      createdObjectOf(words)?.isTemporary === true || words.some(word => this.#userDefinedNames.has(word));
+    return isPreferred ? 'prefer local' : 'any';
   }
 
   #callsOverridden(words: readonly string[]): boolean {
-    return words.some((word, i) => this.#overridden.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)));
+    return words.some((word, i) => this.#overriddenBuiltIns.has(word) && (words[i + 1] === '(' || OPERATORS.has(word)));
   }
 
   #isOverriddenInSchema(): boolean {
     const definitions = this.#schema();
     if (this.#overrideSearch?.definitions !== definitions) {
-      this.#overrideSearch = { definitions, isFound: definitions.some(sql => this.#callsOverridden(namesOf(sql))) };
+      this.#overrideSearch = {
+        definitions,
+        isFound: definitions.some(sql => this.#callsOverridden(tokenNamesOf(sql))),
+      };
     }
     return this.#overrideSearch.isFound;
   }
 
   #usesTemporary(words: readonly string[], { verb, kind, isRead }: StatementText): boolean {
     // ALTER TABLE rewrites the temporary views and triggers that refer to the table.
-    if (verb === 'ALTER' || creationOf(words)?.isTemporary === true) return true;
+    if (verb === 'ALTER' || createdObjectOf(words)?.isTemporary === true) return true;
     if (this.#hasTemporaryTrigger && !isRead && (kind === 'change' || verb === 'DROP')) return true;
     return words.some(
       (word, i) =>
-        this.#temporary.has(word) || TEMPORARY_CATALOG.has(word) || (word === 'temp' && words[i + 1] === '.'),
+        this.#temporaryNames.has(word) || TEMPORARY_CATALOG.has(word) || (word === 'temp' && words[i + 1] === '.'),
     );
   }
 
   /** Tracks the temporary objects that a statement creates or renames. Must be called after each successful CREATE or ALTER. */
-  ran(sql: string, where: 'local' | 'leader'): void {
-    if (this.home === undefined && !mayCreateTemporary(sql)) return;
-    const words = namesOf(sql);
-    const created = creationOf(words);
+  recordSchemaChange(sql: string, where: 'local' | 'leader'): void {
+    if (this.temporaryHome === undefined && !mayCreateTemporary(sql)) return;
+    const words = tokenNamesOf(sql);
+    const created = createdObjectOf(words);
     if (created === undefined) {
-      const isRename = words[0] === 'alter' && words.some(word => this.#temporary.has(word));
+      const isRename = words[0] === 'alter' && words.some(word => this.#temporaryNames.has(word));
       const to = words.findIndex((word, i) => word === 'to' && words[i - 1] === 'rename');
-      if (isRename && to !== -1) this.#temporary.add(words[to + 1]!);
+      if (isRename && to !== -1) this.#temporaryNames.add(words[to + 1]!);
       return;
     }
-    const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporary.has(word));
+    const isOnTemporary = created.type !== 'table' && words.some(word => this.#temporaryNames.has(word));
     if (!created.isTemporary && !isOnTemporary) return;
-    this.home ??= where;
-    this.#temporary.add(created.name);
+    this.temporaryHome ??= where;
+    this.#temporaryNames.add(created.name);
     // A virtual table stores its content in shadow tables.
-    if (words[1] === 'virtual') for (const suffix of SHADOW_SUFFIXES) this.#temporary.add(`${created.name}_${suffix}`);
+    if (words[1] === 'virtual')
+      for (const suffix of SHADOW_SUFFIXES) this.#temporaryNames.add(`${created.name}_${suffix}`);
     this.#hasTemporaryTrigger ||= created.type === 'trigger';
   }
 }

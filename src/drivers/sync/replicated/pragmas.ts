@@ -6,8 +6,8 @@ import { SqlFailure, type RowSet } from '../connection.ts';
 import type { ReplicatedStatement } from './statement.ts';
 import type { LocalConnection } from './local-connection.ts';
 import type { LocalTransaction } from './local-transaction.ts';
-import type { Handle } from './handle.ts';
-import { readOnly } from './errors.ts';
+import type { DatabaseHandle } from './handle.ts';
+import { readOnlyError } from './errors.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { changesConnection, withSetting, type PragmaState } from './settings.ts';
 
@@ -22,11 +22,11 @@ export interface Execution<T> {
 export const NO_ROWS: RowSet = { names: [], rows: [] };
 
 /** Creates a database by writing to it. This matches SQLite, where a file exists as soon as it is opened. */
-export const CREATE = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
-export const IS_NEW =
+export const CREATE_DATABASE_SCRIPT = 'BEGIN IMMEDIATE; CREATE TABLE first (a); DROP TABLE first; COMMIT';
+export const IS_NEW_DATABASE =
   'SELECT schema_version = 2 AND NOT EXISTS (SELECT 1 FROM main.sqlite_schema) FROM pragma_schema_version';
 /** Applications detect a new database by checking that these PRAGMAs return 0. */
-const SIZES: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
+const ZERO_WHEN_NEW_PRAGMAS: ReadonlySet<string> = new Set(['schema_version', 'page_count', 'freelist_count']);
 
 export const enablesAutoVacuum = ({ name, value }: Pragma): boolean =>
   name === 'auto_vacuum' && value !== undefined && !['0', 'none'].includes(value);
@@ -37,21 +37,21 @@ export function ignoreShrinkError(error: unknown): void {
 }
 
 interface Deps {
-  readonly handle: Handle;
+  readonly handle: DatabaseHandle;
   readonly settings: PragmaState;
   readonly local: LocalConnection;
   readonly transaction: LocalTransaction;
   readonly schema: SchemaCopy;
 }
 
-export class Pragmas {
+export class PragmaRunner {
   readonly #deps: Deps;
   /**
    * Settings that were changed during a local transaction and have not been sent to the leader yet. They stay in effect
    * even if the transaction fails.
    */
-  #unsent: string[] = [];
-  #isUsed = false;
+  #unsentSettings: string[] = [];
+  #hasSchemaChanged = false;
 
   constructor(deps: Deps) {
     this.#deps = deps;
@@ -72,7 +72,7 @@ export class Pragmas {
     const inTransaction = handle.transaction !== 'none';
     if (changesConnection(pragma, inTransaction)) {
       const result = handle.transaction === 'local' ? execution.local() : execution.onLeader();
-      if (handle.transaction === 'local') this.#unsent = withSetting(this.#unsent, sql);
+      if (handle.transaction === 'local') this.#unsentSettings = withSetting(this.#unsentSettings, sql);
       local.set(sql);
       schema.set(sql);
       return result;
@@ -82,17 +82,17 @@ export class Pragmas {
     if (!settings.mayWrite) {
       // SQLite reports these PRAGMAs as read-only, although they may write.
       if (name === 'optimize' || setsAutoVacuum) return execution.emulated(NO_ROWS);
-      if (!statement.isReadOnly || name === 'delete_database') throw readOnly();
+      if (!statement.isReadOnly || name === 'delete_database') throw readOnlyError();
     }
-    if (name === 'delete_database' && handle.transaction === 'local') transaction.leave();
-    if (SIZES.has(name) && value === undefined && this.#isNew)
+    if (name === 'delete_database' && handle.transaction === 'local') transaction.moveToLeader();
+    if (ZERO_WHEN_NEW_PRAGMAS.has(name) && value === undefined && this.#isNewDatabase)
       return execution.emulated({ names: [name], rows: [[0]] });
     if (name === 'defer_foreign_keys' && value !== undefined && !inTransaction) {
       const result = execution.onLeader();
       local.defersForeignKeys = isOn(value);
       return result;
     }
-    if (!enablesAutoVacuum(pragma) || inTransaction || !this.#isNew) return runNormally();
+    if (!enablesAutoVacuum(pragma) || inTransaction || !this.#isNewDatabase) return runNormally();
     const result = execution.onLeader();
     this.#vacuum();
     return result;
@@ -101,20 +101,22 @@ export class Pragmas {
   /** Sends pending settings to the leader. Must be called before the leader runs a statement. */
   flush(): void {
     const { handle } = this.#deps;
-    while (this.#unsent.length > 0 && handle.transaction === 'none') {
-      handle.call('run', this.#unsent[0]!, []);
-      this.#unsent.shift();
+    while (this.#unsentSettings.length > 0 && handle.transaction === 'none') {
+      handle.call('run', this.#unsentSettings[0]!, []);
+      this.#unsentSettings.shift();
     }
   }
 
-  /** Whether the schema is unchanged since the `CREATE` script created the database. */
-  get #isNew(): boolean {
-    if (this.#isUsed) return false;
+  /** Whether the schema is unchanged since the `CREATE_DATABASE_SCRIPT` script created the database. */
+  get #isNewDatabase(): boolean {
+    if (this.#hasSchemaChanged) return false;
     const { handle, transaction } = this.#deps;
     const { rows } =
-      handle.transaction === 'local' ? transaction.rows(IS_NEW, [], true, 1) : handle.call('rows', IS_NEW, [], 1);
-    this.#isUsed = rows[0]![0] !== 1n;
-    return !this.#isUsed;
+      handle.transaction === 'local'
+        ? transaction.rows(IS_NEW_DATABASE, [], true, 1)
+        : handle.call('rows', IS_NEW_DATABASE, [], 1);
+    this.#hasSchemaChanged = rows[0]![0] !== 1n;
+    return !this.#hasSchemaChanged;
   }
 
   /** Runs VACUUM to make `auto_vacuum` take effect. Even a new database needs this, because its creation wrote a table. */

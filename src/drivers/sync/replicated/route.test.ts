@@ -30,7 +30,7 @@ const ROWS = TABLE.trim()
 
 test('routes every kind of statement in every state', () => {
   for (const kind of ['query', 'write', 'drop']) {
-    for (const place of ['any', 'rather local', 'local', 'leader'] satisfies RunLocation[]) {
+    for (const place of ['any', 'prefer local', 'local', 'leader'] satisfies RunLocation[]) {
       for (const transaction of ['none', 'local', 'leader'] satisfies TransactionPlace[]) {
         for (const reads of ['local', 'leader'] as const) {
           const state = [kind, place, transaction, reads];

@@ -29,7 +29,7 @@ export interface Route {
   readonly steps: readonly RouteStep[];
 }
 
-export interface Routed {
+export interface StatementTraits {
   /** Whether the statement is a read whose rows the caller wants, and does not use `changes()` or `last_insert_rowid()`. */
   readonly isQuery: boolean;
   readonly isDrop: boolean;
@@ -37,7 +37,7 @@ export interface Routed {
 }
 
 export function route(
-  { isQuery, isDrop, place }: Routed,
+  { isQuery, isDrop, place }: StatementTraits,
   transaction: TransactionPlace,
   reads: 'local' | 'leader',
 ): Route {

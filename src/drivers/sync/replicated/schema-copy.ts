@@ -9,21 +9,21 @@ import { MemoryConnection } from '../memory/connection.ts';
 import type { SchemaDefinition } from './messages.ts';
 import { withSetting } from './settings.ts';
 
-type PlainStatement = ReturnType<MemoryConnection['compile']>;
+type MemoryStatement = ReturnType<MemoryConnection['compile']>;
 
 /** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
 const ALREADY_EXISTS = /already exists/;
 /** Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP. */
-const CREATE = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
+const CREATE_PREFIX = /^CREATE_PREFIX (?:UNIQUE |VIRTUAL )?\w+ /;
 const SCHEMA_PROTECTED_MESSAGE = 'table sqlite_master may not be modified';
-const BUILT_IN = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
+const IS_BUILT_IN_QUERY = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
   WHERE name = ? COLLATE NOCASE`;
 
 /**
  * Orders definitions for creation. Virtual tables must precede their shadow tables, but VACUUM lists them in the
  * opposite order in `sqlite_schema`. Temporary objects come last, because they hide other objects of the same name.
  */
-const rankOf = ({ sql, isTemporary }: SchemaDefinition): number =>
+const creationRankOf = ({ sql, isTemporary }: SchemaDefinition): number =>
   (isTemporary ? 2 : 0) + (sql.startsWith('CREATE VIRTUAL ') ? 0 : 1);
 
 export class SchemaCopy {
@@ -48,7 +48,7 @@ export class SchemaCopy {
 
   /** The SQL of all tables, indexes, triggers and views. */
   get definitions(): readonly string[] {
-    this.#current(false);
+    this.#ensureConnection(false);
     return this.#definitions;
   }
 
@@ -58,31 +58,31 @@ export class SchemaCopy {
   }
 
   /** Discards the copy. Must be called whenever the schema may have changed. */
-  forget(): void {
+  invalidate(): void {
     this.#connection?.close();
     this.#connection = undefined;
   }
 
   /** Returns undefined if only the server can compile the statement. Throws SqlFailure and RangeError. */
-  compile(sql: string, isRead: boolean): PlainStatement | undefined {
+  compile(sql: string, isRead: boolean): MemoryStatement | undefined {
     const needsNewest = !isRead || !this.#readsMayBeStale;
     const isNew = this.#connection === undefined;
     try {
-      return this.#current(false).compile(sql);
+      return this.#ensureConnection(false).compile(sql);
     } catch (error) {
       if (!(error instanceof SqlFailure)) throw error;
       if (error.message === SCHEMA_PROTECTED_MESSAGE && this.isSchemaWritable) return undefined;
       // Another connection may have changed the schema.
-      if (!isNew || (needsNewest && !this.#isNewest)) return this.#compileAgain(sql, needsNewest);
+      if (!isNew || (needsNewest && !this.#isNewest)) return this.#reloadAndCompile(sql, needsNewest);
       if (this.#isPartial) return undefined;
       throw error;
     }
   }
 
-  #compileAgain(sql: string, isNewest: boolean): PlainStatement | undefined {
-    this.forget();
+  #reloadAndCompile(sql: string, isNewest: boolean): MemoryStatement | undefined {
+    this.invalidate();
     try {
-      return this.#current(isNewest).compile(sql);
+      return this.#ensureConnection(isNewest).compile(sql);
     } catch (error) {
       if (error instanceof SqlFailure && this.#isPartial) return undefined;
       throw error;
@@ -90,7 +90,7 @@ export class SchemaCopy {
   }
 
   /** Compiles a statement that references no tables. */
-  compileAlone(sql: string): PlainStatement {
+  compileSchemaless(sql: string): MemoryStatement {
     return this.#emptyConnection.compile(sql);
   }
 
@@ -100,29 +100,29 @@ export class SchemaCopy {
 
   /** Whether SQLite has a function or a virtual table module of this name. */
   isBuiltIn(name: string): boolean {
-    return this.#emptyConnection.rows(this.compileAlone(BUILT_IN), [name], false, 1).rows.length > 0;
+    return this.#emptyConnection.rows(this.compileSchemaless(IS_BUILT_IN_QUERY), [name], false, 1).rows.length > 0;
   }
 
   /** Throws SQLITE_READONLY unless IF NOT EXISTS or IF EXISTS makes the CREATE or DROP a no-op. */
-  checkChangesNothing(sql: string): void {
-    this.forget();
+  checkIsNoOp(sql: string): void {
+    this.invalidate();
     try {
-      this.#current(true).exec(`PRAGMA query_only = ON; ${sql}`);
+      this.#ensureConnection(true).exec(`PRAGMA query_only = ON; ${sql}`);
     } finally {
-      this.forget();
+      this.invalidate();
     }
   }
 
   close(): void {
-    this.forget();
+    this.invalidate();
     this.#empty?.close();
   }
 
   define(definition: Definition): void {
-    this.#current(false).define(definition);
+    this.#ensureConnection(false).define(definition);
     this.#userDefinitions.push(definition);
     // A definition that was rejected earlier may compile now.
-    if (this.#isPartial) this.forget();
+    if (this.#isPartial) this.invalidate();
   }
 
   /** Applies a connection setting. Some affect compilation: with `foreign_keys = OFF`, more statements compile. */
@@ -131,16 +131,16 @@ export class SchemaCopy {
     this.#connection?.exec(pragma);
   }
 
-  #current(isNewest: boolean): MemoryConnection {
+  #ensureConnection(isNewest: boolean): MemoryConnection {
     if (this.#connection !== undefined) return this.#connection;
     this.#isPartial = false;
-    const objects = this.#load(isNewest).toSorted((a, b) => rankOf(a) - rankOf(b));
+    const objects = this.#load(isNewest).toSorted((a, b) => creationRankOf(a) - creationRankOf(b));
     const connection = new MemoryConnection();
     for (const definition of this.#userDefinitions) connection.define(definition);
-    connection.restoringSchema(() => {
+    connection.withRelaxedChecks(() => {
       for (const { sql, isTemporary } of objects) {
         try {
-          connection.exec(isTemporary ? sql.replace(CREATE, '$&temp.') : sql);
+          connection.exec(isTemporary ? sql.replace(CREATE_PREFIX, '$&temp.') : sql);
         } catch (error) {
           if (!(error instanceof SqlFailure) || !ALREADY_EXISTS.test(error.message)) this.#isPartial = true;
         }

@@ -8,26 +8,26 @@ export interface SqlPart {
   readonly statements: readonly StatementText[];
 }
 
-export const partOf = (text: string): SqlPart => ({ text, statements: scanSql(text).statements });
+export const toSqlPart = (text: string): SqlPart => ({ text, statements: scanSql(text).statements });
 
 /** Caches short scripts, because applications pass BEGIN, COMMIT and savepoint statements to `exec` for each transaction. */
-const shortScripts = new Map<string, readonly SqlPart[]>();
+const shortScriptCache = new Map<string, readonly SqlPart[]>();
 const MAX_SHORT_SCRIPTS = 32;
 const MAX_SHORT_LENGTH = 64;
 
 /** Returns each statement with the comments before it. */
-export function statementsOf(sql: string): readonly SqlPart[] {
+export function splitScript(sql: string): readonly SqlPart[] {
   if (sql.length > MAX_SHORT_LENGTH) return split(sql);
-  let parts = shortScripts.get(sql);
+  let parts = shortScriptCache.get(sql);
   if (parts === undefined) {
-    if (shortScripts.size === MAX_SHORT_SCRIPTS) shortScripts.clear();
-    shortScripts.set(sql, (parts = split(sql)));
+    if (shortScriptCache.size === MAX_SHORT_SCRIPTS) shortScriptCache.clear();
+    shortScriptCache.set(sql, (parts = split(sql)));
   }
   return parts;
 }
 
 function split(sql: string): SqlPart[] {
-  return Array.from(splitStatements(sql), ({ text }) => partOf(text.trim())).filter(
+  return Array.from(splitStatements(sql), ({ text }) => toSqlPart(text.trim())).filter(
     ({ statements }) => statements.length > 0,
   );
 }
@@ -39,7 +39,7 @@ const isBatchable = ({ statements }: SqlPart): boolean =>
   );
 
 /** Joins consecutive statements that can be sent as one batch. */
-export function joined(parts: readonly SqlPart[]): readonly SqlPart[] {
+export function joinBatchable(parts: readonly SqlPart[]): readonly SqlPart[] {
   if (parts.length === 1) return parts;
   const groups: SqlPart[][] = [];
   for (const part of parts) {

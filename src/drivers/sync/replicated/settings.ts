@@ -81,7 +81,7 @@ export function withSetting(settings: readonly string[], sql: string): string[] 
   return [...settings.filter(earlier => !isReplaced(pragmaOf(earlier)!)), sql];
 }
 
-function numberOf(value: string): number {
+function parseNumber(value: string): number {
   const number = Math.trunc(Number(value));
   return Number.isFinite(number) ? number : Number(['on', 'yes', 'true'].includes(value));
 }
@@ -128,20 +128,20 @@ export class PragmaState {
     }
     const { initial = 0, isFixed } = SETTINGS[name]!;
     const key = schema === 'temp' && name !== 'busy_timeout' && name !== 'query_only' ? `temp.${name}` : name;
-    const next = value === undefined || isFixed ? undefined : this.#valueOf(name, value);
+    const next = value === undefined || isFixed ? undefined : this.#parseValue(name, value);
     if (next !== undefined) this.#values.set(key, next);
     return [this.#values.get(key) ?? initial];
   }
 
   /** Returns undefined for a value that SQLite ignores. */
-  #valueOf(name: string, text: string): string | number | undefined {
+  #parseValue(name: string, text: string): string | number | undefined {
     if (name === 'journal_mode') {
       return JOURNAL_MODES.has(text) && !(text === 'off' && this.isDefensive) ? text : undefined;
     }
     if (name === 'query_only') return Number(isOn(text));
     const word = SETTINGS[name]!.words?.indexOf(text) ?? -1;
     if (word !== -1) return word;
-    return name === 'busy_timeout' ? Math.min(Math.max(numberOf(text), 0), 2 ** 31 - 1) : numberOf(text);
+    return name === 'busy_timeout' ? Math.min(Math.max(parseNumber(text), 0), 2 ** 31 - 1) : parseNumber(text);
   }
 }
 

@@ -11,7 +11,7 @@ import { isMainThread } from 'node:worker_threads';
 import { realClock } from '../../../base/host/index.ts';
 
 /** How long a process caches that it has no siblings. A new sibling waits this long before its first statement. */
-const ALONE_CACHE_MS = 20;
+const SIBLING_SCAN_INTERVAL_MS = 20;
 /** The number of token slots. A hash collision between databases is harmless: it only causes extra catch-ups. */
 const SLOTS = 512;
 
@@ -29,13 +29,13 @@ function isAlive(pid: number): boolean {
 export class Siblings {
   /** A directory with one marker file for each process, and one more for all worker threads of a process. */
   readonly #directory: string;
-  readonly #name = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
-  readonly #tokens: number;
+  readonly #markerName = isMainThread ? `${process.pid}` : `${process.pid}-workers`;
+  readonly #tokenFd: number;
   readonly #token = Buffer.alloc(8);
   /** For each database: the file offset of its token, the last token read, and the value of `#checkedMs` at that read. */
-  readonly #seen = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
+  readonly #lastSeenTokens = new Map<string, { readonly position: number; token: bigint; checkedMs: number }>();
   #checkedMs = -Infinity;
-  #wasAlone = false;
+  #hadNoSiblings = false;
 
   /** Returns undefined if this process may not write to the node's directory, for example as another user. */
   static join(nodeDirectory: string): Siblings | undefined {
@@ -52,44 +52,46 @@ export class Siblings {
   private constructor(nodeDirectory: string) {
     this.#directory = path.resolve(nodeDirectory, 'processes');
     fs.mkdirSync(this.#directory, { recursive: true });
-    fs.writeFileSync(path.join(this.#directory, this.#name), '');
-    this.#tokens = fs.openSync(path.join(this.#directory, 'tokens'), fs.constants.O_RDWR | fs.constants.O_CREAT);
-    if (!this.#isAlone()) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ALONE_CACHE_MS + 1);
+    fs.writeFileSync(path.join(this.#directory, this.#markerName), '');
+    this.#tokenFd = fs.openSync(path.join(this.#directory, 'tokens'), fs.constants.O_RDWR | fs.constants.O_CREAT);
+    if (!this.#hasNoSiblings())
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, SIBLING_SCAN_INTERVAL_MS + 1);
   }
 
-  #isAlone(): boolean {
+  #hasNoSiblings(): boolean {
     const nowMs = realClock.monotonicMs();
-    if (nowMs - this.#checkedMs < ALONE_CACHE_MS && nowMs >= this.#checkedMs) return this.#wasAlone;
+    if (nowMs - this.#checkedMs < SIBLING_SCAN_INTERVAL_MS && nowMs >= this.#checkedMs) return this.#hadNoSiblings;
     this.#checkedMs = nowMs;
-    this.#wasAlone = isMainThread;
+    this.#hadNoSiblings = isMainThread;
     try {
       for (const name of fs.readdirSync(this.#directory)) {
-        if (name === 'tokens' || name === this.#name) continue;
-        if (isAlive(parseInt(name, 10))) this.#wasAlone = false;
+        if (name === 'tokens' || name === this.#markerName) continue;
+        if (isAlive(parseInt(name, 10))) this.#hadNoSiblings = false;
         else fs.rmSync(path.join(this.#directory, name), { force: true });
       }
     } catch {
       // The process may have dropped its privileges, or run out of descriptors. The open token file still works.
-      this.#wasAlone = false;
+      this.#hadNoSiblings = false;
     }
-    return this.#wasAlone;
+    return this.#hadNoSiblings;
   }
 
   /** Must be called after a commit, before the application learns of it. */
-  committed(database: string): void {
-    if (!this.#isAlone()) fs.writeSync(this.#tokens, randomFillSync(this.#token), 0, 8, 8 * slotOf(database));
+  recordCommit(database: string): void {
+    if (!this.#hasNoSiblings()) fs.writeSync(this.#tokenFd, randomFillSync(this.#token), 0, 8, 8 * slotOf(database));
   }
 
   /** Whether a sibling may have committed since the previous call. */
   hasNewCommits(database: string): boolean {
-    const isAlone = this.#isAlone();
-    let seen = this.#seen.get(database);
+    const isAlone = this.#hasNoSiblings();
+    let seen = this.#lastSeenTokens.get(database);
     // Without siblings, still read the token once per directory scan: a sibling may have committed and then exited.
     if (isAlone && seen?.checkedMs === this.#checkedMs) return false;
     if (seen === undefined)
-      this.#seen.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));
+      this.#lastSeenTokens.set(database, (seen = { position: 8 * slotOf(database), token: 0n, checkedMs: 0 }));
     const before = seen.token;
-    seen.token = fs.readSync(this.#tokens, this.#token, 0, 8, seen.position) === 8 ? this.#token.readBigUInt64LE() : 0n;
+    seen.token =
+      fs.readSync(this.#tokenFd, this.#token, 0, 8, seen.position) === 8 ? this.#token.readBigUInt64LE() : 0n;
     seen.checkedMs = this.#checkedMs;
     return seen.token !== before;
   }

@@ -2,12 +2,18 @@
 
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { pragmaOf, type Pragma } from '../../../base/sql/pragma.ts';
-import { NO_STATEMENT, SEVERAL_STATEMENTS, type ColumnOrigin, type Compiled, type RawValue } from '../connection.ts';
-import { parametersOf, withValues } from '../parameter-text.ts';
+import {
+  NO_STATEMENT,
+  SEVERAL_STATEMENTS,
+  type ColumnOrigin,
+  type CompiledStatement,
+  type RawValue,
+} from '../connection.ts';
+import { parametersOf, expandParameters } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { emulatedColumnsOf, changesConnection } from './settings.ts';
 
-export class ReplicatedStatement implements Compiled {
+export class ReplicatedStatement implements CompiledStatement {
   readonly sql: string;
   readonly text: StatementText;
   readonly pragma: Pragma | undefined;
@@ -35,24 +41,26 @@ export class ReplicatedStatement implements Compiled {
     this.parameters = compiled?.parameters ?? parametersOf(sql);
   }
 
-  #compile(): Compiled | undefined {
+  #compile(): CompiledStatement | undefined {
     if (this.emulatedColumns !== undefined) return undefined;
     // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
     // schema copy too, because SQLite applies them at compile time.
     const needsNoSchema = isTransactionControl(this.text) || changesConnection(this.pragma, false);
-    return needsNoSchema ? this.#schema.compileAlone(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
+    return needsNoSchema ? this.#schema.compileSchemaless(this.sql) : this.#schema.compile(this.sql, this.text.isRead);
   }
 
   columns(): readonly ColumnOrigin[] {
     if (this.emulatedColumns !== undefined) {
       return this.emulatedColumns.map(name => ({ name, column: null, table: null, database: null, type: null }));
     }
-    this.#schema.forget();
+    this.#schema.invalidate();
     return this.#compile()?.columns() ?? [];
   }
 
   expanded(values: readonly RawValue[]): string {
-    const select = this.#schema.compileAlone('SELECT ?');
-    return withValues(this.sql, this.parameters, values, value => select.expanded([value]).slice('SELECT '.length));
+    const select = this.#schema.compileSchemaless('SELECT ?');
+    return expandParameters(this.sql, this.parameters, values, value =>
+      select.expanded([value]).slice('SELECT '.length),
+    );
   }
 }

@@ -10,7 +10,7 @@ export interface Cached {
   objects: Record<string, Database>;
 }
 
-export function cacheOf(databaseClass: () => typeof Database): Cached {
+export function createDatabaseCache(databaseClass: () => typeof Database): Cached {
   // This is not an arrow function, because applications call it with and without `new`.
   function cachedDatabase(filename: string, ...rest: unknown[]): Database {
     const create = (name: string): Database => new (databaseClass())(name, ...(rest as []));

@@ -24,7 +24,7 @@ export function enableVerbose(): void {
 }
 
 /** Converts an error to the package's format. ORMs expect the primary result code in `code` and at the start of the message. */
-function errorOf(error: unknown): Sqlite3Error {
+function toSqlite3Error(error: unknown): Sqlite3Error {
   const failure = error instanceof SqlFailure ? error : undefined;
   const errno = failure === undefined ? SQLITE_MISUSE : (failure.sqliteCode ?? SQLITE_IOERR) & 0xff;
   const code = failure !== undefined && failure.sqliteCode === undefined ? failure.code : sqliteCodeName(errno)!;
@@ -32,7 +32,7 @@ function errorOf(error: unknown): Sqlite3Error {
 }
 
 /** Runs application code. An exception is rethrown on the next tick as uncaught, so that it does not interrupt the driver. */
-export function isolated(work: () => unknown): void {
+export function runIsolated(work: () => unknown): void {
   try {
     work();
   } catch (error) {
@@ -60,17 +60,17 @@ export class CallbackReply {
 
   call(...values: unknown[]): void {
     const callback = this.#callback as ((...values: unknown[]) => unknown) | undefined;
-    if (callback !== undefined) isolated(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
+    if (callback !== undefined) runIsolated(() => this.#context.runInAsyncScope(callback, this.#target, ...values));
   }
 
   /** Passes the error to the callback. If there is no callback, the target emits an `error` event. */
   fail(cause: unknown): void {
-    const error = errorOf(cause);
+    const error = toSqlite3Error(cause);
     const origin = this.#origin;
     if (origin !== undefined)
       error.stack += `\n--> in ${origin.message}\n${origin.stack!.replace(/^[^]*?\n(?= +at )/, '')}`;
     if (this.#callback !== undefined) this.call(error);
-    else isolated(() => this.#target.emit('error', error));
+    else runIsolated(() => this.#target.emit('error', error));
   }
 }
 

@@ -25,4 +25,4 @@ export interface AsyncConnection {
   close(): Promise<void>;
 }
 
-export const closed = (what: string = 'Database'): SqlFailure => sqliteFailure(SQLITE_MISUSE, `${what} is closed`);
+export const closedError = (what: string = 'Database'): SqlFailure => sqliteFailure(SQLITE_MISUSE, `${what} is closed`);

@@ -7,15 +7,15 @@ import { realClock } from '../../../base/host/index.ts';
 import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { ReplicatedConnection } from '../replicated/connection.ts';
 import type { OpenRequest } from '../replicated/messages.ts';
-import { nodeThread } from '../replicated/node.ts';
+import { ensureNodeThread } from '../replicated/node.ts';
 import { nodeOptionsOf, type ClusterOptions } from '../replicated/options.ts';
-import { statementsOf } from '../replicated/script.ts';
+import { splitScript } from '../replicated/script.ts';
 import { sqliteFailure } from '../connection.ts';
 import { isUri } from '../location.ts';
 import { openConnection } from '../open.ts';
 import type { MemoryConnection } from '../memory/connection.ts';
 import { Backup } from './backup.ts';
-import { isolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
+import { runIsolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
 import type { AsyncConnection } from './connection.ts';
 import { OPEN_CREATE, OPEN_FULLMUTEX, OPEN_READWRITE, OPEN_READONLY, OPEN_SHAREDCACHE } from './constants.ts';
 import { AsyncMemoryConnection } from './in-memory.ts';
@@ -34,7 +34,7 @@ type ResultCallback<T> = (this: Statement<Database>, error: Error | null, result
 
 const DEFAULT_MODE = OPEN_READWRITE | OPEN_CREATE | OPEN_FULLMUTEX;
 
-function errorsTo(callback: unknown): Callback | undefined {
+function errorOnlyCallback(callback: unknown): Callback | undefined {
   if (callback === undefined) return undefined;
   return function (this: unknown, error: Error | null): void {
     if (error !== null) (callback as Done).call(this, error);
@@ -60,7 +60,7 @@ export class Database extends EventEmitter {
     const { scheduler } = this.#internals;
     const announce = (): void => {
       reply.call(null);
-      isolated(() => this.emit('open'));
+      runIsolated(() => this.emit('open'));
     };
     void open(filename, mode, options).then(
       connection => scheduler.setConnection(connection, announce),
@@ -82,7 +82,7 @@ export class Database extends EventEmitter {
   }
 
   /** Queues an exclusive call. It ends before its callback runs, so that the callback's statements start before a waiting `close`. */
-  #exclusive(
+  #submitExclusive(
     call: string,
     callback: unknown,
     work: (connection: AsyncConnection) => Promise<void>,
@@ -105,7 +105,7 @@ export class Database extends EventEmitter {
   }
 
   #runOnce(method: 'run' | 'get' | 'all' | 'each' | 'map', sql: string, values: readonly unknown[]): this {
-    const callback = errorsTo(splitCallback(values)[1]);
+    const callback = errorOnlyCallback(splitCallback(values)[1]);
     // `each` reports a compilation error to its second callback, and any other error to its first.
     new Statement(this, sql, callback, method === 'each' ? undefined : method)[method](...values).finalize();
     return this;
@@ -147,19 +147,19 @@ export class Database extends EventEmitter {
   prepare(sql: string, ...values: unknown[]): Statement<this>;
   prepare(sql: string, ...values: unknown[]): Statement<this> {
     // The constructor's callback receives only errors, because `bind` calls the application's callback on success.
-    const statement = new Statement(this, sql, errorsTo(splitCallback(values)[1]));
+    const statement = new Statement(this, sql, errorOnlyCallback(splitCallback(values)[1]));
     return values.length > 0 ? statement.bind(...values) : statement;
   }
 
   exec(sql: string, callback?: Done): this {
     if (typeof sql !== 'string') throw new TypeError('Argument 0 must be a string');
-    return this.#exclusive('exec', callback, async connection => {
+    return this.#submitExclusive('exec', callback, async connection => {
       const isObserved = this.listenerCount('trace') + this.listenerCount('profile') > 0;
-      for (const { text } of isObserved ? statementsOf(sql) : [{ text: sql }]) {
-        isolated(() => this.emit('trace', text));
+      for (const { text } of isObserved ? splitScript(sql) : [{ text: sql }]) {
+        runIsolated(() => this.emit('trace', text));
         const startMs = realClock.monotonicMs();
         await connection.exec(text);
-        isolated(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
+        runIsolated(() => this.emit('profile', text, Math.round(realClock.monotonicMs() - startMs)));
       }
     });
   }
@@ -169,26 +169,26 @@ export class Database extends EventEmitter {
     const succeed = (reply: CallbackReply): void =>
       this.#internals.scheduler.setConnection('closed', () => {
         reply.call(null);
-        isolated(() => this.emit('close'));
+        runIsolated(() => this.emit('close'));
       });
-    return this.#exclusive('close', callback, connection => connection.close(), succeed);
+    return this.#submitExclusive('close', callback, connection => connection.close(), succeed);
   }
 
   /** Calls back when all earlier calls have finished. */
   wait(callback?: (error: null) => void): this {
-    return this.#exclusive('wait', callback, () => Promise.resolve());
+    return this.#submitExclusive('wait', callback, () => Promise.resolve());
   }
 
   serialize(work?: (this: this) => void): this {
-    return this.#inMode(true, work);
+    return this.#runInMode(true, work);
   }
 
   parallelize(work?: (this: this) => void): this {
-    return this.#inMode(false, work);
+    return this.#runInMode(false, work);
   }
 
   /** Runs `work` in serial or parallel mode, then restores the previous mode. Without `work`, the new mode stays in effect. */
-  #inMode(isSerial: boolean, work: ((this: this) => void) | undefined): this {
+  #runInMode(isSerial: boolean, work: ((this: this) => void) | undefined): this {
     const { scheduler } = this.#internals;
     const before = scheduler.isSerial;
     scheduler.isSerial = isSerial;
@@ -206,7 +206,9 @@ export class Database extends EventEmitter {
       throw new TypeError(`${option} is not a valid configuration option`);
     if (option !== 'busyTimeout') return this;
     if (typeof value !== 'number') throw new TypeError('Value must be an integer');
-    return this.#exclusive('configure', undefined, connection => connection.exec(`PRAGMA busy_timeout = ${value | 0}`));
+    return this.#submitExclusive('configure', undefined, connection =>
+      connection.exec(`PRAGMA busy_timeout = ${value | 0}`),
+    );
   }
 
   /** Stops the `each` calls that are running. */
@@ -218,7 +220,7 @@ export class Database extends EventEmitter {
 
   loadExtension(file: string, callback?: Done): this {
     const failure = sqliteFailure(SQLITE_ERROR, `cannot load ${file}: native extensions are not supported`);
-    return this.#exclusive('loadExtension', callback, () => Promise.reject(failure));
+    return this.#submitExclusive('loadExtension', callback, () => Promise.reject(failure));
   }
 
   backup(file: string, callback?: Done): Backup;
@@ -235,10 +237,10 @@ const TIMEOUT_MS = 5000;
 /** Files that were already opened once. Reopening them must not block, because ORMs open a connection for each transaction. */
 const openedFiles = new Map<string, OpenRequest>();
 
-const withCache = (name: string, mode: number): string =>
+const withSharedCacheFlag = (name: string, mode: number): string =>
   isUri(name) && (mode & OPEN_SHAREDCACHE) !== 0 ? `${name}${name.includes('?') ? '&' : '?'}cache=shared` : name;
 
-async function connectionOf(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
+async function openAsyncConnection(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
   const key = JSON.stringify([path.resolve(name), mode, options.database]);
   if (!openedFiles.has(key) || options.isMissing === true) {
     const isReadOnly = (mode & OPEN_READONLY) !== 0;
@@ -248,14 +250,14 @@ async function connectionOf(name: string, mode: number, options: ClusterOptions)
     const first = openConnection(name, { ...common, doubleQuotedStrings: true }, { ...options, ...common, mustExist });
     if (!(first instanceof ReplicatedConnection)) return new AsyncMemoryConnection(first as MemoryConnection);
     first.close();
-    openedFiles.set(key, first.opening);
+    openedFiles.set(key, first.openRequest);
   }
-  return AsyncReplicatedConnection.open(nodeThread(nodeOptionsOf(options)), openedFiles.get(key)!);
+  return AsyncReplicatedConnection.open(ensureNodeThread(nodeOptionsOf(options)), openedFiles.get(key)!);
 }
 
 /** Opens a connection with foreign keys off, as the `sqlite3` package does. Rejects with SqlFailure or TypeError. */
 export async function open(name: string, mode: number, options: ClusterOptions): Promise<AsyncConnection> {
-  const connection = await connectionOf(withCache(name, mode), mode, options);
+  const connection = await openAsyncConnection(withSharedCacheFlag(name, mode), mode, options);
   try {
     await connection.exec('PRAGMA foreign_keys = OFF');
     return connection;

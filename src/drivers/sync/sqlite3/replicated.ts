@@ -8,14 +8,14 @@ import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../../base/lib/sqlite-cod
 import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
 import type { Arguments, Method } from '../replicated/handle.ts';
-import type { Calls, OpenRequest } from '../replicated/messages.ts';
-import { valueOf, type NodeThread } from '../replicated/node-thread.ts';
-import { enablesAutoVacuum, ignoreShrinkError, IS_NEW } from '../replicated/pragmas.ts';
-import { joined, statementsOf, type SqlPart } from '../replicated/script.ts';
+import type { DriverCalls, OpenRequest } from '../replicated/messages.ts';
+import { unwrapReply, type NodeThread } from '../replicated/node-thread.ts';
+import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE } from '../replicated/pragmas.ts';
+import { joinBatchable, splitScript, type SqlPart } from '../replicated/script.ts';
 import { emulatedColumnsOf, PragmaState, withSchemaEdits } from '../replicated/settings.ts';
 import { SqlFailure, type Changes, type RowSet, type RawValue } from '../connection.ts';
 import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
-import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
+import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 
 /** The result codes for a transaction that a failover aborted, and for a cluster without a leader. */
 const TRANSIENT_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
@@ -25,16 +25,16 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   readonly #id: number;
   readonly #database: string;
   readonly #settings: PragmaState;
-  #tail: Promise<unknown> = Promise.resolve();
+  #lastCall: Promise<unknown> = Promise.resolve();
   #inTransaction = false;
   #isClosed = false;
-  #latest: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
+  #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
-  static async open(thread: NodeThread, opening: OpenRequest): Promise<AsyncReplicatedConnection> {
-    const id = valueOf(await thread.request('open', [{ ...opening, isAsync: true }])) as number;
-    const connection = new AsyncReplicatedConnection(thread, id, opening);
+  static async open(thread: NodeThread, request: OpenRequest): Promise<AsyncReplicatedConnection> {
+    const id = unwrapReply(await thread.request('open', [{ ...request, isAsync: true }])) as number;
+    const connection = new AsyncReplicatedConnection(thread, id, request);
     try {
-      if (opening.isReadOnly) await connection.#call('run', 'PRAGMA query_only = ON', []);
+      if (request.isReadOnly) await connection.#call('run', 'PRAGMA query_only = ON', []);
       return connection;
     } catch (error) {
       await connection.close();
@@ -49,23 +49,23 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
   }
 
-  async #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<ReturnType<Calls[M]>> {
-    if (this.#isClosed) throw closed();
+  async #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<ReturnType<DriverCalls[M]>> {
+    if (this.#isClosed) throw closedError();
     this.#isClosed = method === 'close';
     const reply = await this.#thread.request(method, [this.#id, ...values]);
     this.#inTransaction = reply.inTransaction;
-    this.#thread.answered(this.#database, reply);
-    return valueOf(reply) as ReturnType<Calls[M]>;
+    this.#thread.recordReply(this.#database, reply);
+    return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
   }
 
-  #serialized<T>(work: () => Promise<T>): Promise<T> {
-    const result = this.#tail.then(work);
-    this.#tail = result.catch(() => {});
+  #enqueue<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.#lastCall.then(work);
+    this.#lastCall = result.catch(() => {});
     return result;
   }
 
   /** Returns the result of a PRAGMA that the driver emulates, or undefined if the leader must run the statement. */
-  async #emulated({ text, statements }: SqlPart): Promise<RowSet | undefined> {
+  async #emulatePragma({ text, statements }: SqlPart): Promise<RowSet | undefined> {
     const settings = this.#settings;
     const pragma = statements[0]!.kind === 'pragma' ? pragmaOf(text) : undefined;
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
@@ -82,7 +82,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   /** Enables `auto_vacuum`. Even a new database needs a VACUUM for this, because its creation wrote a table. */
   async #enableAutoVacuum(pragma: string): Promise<RowSet> {
-    const isNew = Number((await this.#call('rows', IS_NEW, [], 1)).rows[0]![0]) === 1;
+    const isNew = Number((await this.#call('rows', IS_NEW_DATABASE, [], 1)).rows[0]![0]) === 1;
     await this.#call('run', pragma, []);
     if (isNew) await this.#call('run', 'VACUUM', []).catch(ignoreShrinkError);
     return { names: [], rows: [] };
@@ -91,21 +91,21 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   async #vacuumInto(query: string, values: readonly RawValue[]): Promise<void> {
     const { rows } = await this.#call('rows', query, values, 1);
     const target = new VacuumTarget(rows[0]?.[0], this.#inTransaction);
-    await this.#call('export', target.temporary);
+    await this.#call('export', target.temporaryFile);
     target.finish();
   }
 
   async #run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
     const query = statement.statements[0]!.verb === 'VACUUM' ? targetQueryOf(statement.text) : undefined;
     if (query !== undefined) await this.#vacuumInto(query, values);
-    else if ((await this.#emulated(statement)) === undefined)
-      this.#latest = await this.#call('run', statement.text, values);
-    return this.#latest;
+    else if ((await this.#emulatePragma(statement)) === undefined)
+      this.#latestChanges = await this.#call('run', statement.text, values);
+    return this.#latestChanges;
   }
 
   async #rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
     if (statement.statements[0]!.givesRows)
-      return (await this.#emulated(statement)) ?? this.#call('rows', statement.text, values, Infinity);
+      return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.text, values, Infinity);
     await this.#run(statement, values);
     return { names: [], rows: [] };
   }
@@ -115,7 +115,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     // Skip PRAGMAs, which SQLite applies at compile time, and transaction control, which must work after a failover.
     const isCompiled = kind !== 'pragma' && verb !== 'EXPLAIN' && !isTransactionControl(statement!);
     const values = Array.from({ length: parameterCount }, () => null);
-    return this.#serialized(async () => {
+    return this.#enqueue(async () => {
       try {
         if (isCompiled) await this.#call('rows', `EXPLAIN QUERY PLAN ${targetQueryOf(text) ?? text}`, values, 0);
       } catch (error) {
@@ -126,15 +126,15 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   run(statement: SqlPart, values: readonly RawValue[]): Promise<Changes> {
-    return this.#serialized(() => this.#run(statement, values));
+    return this.#enqueue(() => this.#run(statement, values));
   }
 
   rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
-    return this.#serialized(() => this.#rows(statement, values));
+    return this.#enqueue(() => this.#rows(statement, values));
   }
 
   async cursor(statement: SqlPart, values: readonly RawValue[]): Promise<AsyncCursor> {
-    const first = await this.#serialized(async () =>
+    const first = await this.#enqueue(async () =>
       statement.statements[0]!.isRead
         ? this.#call('iterate', statement.text, values)
         : { ...(await this.#rows(statement, values)), isLast: true, cursor: 0 },
@@ -145,22 +145,22 @@ export class AsyncReplicatedConnection implements AsyncConnection {
       names: first.names,
       next: async () => {
         if (position === rows.length && !isLast) {
-          ({ rows, isLast } = await this.#serialized(() => this.#call('more', first.cursor)));
+          ({ rows, isLast } = await this.#enqueue(() => this.#call('more', first.cursor)));
           position = 0;
         }
         return rows[position++];
       },
       close: () => {
         // Ignore errors: if the connection was lost, its cursors are already closed.
-        if (!isLast) this.#serialized(() => this.#call('stop', first.cursor)).catch(() => {});
+        if (!isLast) this.#enqueue(() => this.#call('stop', first.cursor)).catch(() => {});
         isLast = true;
       },
     };
   }
 
   exec(sql: string): Promise<void> {
-    return this.#serialized(async () => {
-      const parts = joined(statementsOf(sql));
+    return this.#enqueue(async () => {
+      const parts = joinBatchable(splitScript(sql));
       for (const [i, part] of parts.entries()) {
         try {
           await (part.statements.length > 1 ? this.#call('script', part.text) : this.#run(part, []));
@@ -176,10 +176,10 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   serialize(): Promise<Uint8Array> {
-    return this.#serialized(() => this.#call('file', this.#database));
+    return this.#enqueue(() => this.#call('file', this.#database));
   }
 
   close(): Promise<void> {
-    return this.#serialized(() => this.#call('close'));
+    return this.#enqueue(() => this.#call('close'));
   }
 }

@@ -7,7 +7,7 @@ import type { EventEmitter } from 'node:events';
 import { nextTick } from '../../../base/host/index.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import type { SqlFailure } from '../connection.ts';
-import { closed, type AsyncConnection } from './connection.ts';
+import { closedError, type AsyncConnection } from './connection.ts';
 
 interface Call {
   readonly isExclusive: boolean;
@@ -44,14 +44,14 @@ export class CallScheduler {
     const isNested = this.#isInCallback && this.#isRunningFirstSerial && !isExclusive;
     // As in the `sqlite3` package, statements that the running call's callback starts must run before a queued `close`.
     if (call.isExclusive && this.#isRunningFirstSerial) this.#isRunningExclusive = false;
-    if (connection === 'closed') nextTick(() => call.reject(closed()));
+    if (connection === 'closed') nextTick(() => call.reject(closedError()));
     else if (connection !== 'opening' && isNested) call.start(connection);
     else if (connection === 'opening' || this.#mustWait(isExclusive)) this.#waiting.push({ ...call, isExclusive });
     else this.#start({ ...call, isExclusive }, connection, isExclusive && !call.isExclusive);
   }
 
   /** Wraps the callback of a statement, so that `submit` recognizes the calls that it makes. */
-  callbackOf(callback: unknown): unknown {
+  wrapCallback(callback: unknown): unknown {
     if (typeof callback !== 'function') return callback;
     const run = (target: unknown, values: unknown[]): void => {
       this.#isInCallback = true;
@@ -91,7 +91,7 @@ export class CallScheduler {
       const connection = this.#connection;
       if (connection === 'opening' || (connection !== 'closed' && this.#mustWait(call.isExclusive))) return;
       this.#waiting.shift();
-      if (connection === 'closed') call.reject(closed('Database handle'));
+      if (connection === 'closed') call.reject(closedError('Database handle'));
       else this.#start(call, connection);
     }
   }

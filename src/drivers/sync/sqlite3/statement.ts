@@ -5,11 +5,11 @@ import { inspect } from 'node:util';
 import { realClock } from '../../../base/host/index.ts';
 import { Queue } from '../../../base/lib/queue.ts';
 import { SQLITE_INTERRUPT, SQLITE_MISUSE } from '../../../base/lib/sqlite-codes.ts';
-import { statementsOf, type SqlPart } from '../replicated/script.ts';
+import { splitScript, type SqlPart } from '../replicated/script.ts';
 import { sqliteFailure, type RawValue } from '../connection.ts';
-import { parametersOf, withValues } from '../parameter-text.ts';
-import { isolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
-import { closed, type AsyncConnection, type AsyncCursor } from './connection.ts';
+import { parametersOf, expandParameters } from '../parameter-text.ts';
+import { runIsolated, CallbackReply, splitCallback, type Callback } from './callbacks.ts';
+import { closedError, type AsyncConnection, type AsyncCursor } from './connection.ts';
 import { INTERNALS, type Owner } from './scheduler.ts';
 import { bind, bindingsOf, literalOf, rowOf, type Bindings } from './values.ts';
 
@@ -17,7 +17,7 @@ type Row = Record<string, unknown>;
 /** The work of one call. Resolves with the arguments for the callback, or with undefined if it has already called the callback. */
 type Work = (connection: AsyncConnection, reply: CallbackReply) => Promise<unknown[] | undefined>;
 
-const finalized = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
+const finalizedError = (): Error => sqliteFailure(SQLITE_MISUSE, 'Statement is already finalized');
 
 export class Statement<Database extends Owner = Owner> extends EventEmitter {
   declare readonly sql: string;
@@ -25,7 +25,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   declare lastID: number;
   declare changes: number;
   readonly #database: Database;
-  readonly #shortcut: string | undefined;
+  readonly #databaseMethod: string | undefined;
   /** The first statement of the SQL. The rest is ignored. */
   readonly #statement: SqlPart | undefined;
   readonly #parameters: readonly (string | undefined)[];
@@ -44,11 +44,11 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     if (typeof sql !== 'string') throw new TypeError('SQL query expected');
     Object.defineProperty(this, 'sql', { value: sql, enumerable: true });
     this.#database = database;
-    this.#shortcut = shortcut;
-    [this.#statement] = statementsOf(sql);
+    this.#databaseMethod = shortcut;
+    [this.#statement] = splitScript(sql);
     this.#parameters = parametersOf(this.#statement?.text ?? '');
     this.#values = bind(this.#parameters, []);
-    const reply = this.#reply(callback, () => `Database#prepare(${inspect(sql)})`);
+    const reply = this.#createReply(callback, () => `Database#prepare(${inspect(sql)})`);
     const { scheduler } = database[INTERNALS];
     scheduler.submit({
       isExclusive: false,
@@ -62,25 +62,25 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
 
   async #prepare(connection: AsyncConnection, reply: CallbackReply): Promise<void> {
     try {
-      if (this.#shortcut === undefined) await (this.#statement && connection.check(this.#statement));
+      if (this.#databaseMethod === undefined) await (this.#statement && connection.check(this.#statement));
     } catch (error) {
       // If the statement does not compile, its queued calls never run.
       this.#state = 'failed';
       return reply.fail(error);
     }
-    if (this.#shortcut === undefined) reply.call(null);
+    if (this.#databaseMethod === undefined) reply.call(null);
     this.#connection = connection;
     this.#state = 'idle';
     this.#advance();
   }
 
-  #reply(callback: unknown, call: () => string): CallbackReply {
-    return new CallbackReply(this, this.#database[INTERNALS].scheduler.callbackOf(callback), call);
+  #createReply(callback: unknown, call: () => string): CallbackReply {
+    return new CallbackReply(this, this.#database[INTERNALS].scheduler.wrapCallback(callback), call);
   }
 
   #enqueue(method: string, callback: unknown, work: Work): this {
-    const owner = this.#shortcut === undefined ? 'Statement' : 'Database';
-    const reply = this.#reply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
+    const owner = this.#databaseMethod === undefined ? 'Statement' : 'Database';
+    const reply = this.#createReply(callback, () => `${owner}#${method}(${inspect(this.sql)})`);
     if (this.#state !== 'failed') this.#calls.push([reply, work]);
     this.#advance();
     return this;
@@ -95,7 +95,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
 
   async #perform(reply: CallbackReply, work: Work): Promise<void> {
     try {
-      const values = await (this.#isFinalized ? Promise.reject(finalized()) : work(this.#connection!, reply));
+      const values = await (this.#isFinalized ? Promise.reject(finalizedError()) : work(this.#connection!, reply));
       if (values !== undefined) reply.call(...values);
     } catch (error) {
       this.#rewind();
@@ -122,7 +122,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     const [parameters, callback] = splitCallback(values);
     const bindings = bindingsOf(parameters);
     return this.#enqueue(method, callback, async (connection, reply) => {
-      if (!this.#database[INTERNALS].scheduler.isOpen) throw closed();
+      if (!this.#database[INTERNALS].scheduler.isOpen) throw closedError();
       this.#bind(bindings);
       return work(connection, reply);
     });
@@ -134,10 +134,10 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
     const [database, part] = [this.#database, this.#statement];
     if (part === undefined) return undefined;
     if (database.listenerCount('trace') > 0)
-      isolated(() => database.emit('trace', withValues(part.text, this.#parameters, this.#values, literalOf)));
+      runIsolated(() => database.emit('trace', expandParameters(part.text, this.#parameters, this.#values, literalOf)));
     const startMs = realClock.monotonicMs();
     const result = await work(part, this.#values);
-    isolated(() => database.emit('profile', part.text, Math.round(realClock.monotonicMs() - startMs)));
+    runIsolated(() => database.emit('profile', part.text, Math.round(realClock.monotonicMs() - startMs)));
     return result;
   }
 
@@ -199,7 +199,7 @@ export class Statement<Database extends Owner = Owner> extends EventEmitter {
   /** Calls the callback for each row. An optional second callback receives the row count at the end. */
   each(...values: unknown[]): this {
     const hasComplete = typeof values.at(-1) === 'function' && typeof values.at(-2) === 'function';
-    const complete = this.#reply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
+    const complete = this.#createReply(hasComplete ? values.pop() : undefined, () => 'Statement#each');
     return this.#withParameters('each', values, async (connection, reply) => {
       const internals = this.#database[INTERNALS];
       const { interrupts } = internals;

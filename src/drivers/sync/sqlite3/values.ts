@@ -8,7 +8,7 @@ import { sqliteFailure, type RawValue } from '../connection.ts';
 /** Parameter values by 1-based position or by name. An undefined value leaves its parameter unbound. */
 export type Bindings = readonly (readonly [parameter: number | string, value: RawValue | undefined])[];
 
-function storedValue(value: unknown): RawValue | undefined {
+function toSqliteValue(value: unknown): RawValue | undefined {
   if (value === null || typeof value === 'string' || typeof value === 'bigint') return value;
   if (typeof value === 'number') return value === (value | 0) ? BigInt(value) : value;
   if (typeof value === 'boolean') return BigInt(value);
@@ -20,7 +20,7 @@ function storedValue(value: unknown): RawValue | undefined {
   return typeof value === 'object' || typeof value === 'function' ? '[object Object]' : undefined;
 }
 
-const isValue = (value: unknown): boolean =>
+const isSingleValue = (value: unknown): boolean =>
   typeof value !== 'object' ||
   value === null ||
   types.isDate(value) ||
@@ -30,11 +30,11 @@ const isValue = (value: unknown): boolean =>
 /** Parses a call's arguments: separate values, one array of values, or one object keyed by parameter names or positions. */
 export function bindingsOf(values: readonly unknown[]): Bindings {
   const [first] = values;
-  if (isValue(first) || Array.isArray(first))
-    return Array.from(Array.isArray(first) ? first : values, (value, i) => [i + 1, storedValue(value)]);
+  if (isSingleValue(first) || Array.isArray(first))
+    return Array.from(Array.isArray(first) ? first : values, (value, i) => [i + 1, toSqliteValue(value)]);
   return Object.entries(first as object).map(([key, value]) => [
     /^\d+$/.test(key) ? Number(key) : key,
-    storedValue(value),
+    toSqliteValue(value),
   ]);
 }
 

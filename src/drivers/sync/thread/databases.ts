@@ -7,10 +7,10 @@ import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
-import type { CallReply, BeginResult, CallError, OpenRequest, Calls } from '../replicated/messages.ts';
+import type { CallReply, BeginResult, CallError, OpenRequest, DriverCalls } from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
 import { Replicas, type ReplicasAccess } from './replicas.ts';
-import { callErrorOf } from './failures.ts';
+import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { LinkHost } from './leader-link.ts';
 import type { ReplicaPin, DriverReplica } from './driver-replica.ts';
@@ -23,7 +23,7 @@ const MIN_LEADER_WAIT_MS = 5000;
 /** Only databases with at least this timeout get the long startup wait. With a shorter one, the application expects lock errors. */
 const LONG_TIMEOUT_MS = 5000;
 /** The minimum time that a call waits for the replica, regardless of its `timeout`. */
-const CATCH_UP_MS = 1000;
+const MIN_CATCH_UP_WAIT_MS = 1000;
 /** A change feed that finds no node for this long emits an error, which may end the application. */
 const FEED_LEADER_WAIT_MS = 30_000;
 
@@ -53,7 +53,7 @@ interface OpenDatabase {
 export class OpenDatabases {
   readonly #access: NodeAccess;
   readonly #clock: NodeAccess['clock'];
-  readonly #opened = new Map<number, OpenDatabase>();
+  readonly #databases = new Map<number, OpenDatabase>();
   readonly #replicas: Replicas;
   #lastId = 0;
   #isStarting = true;
@@ -65,14 +65,14 @@ export class OpenDatabases {
   }
 
   /** Replaces the long startup timeouts with the normal ones, because the application may now be serving requests. */
-  started(): void {
+  markStarted(): void {
     this.#isStarting = false;
-    for (const { session } of this.#opened.values()) session.minWaitMs = 0;
+    for (const { session } of this.#databases.values()) session.minWaitMs = 0;
   }
 
   /** Tells the leader that the application's transaction is still active. */
   keepAlive(id: number): void {
-    const opened = this.#opened.get(id);
+    const opened = this.#databases.get(id);
     // If this fails, the application gets an error at COMMIT.
     if (opened?.pinned !== undefined) opened.session.keepAlive().catch(() => {});
   }
@@ -88,18 +88,18 @@ export class OpenDatabases {
   #replicaOf(database: string): DriverReplica | undefined {
     const node = this.#access.node();
     if (node !== undefined) this.#replicas.useNodeReplica(node, database);
-    return this.#replicas.of(database);
+    return this.#replicas.replicaFor(database);
   }
 
   /** Handles one call from the application's thread. Never rejects. */
-  call(method: keyof Calls, values: readonly unknown[]): Promise<CallReply> {
+  call(method: keyof DriverCalls, values: readonly unknown[]): Promise<CallReply> {
     if (method === 'open') return this.respond(() => this.#open(values[0] as OpenRequest));
     const [id, ...rest] = values as [number, ...never[]];
-    const opened = this.#opened.get(id)!;
+    const opened = this.#databases.get(id)!;
     const { session, database } = opened;
     // Pass no database to `respond`: no read follows a close, so the replica does not need to catch up.
     if (method === 'close') return this.respond(() => this.#close(id, opened));
-    if (this.#access.node() === undefined && !opened.isAsync) this.#replicas.used(database);
+    if (this.#access.node() === undefined && !opened.isAsync) this.#replicas.recordUse(database);
     return this.respond(() => {
       if (method === 'begin') return this.#begin(opened, rest[0]!);
       if (method === 'commit') return session.commit(rest[0]!, opened.pinned!.index);
@@ -108,7 +108,8 @@ export class OpenDatabases {
       if (method === 'refresh') return this.#refresh(database);
       if (method === 'export') return this.#access.export!(database, rest[0]!);
       if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
-      if (method === 'lock') return session.lock(rest[0]!, rest[1]!).then(() => this.#replicas.refresh(CATCH_UP_MS));
+      if (method === 'lock')
+        return session.lock(rest[0]!, rest[1]!).then(() => this.#replicas.refresh(MIN_CATCH_UP_WAIT_MS));
       return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
     }, opened);
   }
@@ -124,7 +125,7 @@ export class OpenDatabases {
     try {
       value = await work();
     } catch (error) {
-      failed = callErrorOf(error, session?.outcome);
+      failed = toCallError(error, session?.outcome);
       // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRetryable = failed.code === 'SQLITE_BUSY' && failed.hasNoLeader && access.node() === undefined;
       if (isRetryable && (await access.takeOver())) return this.respond(work, opened);
@@ -143,7 +144,7 @@ export class OpenDatabases {
 
   async #refresh(database: string): Promise<void> {
     const replica = this.#replicaOf(database);
-    const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + CATCH_UP_MS, undefined);
+    const caughtUp = replica?.catchUp(this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS, undefined);
     // Do not wait for a replica that is stalled or still in its initial transfer. The leader serves reads meanwhile.
     if (replica?.member !== undefined && !(await replica.isStalled())) await caughtUp;
   }
@@ -156,7 +157,7 @@ export class OpenDatabases {
     const isPrimary = this.#access.node() !== undefined;
     // Do not wait for a stalled replica again. The leader serves reads meanwhile, so waiting would only add delay.
     if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
-    const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + CATCH_UP_MS);
+    const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
     const caughtUp = replica.catchUp(endMs, session.index);
     // A mirror catches up in the background. Meanwhile, reads go to the leader.
     if (isPrimary || session.isBlockingWriters) await caughtUp;
@@ -174,8 +175,8 @@ export class OpenDatabases {
     const begun = await session.begin(replica?.member);
     if (begun === undefined || replica === undefined) return undefined;
     if (replica.isBehind && !needsReplica && (await replica.isStalled())) return undefined;
-    await replica.catchUp(Math.max(endMs, this.#clock.monotonicMs() + CATCH_UP_MS), begun.index);
-    opened.pinned = replica.isBehind ? undefined : replica.hold(database);
+    await replica.catchUp(Math.max(endMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS), begun.index);
+    opened.pinned = replica.isBehind ? undefined : replica.pinNewest(database);
     return opened.pinned && { table: opened.pinned.table, version: opened.pinned.version, counters: begun.counters };
   }
 
@@ -183,12 +184,12 @@ export class OpenDatabases {
     if (this.#access.node() !== undefined) return;
     const endMs = this.#deadlineOf(session);
     const isDone = async (): Promise<boolean> =>
-      (await this.#replicas.waitForMirror(database, endMs)) || this.#replicas.of(database) !== undefined;
+      (await this.#replicas.waitForMirror(database, endMs)) || this.#replicas.replicaFor(database) !== undefined;
     // The process that ran the node may have exited. If so, this process or another one takes over.
     while (!(await isDone()) && !(await this.#access.takeOver()) && this.#clock.monotonicMs() < endMs) {
       await sleep(this.#clock, PAUSE_MS, true);
     }
-    const waitMs = Math.max(session.timeoutMs, CATCH_UP_MS);
+    const waitMs = Math.max(session.timeoutMs, MIN_CATCH_UP_WAIT_MS);
     await this.#replicaOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
     session.hasWritten = false;
   }
@@ -199,8 +200,12 @@ export class OpenDatabases {
     options: WatchOptions,
     port: Parameters<typeof startFeed>[2],
   ): Promise<void> {
-    const client = await this.#clientOf({ database, isAsync: false }, Math.max(session.timeoutMs, FEED_LEADER_WAIT_MS));
-    const reach = async (index: number): Promise<unknown> => this.#replicas.of(database)?.reach(index, CATCH_UP_MS);
+    const client = await this.#newClient(
+      { database, isAsync: false },
+      Math.max(session.timeoutMs, FEED_LEADER_WAIT_MS),
+    );
+    const reach = async (index: number): Promise<unknown> =>
+      this.#replicas.replicaFor(database)?.waitForIndex(index, MIN_CATCH_UP_WAIT_MS);
     await startFeed(client, options, port, reach);
   }
 
@@ -210,17 +215,17 @@ export class OpenDatabases {
   }
 
   async #open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
-    const client = await this.#clientOf({ database, isAsync }, timeoutMs);
+    const client = await this.#newClient({ database, isAsync }, timeoutMs);
     // Keep BEGIN deferred for an asynchronous application, whose open transactions could wait for each other's locks.
     const keepsBegin = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
     if (this.#isStarting && timeoutMs >= LONG_TIMEOUT_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
-    this.#opened.set(++this.#lastId, { session, database, isAsync, pinned: undefined });
+    this.#databases.set(++this.#lastId, { session, database, isAsync, pinned: undefined });
     return this.#lastId;
   }
 
-  #clientOf({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
+  #newClient({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
     const acquireTimeoutMs = Math.max(timeoutMs, MIN_LEADER_WAIT_MS);
     return this.#access.connect(database, {
       acquireTimeoutMs,
@@ -235,18 +240,19 @@ export class OpenDatabases {
   async #setLockTimeout(opened: OpenDatabase, timeoutMs: number): Promise<void> {
     const { session } = opened;
     if (timeoutMs < LONG_TIMEOUT_MS) session.minWaitMs = 0;
-    await session.use(await this.#clientOf(opened, timeoutMs), timeoutMs);
+    await session.switchClient(await this.#newClient(opened, timeoutMs), timeoutMs);
   }
 
   async #close(id: number, opened: OpenDatabase): Promise<void> {
-    this.#opened.delete(id);
+    this.#databases.delete(id);
     this.#unpin(opened);
     const { database, session } = opened;
-    if (![...this.#opened.values()].some(other => other.database === database)) this.#replicas.unused(database);
+    if (![...this.#databases.values()].some(other => other.database === database))
+      this.#replicas.scheduleExpiry(database);
     await session.close();
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#replicas.close(), ...[...this.#opened.values()].map(({ session }) => session.close())]);
+    await Promise.all([this.#replicas.close(), ...[...this.#databases.values()].map(({ session }) => session.close())]);
   }
 }

@@ -22,12 +22,12 @@ export interface DriverReplica {
    */
   catchUp(endMs: number, index: number | undefined): Promise<void>;
   /** Resolves with true if the replica applies `index` within the timeout. Unlike `catchUp`, it does not change `isBehind`. */
-  reach(index: number, timeoutMs: number): Promise<boolean>;
+  waitForIndex(index: number, timeoutMs: number): Promise<boolean>;
   /** Resolves with true if an earlier wait for a log index timed out and the replica still has not applied that index. */
   isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
   /** Pins the newest version of a database. */
-  hold(database: string): ReplicaPin | undefined;
+  pinNewest(database: string): ReplicaPin | undefined;
   close(): Promise<void>;
 }

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
-import { callErrorOf } from './failures.ts';
+import { toCallError } from './failures.ts';
 
 test('the error for a transaction lost with its leader advises a retry', () => {
   const hint = 'reconnect: another server is or will become the leader';
-  const { code, committed, message } = callErrorOf(
+  const { code, committed, message } = toCallError(
     new DqliteError('NOT_LEADER', 'not leader', { hint }),
     'rolled back',
   );
@@ -19,7 +19,7 @@ test('the error for a transaction lost with its leader advises a retry', () => {
 test('the error for a database that stays locked advises a longer timeout', () => {
   const hint = 'set a longer busyTimeoutMs';
   const locked = new DqliteError('SQLITE', 'database is locked', { hint, sqliteCode: SQLITE_BUSY, committed: false });
-  const { code, message } = callErrorOf(locked, undefined);
+  const { code, message } = toCallError(locked, undefined);
   assert.equal(code, 'SQLITE_BUSY');
   assert.equal(message, 'database is locked: run the statement again, or open the database with a longer timeout');
 });

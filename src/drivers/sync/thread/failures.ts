@@ -11,7 +11,7 @@ import {
 import type { CallError } from '../replicated/messages.ts';
 
 /** `outcome` is what the session knows about the transaction. It takes precedence over the error's `committed`. */
-export function callErrorOf(error: unknown, outcome: 'rolled back' | undefined): CallError {
+export function toCallError(error: unknown, outcome: 'rolled back' | undefined): CallError {
   if (!(error instanceof DqliteError)) {
     const message = messageOf(error);
     return { message, code: 'SQLITE_ERROR', sqliteCode: SQLITE_ERROR, committed: undefined, hasNoLeader: false };

@@ -6,10 +6,10 @@ import { AS_STORED } from '../../../client/internal.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { FeedMessage } from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
-import { callErrorOf } from './failures.ts';
+import { toCallError } from './failures.ts';
 
 /** The feed pauses while this many events wait for the application's event loop. */
-const MAX_WAITING = 16;
+const MAX_UNACKNOWLEDGED_EVENTS = 16;
 
 /**
  * Resolves once the feed has started, and rejects if it cannot start. The feed owns `client`, and ends when the port is
@@ -36,8 +36,8 @@ export async function startFeed(
       // A listener that reads the database must see the change.
       await reach(parseToken(event.position)?.index ?? 0);
       post({ event });
-      if (++waiting >= MAX_WAITING) await new Promise<void>(resolve => (resume = resolve));
+      if (++waiting >= MAX_UNACKNOWLEDGED_EVENTS) await new Promise<void>(resolve => (resume = resolve));
     }
   };
-  forward(await feed.next()).catch((error: unknown) => post({ failed: callErrorOf(error, undefined) }));
+  forward(await feed.next()).catch((error: unknown) => post({ failed: toCallError(error, undefined) }));
 }

@@ -21,9 +21,9 @@ export interface LinkOwner {
   maxWaitMs(): number;
   /** Restores the settings and counters of earlier connections on a new one. */
   prepare(connection: Reserved): Promise<void>;
-  disconnected(): void;
+  onDisconnect(): void;
   /** Called after each write, even a failed one. */
-  progressed(progress: Progress): void;
+  onProgress(progress: Progress): void;
 }
 
 interface CurrentTag extends Tag {
@@ -65,7 +65,7 @@ export class LeaderLink {
   /** Runs `work` on the connection, opening one if necessary. Rejects if the leader stops responding. */
   async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
     const connection = this.#connection ?? (await this.#connect());
-    return unlessSilent(this.client, this.#host.clock, connection, this.#owner.maxWaitMs(), () => work(connection));
+    return withWatchdog(this.client, this.#host.clock, connection, this.#owner.maxWaitMs(), () => work(connection));
   }
 
   async #connect(): Promise<Reserved> {
@@ -78,7 +78,7 @@ export class LeaderLink {
       return connection;
     } catch (error) {
       await this.disconnect();
-      throw unsent(error);
+      throw asUnsent(error);
     }
   }
 
@@ -86,7 +86,7 @@ export class LeaderLink {
     const connection = this.#connection;
     this.#connection = undefined;
     this.#tag = undefined;
-    this.#owner.disconnected();
+    this.#owner.onDisconnect();
     await connection?.release().catch(() => {});
   }
 
@@ -115,7 +115,7 @@ export class LeaderLink {
     recover: (receipt: Receipt) => T,
     lacksCounters = false,
   ): Promise<T> {
-    const tag = await this.#freshTag();
+    const tag = await this.#ensureFreshTag();
     if (tag === undefined) return this.call(work);
     let result: T;
     let next: Promise<TagResponse> | undefined;
@@ -134,8 +134,8 @@ export class LeaderLink {
       );
     } catch (error) {
       if (error instanceof DqliteError && error.committed === 'unknown') {
-        if (isConnectionLoss(error)) return recover(await this.#receiptOf(tag, sql, error));
-        if (isBusy(error)) return recover(await this.#receiptOfScript(tag, sql, error, next));
+        if (isConnectionLoss(error)) return recover(await this.#recoverReceipt(tag, sql, error));
+        if (isBusy(error)) return recover(await this.#recoverScriptReceipt(tag, sql, error, next));
       }
       await (isConnectionLoss(error) ? this.disconnect() : this.#advanceTag(next));
       throw error;
@@ -144,13 +144,13 @@ export class LeaderLink {
     if (lacksCounters && this.#connection === undefined) {
       // The lost response to the next tag request carried the counters. Recover them from the write's receipt.
       const lost = new DqliteError('CONNECTION', 'the connection was lost');
-      await this.#receiptOf(tag, sql, lost).catch(() => this.disconnect());
+      await this.#recoverReceipt(tag, sql, lost).catch(() => this.disconnect());
     }
     return result;
   }
 
   /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
-  async #receiptOfScript(
+  async #recoverScriptReceipt(
     tag: CurrentTag,
     sql: string,
     locked: DqliteError,
@@ -164,10 +164,10 @@ export class LeaderLink {
     throw outcome === 'absent' ? withOutcome(locked, { committed: false }) : locked;
   }
 
-  async #freshTag(): Promise<CurrentTag | undefined> {
+  async #ensureFreshTag(): Promise<CurrentTag | undefined> {
     if (this.#connection === undefined) await this.#connect();
     else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
-      await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(unsent(error)));
+      await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(asUnsent(error)));
     }
     return this.#tag;
   }
@@ -175,14 +175,14 @@ export class LeaderLink {
   /** Sets the tag for the next write. If that fails, closes the connection, because no two writes may share a tag. */
   async #advanceTag(sent: Promise<TagResponse> | undefined): Promise<void> {
     try {
-      this.#owner.progressed(await this.call(connection => this.#retag(connection, sent)));
+      this.#owner.onProgress(await this.call(connection => this.#retag(connection, sent)));
     } catch {
       await this.disconnect();
     }
   }
 
   /** Reconnects and fetches the receipt of a write. Rejects if the write was not committed or its outcome is unknown. */
-  async #receiptOf(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
+  async #recoverReceipt(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
     // Wait twice as long as usual, because replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
@@ -195,10 +195,11 @@ export class LeaderLink {
       await this.disconnect();
       outcome = await this.call(ask).catch(() => sleep(clock, PAUSE_MS, true).then(() => undefined));
     } while (outcome === undefined && clock.monotonicMs() < endMs);
-    if (outcome === undefined) throw unknown(lost, 'no leader has responded since then');
-    if (outcome === 'forgotten') throw unknown(lost, 'the current leader has no record of whether the write committed');
+    if (outcome === undefined) throw unknownOutcomeError(lost, 'no leader has responded since then');
+    if (outcome === 'forgotten')
+      throw unknownOutcomeError(lost, 'the current leader has no record of whether the write committed');
     if (outcome === 'absent') throw new DqliteError('CONNECTION', lost.message, { cause: lost, committed: false });
-    this.#owner.progressed(outcome);
+    this.#owner.onProgress(outcome);
     // Send the counters again, because the new connection was opened with their values from before the write.
     await this.call(connection => this.#owner.prepare(connection)).catch(() => this.disconnect());
     return outcome;
@@ -206,10 +207,10 @@ export class LeaderLink {
 }
 
 /** Sets `committed: false` on an error that occurred before the write was sent. */
-const unsent = (error: unknown): unknown =>
+const asUnsent = (error: unknown): unknown =>
   error instanceof DqliteError ? withOutcome(error, { committed: false }) : error;
 
-const unknown = (lost: DqliteError, reason: string): DqliteError =>
+const unknownOutcomeError = (lost: DqliteError, reason: string): DqliteError =>
   new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });
 
 const CHECK_INTERVAL_MS = 1000;
@@ -225,7 +226,7 @@ function abortConnection({ session: { connection } }: Reserved, reason: string):
  * Calls `work`. Once it has run for `maxWaitMs`, closes the connection if its server no longer responds as the leader, for
  * example because the network drops all packets. A call that is merely slow is not aborted.
  */
-async function unlessSilent<T>(
+async function withWatchdog<T>(
   client: Client,
   clock: ThreadHost['clock'],
   connection: Reserved,

@@ -20,10 +20,10 @@ import {
 import type { MirrorUpdate } from './mirror-stream.ts';
 
 /** A node that takes this long to send a page may be frozen. */
-const FETCH_MS = 5000;
+const FETCH_TIMEOUT_MS = 5000;
 const MAX_READ_AHEAD = 64;
 /** Page requests at most this far apart still count as a sequential scan, because a scan skips pages of other b-trees. */
-const MAX_GAP = 8;
+const MAX_SCAN_GAP_PAGES = 8;
 
 export interface PageSupplier {
   readonly clock: ThreadHost['clock'];
@@ -32,10 +32,10 @@ export interface PageSupplier {
   /** Requests consecutive pages from the node. */
   fetch(page: number, count: number): void;
   /** Called if the node does not respond in time. */
-  stalled(): void;
+  onStall(): void;
 }
 
-class WholeDatabase {
+class FullCopy {
   readonly store = new PageStore(new PagePool());
   readonly #changes = new ChangeHub(this.store);
   readonly table: SharedTable;
@@ -47,7 +47,7 @@ class WholeDatabase {
     this.#changes.listen({ committed: ({ batch }) => this.table.committed(batch) });
   }
 
-  take({ size, isLast, hasNewSchema, pages }: MirrorUpdate): void {
+  applyUpdate({ size, isLast, hasNewSchema, pages }: MirrorUpdate): void {
     const set = (this.#pendingPages ??= this.store.begin());
     unpackPages(pages, set);
     if (!isLast) return;
@@ -64,18 +64,18 @@ export class MirrorPages {
   readonly #post = (notice: TableNotice): void => {
     for (const port of this.#ports) port.postMessage(notice);
   };
-  #whole: WholeDatabase | undefined = new WholeDatabase(this.#post);
-  #table: SharedTable | SparseTable = this.#whole!.table;
+  #fullCopy: FullCopy | undefined = new FullCopy(this.#post);
+  #table: SharedTable | SparseTable = this.#fullCopy!.table;
   /** The page that the application's thread is blocked on. */
-  #missing: { readonly page: number; readonly timer: Timer } | undefined = undefined;
+  #awaitedPage: { readonly page: number; readonly timer: Timer } | undefined = undefined;
   #lastFetch = { end: 0, count: 1 };
 
   constructor(supplier: PageSupplier) {
     this.#supplier = supplier;
   }
 
-  take(update: MirrorUpdate): void {
-    if (update.changed === undefined) this.#whole!.take(update);
+  applyUpdate(update: MirrorUpdate): void {
+    if (update.changed === undefined) this.#fullCopy!.applyUpdate(update);
     else this.#applyPartial(update, update.changed);
   }
 
@@ -86,8 +86,8 @@ export class MirrorPages {
     table.changed(hasNewSchema ? 'all' : changed, size);
     if (old instanceof SharedTable) old.abandon();
     this.#table = table;
-    this.#whole = undefined;
-    const missing = this.#missing;
+    this.#fullCopy = undefined;
+    const missing = this.#awaitedPage;
     let hasArrived = missing !== undefined && missing.page > size;
     for (const [page, content] of packedPages(pages)) {
       table.fill(page, content);
@@ -95,7 +95,7 @@ export class MirrorPages {
     }
     if (!hasArrived) return;
     missing!.timer.cancel();
-    this.#missing = undefined;
+    this.#awaitedPage = undefined;
     table.answered();
   }
 
@@ -103,11 +103,11 @@ export class MirrorPages {
   #fetch(page: number): void {
     const supplier = this.#supplier;
     const { end, count: lastCount } = this.#lastFetch;
-    const isScan = page >= end && page < end + MAX_GAP;
+    const isScan = page >= end && page < end + MAX_SCAN_GAP_PAGES;
     const count = isScan ? Math.min(2 * lastCount, MAX_READ_AHEAD) : 1;
     this.#lastFetch = { end: page + count, count };
-    this.#missing?.timer.cancel();
-    this.#missing = { page, timer: supplier.clock.setTimer(FETCH_MS, () => supplier.stalled()) };
+    this.#awaitedPage?.timer.cancel();
+    this.#awaitedPage = { page, timer: supplier.clock.setTimer(FETCH_TIMEOUT_MS, () => supplier.onStall()) };
     supplier.fetch(page, count);
   }
 
@@ -122,13 +122,13 @@ export class MirrorPages {
   hold(): (HeldVersion & { readonly release: () => void }) | undefined {
     if (this.#ports.size === 0) return undefined;
     // A partial mirror needs no pin, because readers copy from the cache and then verify the copy.
-    const store = this.#whole?.store;
+    const store = this.#fullCopy?.store;
     const pin = store?.pin(store.committed);
     return { ...this.#table.newest, release: () => pin && store!.unpin(pin) };
   }
 
   close(): void {
-    this.#missing?.timer.cancel();
+    this.#awaitedPage?.timer.cancel();
     this.#table.close();
     for (const port of this.#ports) port.close();
     this.#ports.clear();

@@ -12,7 +12,7 @@ import {
   type WireResponse,
 } from '../../../protocol/wire/index.ts';
 
-const CONNECT_MS = 2000;
+const CONNECT_TIMEOUT_MS = 2000;
 
 export type MirrorUpdate = Omit<Extract<WireResponse, { kind: 'copy' }>, 'kind' | 'options'> & {
   /** True if these pages complete a consistent version. */
@@ -38,11 +38,11 @@ function partialUpdateOf(bytes: Uint8Array): Pick<MirrorUpdate, 'changed' | 'pag
 }
 
 export interface MirrorReceiver {
-  received(pages: MirrorUpdate): void;
+  onUpdate(pages: MirrorUpdate): void;
   /** Called if the node refuses to send this database. */
-  refused(): void;
+  onRefused(): void;
   /** Called when the stream ends or fails to start. */
-  ended(): void;
+  onEnd(): void;
 }
 
 export class MirrorStream {
@@ -59,7 +59,7 @@ export class MirrorStream {
     { database, maxBytes, acceptsPartial = false }: MirrorRequest,
     receiver: MirrorReceiver,
   ): Promise<MirrorStream> {
-    const connection = await WireConnection.open(net, address, CONNECT_MS);
+    const connection = await WireConnection.open(net, address, CONNECT_TIMEOUT_MS);
     encodeRequest(connection.writer, {
       kind: 'follow',
       name: encodeUtf8(database),
@@ -69,23 +69,23 @@ export class MirrorStream {
       message: ({ type, schema, body }) => {
         const response = decodeResponse(type, schema, body);
         if (response.kind !== 'copy') {
-          receiver.refused();
+          receiver.onRefused();
           connection.close();
           return true;
         }
         const { kind: _kind, options, ...update } = response;
         const isLast = (options & mirrorOption.last) !== 0;
         const partial = (options & mirrorOption.partial) === 0 ? undefined : partialUpdateOf(update.pages);
-        receiver.received({ ...update, ...partial, isLast, hasNewSchema: (options & mirrorOption.newSchema) !== 0 });
+        receiver.onUpdate({ ...update, ...partial, isLast, hasNewSchema: (options & mirrorOption.newSchema) !== 0 });
         return false;
       },
-      broken: () => receiver.ended(),
+      broken: () => receiver.onEnd(),
     });
     return new MirrorStream(connection);
   }
 
   /** Asks the node to send an update as soon as it has applied this log index. */
-  want(index: number): void {
+  requestIndex(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
     this.#connection.tell();
   }

@@ -13,7 +13,7 @@ import { MirrorPages } from './mirror-pages.ts';
 import type { MirrorUpdate, MirrorReceiver, MirrorStream, MirrorRequest } from './mirror-stream.ts';
 
 /** A node that is silent for this long may be frozen. */
-const SILENCE_MS = 1000;
+const STALL_TIMEOUT_MS = 1000;
 
 export interface MirrorSource {
   readonly clock: ThreadHost['clock'];
@@ -36,37 +36,37 @@ export class Mirror implements DriverReplica {
   #index = 0;
   readonly #applied: AppliedIndex;
   /** Counts the messages received from the node. */
-  #messages = 0;
+  #updateCount = 0;
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUpGeneration = 0;
   isCatchingUp = false;
   /** The log index that a timed-out wait needed. The mirror counts as stalled until it has applied this index. */
-  #missed = 0;
+  #timedOutIndex = 0;
   /** Whether the node refused to send the database: the client has no read permission, or an old node finds it too large. */
   isRefused = false;
   readonly #onEnded: () => void;
   #isClosed = false;
 
   /** `onEnded` is called once, when the mirror fails to start or closes. */
-  constructor(source: MirrorSource, ended: () => void) {
+  constructor(source: MirrorSource, onEnded: () => void) {
     this.#clock = source.clock;
     this.#source = source;
     this.#applied = new AppliedIndex(source.clock, () => (this.#isClosed ? 0 : this.#index));
-    this.#onEnded = ended;
+    this.#onEnded = onEnded;
     this.#pages = new MirrorPages({
       clock: source.clock,
       maxBytes: source.maxBytes,
       fetch: (page, count) => this.#stream!.fetch(page, count),
-      stalled: () => void this.close(),
+      onStall: () => void this.close(),
     });
   }
 
   async follow(database: string): Promise<void> {
     const wanted = { database, maxBytes: this.#source.maxBytes, acceptsPartial: true };
     const receiver = {
-      received: (pages: MirrorUpdate) => this.#applyUpdate(pages),
-      refused: () => (this.isRefused = true),
-      ended: () => void this.close(),
+      onUpdate: (pages: MirrorUpdate) => this.#applyUpdate(pages),
+      onRefused: () => (this.isRefused = true),
+      onEnd: () => void this.close(),
     };
     try {
       this.#stream = await this.#source.follow(wanted, receiver);
@@ -76,13 +76,13 @@ export class Mirror implements DriverReplica {
     if (this.#isClosed) return this.#stream.close();
     // Some calls may already be waiting for an index.
     const { wanted: index } = this.#applied;
-    if (index > 0) this.#stream.want(index);
+    if (index > 0) this.#stream.requestIndex(index);
   }
 
   #applyUpdate(update: MirrorUpdate): void {
     if (this.#isClosed) return;
-    this.#messages++;
-    this.#pages.take(update);
+    this.#updateCount++;
+    this.#pages.applyUpdate(update);
     if (!update.isLast) return;
     this.member = update.member;
     this.#index = update.index;
@@ -91,10 +91,10 @@ export class Mirror implements DriverReplica {
 
   /** Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped sending. */
   async waitForTransfer(endMs: number): Promise<void> {
-    let messages = -1;
-    while (!this.#isClosed && this.#index === 0 && (this.#messages > messages || this.#clock.monotonicMs() < endMs)) {
-      messages = this.#messages;
-      await this.reach(1, SILENCE_MS);
+    let seen = -1;
+    while (!this.#isClosed && this.#index === 0 && (this.#updateCount > seen || this.#clock.monotonicMs() < endMs)) {
+      seen = this.#updateCount;
+      await this.waitForIndex(1, STALL_TIMEOUT_MS);
     }
   }
 
@@ -104,15 +104,15 @@ export class Mirror implements DriverReplica {
     this.isCatchingUp = true;
     const leftMs = (): number => Math.max(1, Math.ceil(endMs - this.#clock.monotonicMs()));
     const needed = index ?? (await this.#committedIndex(leftMs()));
-    const isReached = needed !== undefined && (await this.reach(needed, leftMs()));
-    if (!isReached && this.#index >= this.#missed) this.#missed = needed ?? 0;
+    const isReached = needed !== undefined && (await this.waitForIndex(needed, leftMs()));
+    if (!isReached && this.#index >= this.#timedOutIndex) this.#timedOutIndex = needed ?? 0;
     if (generation !== this.#catchUpGeneration) return;
     this.isBehind = !isReached;
     this.isCatchingUp = false;
   }
 
   async isStalled(): Promise<boolean> {
-    return this.#index < this.#missed;
+    return this.#index < this.#timedOutIndex;
   }
 
   async #committedIndex(timeoutMs: number): Promise<number | undefined> {
@@ -123,9 +123,9 @@ export class Mirror implements DriverReplica {
     }
   }
 
-  reach(index: number, timeoutMs: number): Promise<boolean> {
+  waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const needed = Math.max(1, index);
-    if (needed > this.#index && !this.#isClosed) this.#stream?.want(needed);
+    if (needed > this.#index && !this.#isClosed) this.#stream?.requestIndex(needed);
     return new Promise(resolve => this.#applied.wait(needed, this.#isClosed ? 0 : timeoutMs, resolve));
   }
 
@@ -134,7 +134,7 @@ export class Mirror implements DriverReplica {
     this.#pages.share(port);
   }
 
-  hold(): ReturnType<DriverReplica['hold']> {
+  pinNewest(): ReturnType<DriverReplica['pinNewest']> {
     const held = this.#pages.hold();
     return held && { ...held, index: this.#index };
   }

@@ -13,7 +13,7 @@ import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
 
 /** The delay between retries while there is no leader. */
-const PAUSE_MS = 50;
+const RETRY_DELAY_MS = 50;
 
 export class NodeReplica implements DriverReplica {
   readonly #node: Node;
@@ -25,7 +25,7 @@ export class NodeReplica implements DriverReplica {
   /** Never observed as true, because each call waits for `catchUp`. */
   readonly isCatchingUp = false;
   /** The log index needed by the first wait that timed out since the replica was last up to date. */
-  #missed: number | undefined = undefined;
+  #timedOutIndex: number | undefined = undefined;
 
   /** `database` can be any open database. */
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
@@ -47,17 +47,17 @@ export class NodeReplica implements DriverReplica {
     if (needed === undefined) return;
     const leftMs = Math.max(0, Math.ceil(endMs - this.#clock.monotonicMs()));
     this.isBehind = (await runningNodeOf(this.#node).reach(needed, leftMs)).index < needed;
-    this.#missed = this.isBehind ? (this.#missed ?? needed) : undefined;
+    this.#timedOutIndex = this.isBehind ? (this.#timedOutIndex ?? needed) : undefined;
   }
 
-  async reach(index: number, timeoutMs: number): Promise<boolean> {
+  async waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     return (await runningNodeOf(this.#node).reach(index, timeoutMs)).index >= index;
   }
 
   async isStalled(): Promise<boolean> {
-    const missed = this.#missed;
+    const missed = this.#timedOutIndex;
     if (missed !== undefined && (await runningNodeOf(this.#node).reach(missed, 0)).index < missed) return true;
-    this.#missed = undefined;
+    this.#timedOutIndex = undefined;
     return false;
   }
 
@@ -70,7 +70,7 @@ export class NodeReplica implements DriverReplica {
       } catch (error) {
         // C dqlite and version 0.1.0 do not support the READINDEX request.
         if (error instanceof DqliteError && error.code === 'UNSUPPORTED') return undefined;
-        await sleep(this.#clock, PAUSE_MS, true);
+        await sleep(this.#clock, RETRY_DELAY_MS, true);
       }
     }
   }
@@ -79,7 +79,7 @@ export class NodeReplica implements DriverReplica {
     runningNodeOf(this.#node).share(database, port);
   }
 
-  hold(database: string): ReturnType<DriverReplica['hold']> {
+  pinNewest(database: string): ReturnType<DriverReplica['pinNewest']> {
     return runningNodeOf(this.#node).hold(database);
   }
 

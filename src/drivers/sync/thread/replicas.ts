@@ -16,7 +16,7 @@ const CALLS_BEFORE_MIRRORING = 20;
 /** Each process has its own mirror, so larger databases are mirrored partially. */
 const MAX_MIRROR_BYTES = 128 * 2 ** 20;
 /** How long to wait before requesting a database again after the node has refused to send it. */
-const PAUSE_MS = 2000;
+const REJECTION_BACKOFF_MS = 2000;
 /** How long a mirror is kept after its database is closed. Some applications reopen the database for each request. */
 const UNUSED_MIRROR_MS = 60_000;
 
@@ -31,11 +31,11 @@ export class Replicas {
   readonly #clock: ReplicasAccess['clock'];
   #nodeReplica: NodeReplica | undefined = undefined;
   readonly #mirrors = new Map<string, Mirror>();
-  readonly #calls = new Map<string, number>();
+  readonly #callCounts = new Map<string, number>();
   /** Databases that the node has refused to send. */
-  readonly #rejected = new Set<string>();
+  readonly #rejectedDatabases = new Set<string>();
   /** Timers that drop the mirrors of closed databases. */
-  readonly #expiries = new Map<string, Timer>();
+  readonly #expiryTimers = new Map<string, Timer>();
   /** All mirrors share this client, because they outlive the open databases and their clients. */
   #client: Promise<Client> | undefined = undefined;
   readonly #onMirrorLost: () => void;
@@ -54,7 +54,7 @@ export class Replicas {
     for (const mirror of this.#mirrors.values()) void mirror.close();
   }
 
-  of(database: string): DriverReplica | undefined {
+  replicaFor(database: string): DriverReplica | undefined {
     return this.#nodeReplica ?? this.#mirrors.get(database);
   }
 
@@ -64,24 +64,24 @@ export class Replicas {
   }
 
   /** Counts a call, and starts a mirror once the database is used often. Must be called for each call in a secondary process. */
-  used(database: string): void {
-    this.#expiries.get(database)?.cancel();
-    this.#expiries.delete(database);
-    const calls = (this.#calls.get(database) ?? 0) + 1;
-    this.#calls.set(database, calls);
+  recordUse(database: string): void {
+    this.#expiryTimers.get(database)?.cancel();
+    this.#expiryTimers.delete(database);
+    const calls = (this.#callCounts.get(database) ?? 0) + 1;
+    this.#callCounts.set(database, calls);
     if (calls >= CALLS_BEFORE_MIRRORING) this.#startMirror(database);
   }
 
   /** Must be called when the application has closed its last connection to a database. */
-  unused(database: string): void {
-    if (!this.#calls.has(database)) return;
+  scheduleExpiry(database: string): void {
+    if (!this.#callCounts.has(database)) return;
     const expire = (): void => {
-      this.#expiries.delete(database);
-      this.#calls.delete(database);
+      this.#expiryTimers.delete(database);
+      this.#callCounts.delete(database);
       void this.#mirrors.get(database)?.close();
     };
-    this.#expiries.get(database)?.cancel();
-    this.#expiries.set(database, this.#clock.setTimer(UNUSED_MIRROR_MS, expire));
+    this.#expiryTimers.get(database)?.cancel();
+    this.#expiryTimers.set(database, this.#clock.setTimer(UNUSED_MIRROR_MS, expire));
   }
 
   /**
@@ -91,11 +91,11 @@ export class Replicas {
   async waitForMirror(database: string, endMs: number): Promise<boolean> {
     this.#startMirror(database);
     await this.#mirrors.get(database)?.waitForTransfer(endMs);
-    return this.#rejected.has(database);
+    return this.#rejectedDatabases.has(database);
   }
 
   #startMirror(database: string): void {
-    if (this.#nodeReplica !== undefined || this.#mirrors.has(database) || this.#rejected.has(database)) return;
+    if (this.#nodeReplica !== undefined || this.#mirrors.has(database) || this.#rejectedDatabases.has(database)) return;
     const access = this.#access;
     const maxPages = Math.floor(Math.min(MAX_MIRROR_BYTES, access.cacheBytes ?? Infinity) / PAGE_SIZE);
     const source: MirrorSource = {
@@ -108,8 +108,8 @@ export class Replicas {
       this.#mirrors.delete(database);
       if (!this.#isClosed) this.#onMirrorLost();
       if (!mirror.isRefused) return;
-      this.#rejected.add(database);
-      this.#clock.setTimer(PAUSE_MS, () => this.#rejected.delete(database), true);
+      this.#rejectedDatabases.add(database);
+      this.#clock.setTimer(REJECTION_BACKOFF_MS, () => this.#rejectedDatabases.delete(database), true);
     });
     this.#mirrors.set(database, mirror);
     void mirror.follow(database);

@@ -16,9 +16,9 @@ import { real, type Client, type Parameter, type Value, type Reserved } from '..
 import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
-import { SCHEMA, type Batch, type FirstBatch, type SchemaDefinition } from '../replicated/messages.ts';
+import { SCHEMA_QUERY, type Batch, type FirstBatch, type SchemaDefinition } from '../replicated/messages.ts';
 import { createsTemporary } from '../replicated/placement.ts';
-import { partOf, type SqlPart } from '../replicated/script.ts';
+import { toSqlPart, type SqlPart } from '../replicated/script.ts';
 import { changesConnection, withSetting } from '../replicated/settings.ts';
 import type { Changes, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
@@ -48,15 +48,15 @@ const BATCH_ROWS = 1000;
 const REPORT_AFTER_MS = 3000;
 /** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
-const BEGIN = partOf('BEGIN IMMEDIATE');
-const COUNTERS = partOf('SELECT last_insert_rowid(), changes()');
+const BEGIN = toSqlPart('BEGIN IMMEDIATE');
+const COUNTERS_QUERY = toSqlPart('SELECT last_insert_rowid(), changes()');
 
 export class DriverSession {
   readonly #link: LeaderLink;
   readonly #clock: LinkHost['clock'];
   timeoutMs: number;
   /** Whether a plain BEGIN stays deferred instead of being rewritten to BEGIN IMMEDIATE. */
-  readonly #keepsBegin: boolean;
+  readonly #keepsBeginDeferred: boolean;
   readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
@@ -101,16 +101,16 @@ export class DriverSession {
     this.#clock = host.clock;
     this.#link = new LeaderLink(client, host, {
       maxWaitMs: () => this.#maxWaitMs,
-      prepare: connection => this.#prepare(connection),
+      prepare: connection => this.#restoreConnectionState(connection),
       // Drop the open cursors, or they would appear to end normally even though rows are missing.
-      disconnected: () => this.#cursors.clear(),
-      progressed: progress => {
+      onDisconnect: () => this.#cursors.clear(),
+      onProgress: progress => {
         this.index = progress.index;
         this.#setCounters(progress);
       },
     });
     this.timeoutMs = timeoutMs;
-    this.#keepsBegin = keepsBegin;
+    this.#keepsBeginDeferred = keepsBegin;
   }
 
   get #maxWaitMs(): number {
@@ -127,29 +127,29 @@ export class DriverSession {
   }
 
   async schema(): Promise<SchemaDefinition[]> {
-    const { rows } = await this.rows(SCHEMA, [], Infinity);
+    const { rows } = await this.rows(SCHEMA_QUERY, [], Infinity);
     return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1n }));
   }
 
   async run(sql: string, values: readonly RawValue[]): Promise<Changes> {
-    const part = partOf(sql);
+    const part = toSqlPart(sql);
     const [statement] = part.statements;
     if (statement!.givesRows) {
       const { rows } = await this.#query(part, values);
       if (this.#areCountersStale) await this.#fetchCounters(statement!, rows.length);
-      return this.#changes(statement!.returning ? this.#latestChanges : 0);
+      return this.#changesResult(statement!.returning ? this.#latestChanges : 0);
     }
     if (ROLLBACK_KINDS.has(statement!.kind)) {
       await this.#rollBackOrRelease(part);
-      return this.#changes(0);
+      return this.#changesResult(0);
     }
     const text = this.#asImmediate(sql, statement!);
     const { rowsAffected } = await this.#execute(part, connection => this.#exec(connection, text, values));
-    return this.#changes(statement!.kind === 'change' ? rowsAffected : 0);
+    return this.#changesResult(statement!.kind === 'change' ? rowsAffected : 0);
   }
 
   async #exec(connection: Reserved, sql: string, values: readonly RawValue[] = []): Promise<Result> {
-    const { rowsAffected } = await connection.exec(sql, values.map(parameterOf));
+    const { rowsAffected } = await connection.exec(sql, values.map(toClientParameter));
     const { counters } = connection.session;
     if (counters !== undefined && !(this.#isNewConnection && counters.lastInsertId === 0n)) this.#setCounters(counters);
     return { columns: [], rows: [], rowsAffected };
@@ -158,9 +158,10 @@ export class DriverSession {
   /** Fetches the counters after a statement that returned rows. In autocommit mode, the statement has already committed. */
   async #fetchCounters({ returning, verb }: StatementText, rowCount: number): Promise<void> {
     const link = this.#link;
-    const fetch = (connection: Reserved): Promise<Result> => connection.query(COUNTERS.text, [], STORED_ROWS).result();
+    const fetch = (connection: Reserved): Promise<Result> =>
+      connection.query(COUNTERS_QUERY.text, [], STORED_ROWS).result();
     let result: Result | void = undefined;
-    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS, fetch);
+    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS_QUERY, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
     else if (link.connection !== undefined) result = await link.call(fetch).catch(() => link.disconnect());
     if (result !== undefined) {
@@ -175,18 +176,18 @@ export class DriverSession {
     throw new DqliteError('CONNECTION', message, { committed: 'unknown' });
   }
 
-  #changes(changes: number): Changes {
+  #changesResult(changes: number): Changes {
     return { changes, latestChanges: this.#latestChanges, lastInsertRowid: this.#lastInsertRowid };
   }
 
   async rows(sql: string, values: readonly RawValue[], limit: number): Promise<RowSet> {
-    const { columns, rows } = await this.#query(partOf(sql), values);
+    const { columns, rows } = await this.#query(toSqlPart(sql), values);
     return { names: columns.map(({ name }) => name), rows: rows.slice(0, limit) as RawValue[][] };
   }
 
   async #query(part: SqlPart, values: readonly RawValue[]): Promise<Result> {
     const result = await this.#execute(part, connection =>
-      connection.query(part.text, values.map(parameterOf), STORED_ROWS).result(),
+      connection.query(part.text, values.map(toClientParameter), STORED_ROWS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
     this.#areCountersStale ||= this.index === undefined && part.statements[0]!.returning;
@@ -196,27 +197,27 @@ export class DriverSession {
   async iterate(sql: string, values: readonly RawValue[]): Promise<FirstBatch> {
     const cursor = ++this.#lastCursor;
     const open = async (connection: Reserved): Promise<FirstBatch> => {
-      const rows = connection.query(sql, values.map(parameterOf), STORED_ROWS)[Symbol.asyncIterator]();
+      const rows = connection.query(sql, values.map(toClientParameter), STORED_ROWS)[Symbol.asyncIterator]();
       this.#cursors.set(cursor, rows);
       this.#isStreaming = true;
-      const batch = await this.#batch(cursor);
+      const batch = await this.#readBatch(cursor);
       return { ...batch, cursor, names: (rows as RowIterator).columns.map(({ name }) => name) };
     };
-    return this.#attempt(partOf(sql), () => this.#link.call(open));
+    return this.#runWithRetries(toSqlPart(sql), () => this.#link.call(open));
   }
 
   async more(cursor: number): Promise<Batch> {
     this.#resetOutcome();
     this.#checkNotLost('', []);
     try {
-      return await this.#batch(cursor);
+      return await this.#readBatch(cursor);
     } catch (error) {
-      if (this.#transaction.isOpen) await this.#examine(error, '', []);
+      if (this.#transaction.isOpen) await this.#checkTransactionAfterError(error, '', []);
       throw error;
     }
   }
 
-  async #batch(cursor: number): Promise<Batch> {
+  async #readBatch(cursor: number): Promise<Batch> {
     const source = this.#cursors.get(cursor);
     if (source === undefined) {
       throw new DqliteError('CONNECTION', 'the connection was lost before the last row. Run the query again');
@@ -247,8 +248,8 @@ export class DriverSession {
   /** Runs one statement that returns no rows, or a batch of such statements without transaction control. */
   async script(sql: string): Promise<void> {
     const run = async (part: SqlPart): Promise<SqlPart> =>
-      partOf((await this.#execute(part, connection => this.#exec(connection, part.text))).rest ?? '');
-    let rest = await run(partOf(sql));
+      toSqlPart((await this.#execute(part, connection => this.#exec(connection, part.text))).rest ?? '');
+    let rest = await run(toSqlPart(sql));
     try {
       while (rest.statements.length > 0) rest = await run(rest);
     } catch (error) {
@@ -263,7 +264,7 @@ export class DriverSession {
    * statements. `member` is the node whose replica the application reads.
    */
   begin(member: bigint | undefined): Promise<ShippedStart | undefined> {
-    return this.#attempt(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
+    return this.#runWithRetries(BEGIN, () => this.#link.call(({ session }) => beginShipped(session, member)));
   }
 
   /** Commits the pages of a local transaction that started from log index `base`. */
@@ -273,13 +274,13 @@ export class DriverSession {
     try {
       await this.#ship(shipped, base);
       this.hasWritten = true;
-      this.#transaction.ended();
+      this.#transaction.markEnded();
     } catch (error) {
       if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
       if (isConnectionLoss(error)) await this.#link.disconnect();
       await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
       // Record the failed COMMIT, so that a ROLLBACK from the application still succeeds.
-      this.#transaction.failed();
+      this.#transaction.markCommitFailed();
       throw error;
     }
   }
@@ -320,8 +321,8 @@ export class DriverSession {
   async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
     this.#resetOutcome();
     this.#setCounters(counters);
-    if (isFailedCommit) this.#transaction.failed();
-    else this.#transaction.ended();
+    if (isFailedCommit) this.#transaction.markCommitFailed();
+    else this.#transaction.markEnded();
     await this.#endOnLeader(({ session }) => abortShipped(session, counters));
   }
 
@@ -400,7 +401,7 @@ export class DriverSession {
    * read, which an application written for a local SQLite file does not expect.
    */
   #asImmediate(sql: string, { kind }: StatementText): string {
-    if (kind !== 'begin' || this.#keepsBegin) return sql;
+    if (kind !== 'begin' || this.#keepsBeginDeferred) return sql;
     return ['immediate', 'exclusive', 'concurrent'].includes(beginMode(sql)) ? sql : BEGIN.text;
   }
 
@@ -419,7 +420,7 @@ export class DriverSession {
       if (kind === 'release' || !transaction.isLost) throw error;
     }
     // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
-    transaction.ran(sql, statement);
+    transaction.recordStatement(sql, statement);
   }
 
   /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
@@ -428,7 +429,7 @@ export class DriverSession {
     const transaction = this.#transaction;
     const commits = (statement: StatementText): boolean =>
       transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !NON_COMMITTING.has(statement.kind);
-    return this.#attempt(part, () =>
+    return this.#runWithRetries(part, () =>
       statements.some(commits)
         ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
         : this.#link.call(work),
@@ -436,7 +437,7 @@ export class DriverSession {
   }
 
   /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
-  async #attempt<T>({ text: sql, statements }: SqlPart, work: () => Promise<T>): Promise<T> {
+  async #runWithRetries<T>({ text: sql, statements }: SqlPart, work: () => Promise<T>): Promise<T> {
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveries + MAX_RECOVERIES;
@@ -452,7 +453,7 @@ export class DriverSession {
         if (isWrite && this.#isStreaming) await this.#bufferCursors();
         const result = await work();
         this.hasWritten = isWrite;
-        if (statements.length === 1) this.#transaction.ran(sql, statements[0]!);
+        if (statements.length === 1) this.#transaction.recordStatement(sql, statements[0]!);
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
         const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
         if (isQueryOnly || changesConnection(pragma, this.#transaction.isOpen))
@@ -462,9 +463,9 @@ export class DriverSession {
       } catch (error) {
         this.#areCountersStale = true;
         // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
-        this.hasWritten = isWrite && hasRun(error);
+        this.hasWritten = isWrite && mayHaveExecuted(error);
         if (this.#transaction.isOpen) {
-          await this.#examine(error, sql, statements);
+          await this.#checkTransactionAfterError(error, sql, statements);
           throw error;
         }
         if (isConnectionLoss(error)) await link.disconnect();
@@ -492,7 +493,7 @@ export class DriverSession {
     this.#isStreaming = false;
   }
 
-  async #prepare(connection: Reserved): Promise<void> {
+  async #restoreConnectionState(connection: Reserved): Promise<void> {
     const { session } = connection;
     this.#isNewConnection = true;
     this.isLeaderOld = !session.supports(feature.changes);
@@ -508,7 +509,7 @@ export class DriverSession {
   }
 
   /** Switches to a client with a different lock timeout, unless that would lose state of the current connection. */
-  async use(client: Client, timeoutMs: number): Promise<void> {
+  async switchClient(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
     // Keep the current connection if it has a transaction, temporary tables or locks.
     const hasConnectionState = this.#transaction.isOpen || this.#hasTemporaryTables || this.#locks.size > 0;
@@ -524,13 +525,13 @@ export class DriverSession {
   #checkNotLost(sql: string, statements: readonly StatementText[]): void {
     const transaction = this.#transaction;
     if (!transaction.isLost) return;
-    if (statements.some(statement => transaction.isEnd(sql, statement))) transaction.failed();
+    if (statements.some(statement => transaction.isEnd(sql, statement))) transaction.markCommitFailed();
     const message = `the transaction was rolled back: ${transaction.cause}. Run ROLLBACK, then retry it from the beginning`;
     throw new DqliteError('SQLITE', message, { sqliteCode: SQLITE_ABORT_ROLLBACK, committed: false });
   }
 
   /** After an error in a transaction, finds out whether the transaction has ended. */
-  async #examine(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
+  async #checkTransactionAfterError(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
     if (isConnectionLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasEnded())) return;
     const transaction = this.#transaction;
@@ -538,10 +539,10 @@ export class DriverSession {
     const { committed, sqliteCode = 0 } = error as Partial<DqliteError>;
     // A COMMIT whose response was lost may have taken effect.
     if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
-    if (isEnd) transaction.failed();
+    if (isEnd) transaction.markCommitFailed();
     // A constraint error ends a transaction only through OR ROLLBACK, so the application requested this rollback.
-    else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.ended();
-    else transaction.lost(messageOf(error));
+    else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.markEnded();
+    else transaction.markLost(messageOf(error));
   }
 
   async #hasEnded(): Promise<boolean> {
@@ -566,7 +567,7 @@ function resultOf({ collected: { columns, rows, rowsAffected }, error, rest }: R
 }
 
 /** A number is bound as REAL, as in better-sqlite3 and node:sqlite. SQLite stores NaN as NULL. */
-const parameterOf = (value: RawValue): Parameter => {
+const toClientParameter = (value: RawValue): Parameter => {
   if (typeof value !== 'number') return value;
   return Number.isNaN(value) ? null : real(value);
 };
@@ -589,5 +590,5 @@ function isRetryable(error: unknown, statements: readonly StatementText[]): bool
   return isBusy(error);
 }
 
-const hasRun = (error: unknown): boolean =>
+const mayHaveExecuted = (error: unknown): boolean =>
   error instanceof DqliteError && error.code === 'SQLITE' && (!isBusy(error) || error.committed === 'unknown');

@@ -41,7 +41,7 @@ export interface ShippedPages {
 const PAGES_PER_REQUEST = 256;
 
 /** Reads the connection's counters. The server responds to this query only after all earlier writes are committed. */
-const COUNT = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
+const COUNTERS_QUERY = plainSql('SELECT last_insert_rowid(), changes(), total_changes()');
 
 /** Returns the index that a member must apply to be up to date, or undefined if it does not replicate data. */
 async function readIndex({ connection }: LeaderSession, member: bigint): Promise<number | undefined> {
@@ -79,7 +79,11 @@ export async function beginShipped(
   }
   const locked = session.execute(BEGIN_IMMEDIATE, STORED);
   try {
-    const [, { rows }, index] = await awaitAll([locked, session.execute(COUNT, STORED), readIndex(session, member)]);
+    const [, { rows }, index] = await awaitAll([
+      locked,
+      session.execute(COUNTERS_QUERY, STORED),
+      readIndex(session, member),
+    ]);
     if (index === undefined) return undefined;
     const [lastInsertId, changes, totalChanges] = rows[0] as [bigint, bigint, bigint];
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
@@ -134,7 +138,7 @@ export async function recommitShipped(session: LeaderSession, shipped: ShippedPa
   try {
     if (!session.supports(feature.changesBase))
       throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
-    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNT, STORED)]);
+    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNTERS_QUERY, STORED)]);
   } catch (error) {
     throw withOutcome(error as DqliteError, { committed: false });
   }

@@ -10,10 +10,10 @@ import type { Client } from '../../../client/index.ts';
 /** How long startup waits for the other nodes. */
 export const STARTUP_TIMEOUT_MS = 60_000;
 const REPORT_AFTER_MS = 3000;
-const SILENCE_MS = 2 * REPORT_AFTER_MS;
+const REPORT_SILENCE_AFTER_MS = 2 * REPORT_AFTER_MS;
 const PAUSE_MS = 50;
 
-const TRANSIENT: ReadonlySet<ErrorCode> = new Set([
+const TRANSIENT_CODES: ReadonlySet<ErrorCode> = new Set([
   'SQLITE',
   'CONNECTION',
   'NO_LEADER',
@@ -39,12 +39,12 @@ export function nodeLogger(level: LogLevel = 'warn'): Logger {
   const logger = stderrLogger(level, 'dqlite-node');
   const hint =
     'start the application on every machine in the join list: the cluster is then bootstrapped automatically';
-  const corrected = (fields: { readonly hint?: unknown }): object =>
+  const withDriverHint = (fields: { readonly hint?: unknown }): object =>
     typeof fields.hint === 'string' && fields.hint.includes('dqlite-node bootstrap') ? { ...fields, hint } : fields;
   return {
     ...logger,
-    info: (fields, message) => logger.info(corrected(fields), message),
-    warn: (fields, message) => logger.warn(corrected(fields), message),
+    info: (fields, message) => logger.info(withDriverHint(fields), message),
+    warn: (fields, message) => logger.warn(withDriverHint(fields), message),
   };
 }
 
@@ -56,16 +56,18 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
     if (text !== reported) report(text);
     reported = text;
   };
-  const waitsFor = (reason: string): void =>
+  const reportWaiting = (reason: string): void =>
     reportOnce(`dqlite-node is waiting up to ${STARTUP_TIMEOUT_MS / 1000} s for the other nodes: ${reason}`);
   for (;;) {
     const leftMs = Math.ceil(endMs - clock.monotonicMs());
     let client: Client | undefined;
     // Report a long silence with a timer, because a frozen node still accepts connections and causes no error.
-    const silence = clock.setTimer(SILENCE_MS, () => waitsFor(`some of ${servers.join(', ')} are not responding`));
+    const silenceTimer = clock.setTimer(REPORT_SILENCE_AFTER_MS, () =>
+      reportWaiting(`some of ${servers.join(', ')} are not responding`),
+    );
     const onWait = ({ sqliteName }: DqliteError): void => {
       if (sqliteName !== 'SQLITE_BUSY') return;
-      silence.cancel();
+      silenceTimer.cancel();
       endMs = clock.monotonicMs() + STARTUP_TIMEOUT_MS;
       reportOnce('dqlite-node is waiting while a node restores the cluster from the archive');
     };
@@ -75,12 +77,13 @@ export async function waitForLeader({ clock, connect, bootstrapNode, servers, re
       await client.cluster.leader();
       return;
     } catch (error) {
-      if (!(error instanceof DqliteError) || !TRANSIENT.has(error.code) || clock.monotonicMs() >= endMs) throw error;
+      if (!(error instanceof DqliteError) || !TRANSIENT_CODES.has(error.code) || clock.monotonicMs() >= endMs)
+        throw error;
       // An error from the bootstrap node does not include its address.
       const source = error.code === 'SQLITE' && bootstrapNode !== undefined ? `${bootstrapNode}: ` : '';
-      waitsFor(`${source}${error.message}`);
+      reportWaiting(`${source}${error.message}`);
     } finally {
-      silence.cancel();
+      silenceTimer.cancel();
       await client?.close();
     }
     await sleep(clock, PAUSE_MS, true);

@@ -10,7 +10,13 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
 import { Node } from '../../../node/index.ts';
-import { PULSE, ACTIVITY, ACTIVE_ID, type ThreadMethods, type ThreadCallbacks } from '../replicated/messages.ts';
+import {
+  HEARTBEAT_SLOT,
+  ACTIVITY_SLOT,
+  HANDLE_ID_SLOT,
+  type ThreadMethods,
+  type ThreadCallbacks,
+} from '../replicated/messages.ts';
 import type { ThreadNodeOptions } from '../replicated/options.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { MirrorStream } from './mirror-stream.ts';
@@ -26,13 +32,13 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
   const application = new Rpc<ThreadCallbacks>(port);
   let thread: SyncThread;
   return application.serve<ThreadMethods>({
-    start(options, signs) {
-      thread = new SyncThread(options, signs, application, host);
+    start(options, threadStatus) {
+      thread = new SyncThread(options, threadStatus, application, host);
       return thread.databases.respond(() => thread.start());
     },
     call: (method, ...values) => thread.databases.call(method, values),
     share: (database, end) => thread.databases.share(database, end),
-    started: () => thread.databases.started(),
+    started: () => thread.databases.markStarted(),
     end: () => thread.databases.respond(() => thread.end()),
   });
 }
@@ -44,40 +50,40 @@ class SyncThread implements NodeAccess {
   /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
   readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
   readonly #application: Rpc<ThreadCallbacks>;
-  readonly #signs: Int32Array;
+  readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;
   #node: Node | undefined = undefined;
   #starting: Promise<boolean> | undefined = undefined;
   /** The ids of the handles that have run statements in a transaction since the last keepalive. */
   readonly #activeHandles = new Set<number>();
   #lastActivity = 0;
-  #keptAliveMs = 0;
+  #lastKeepAliveMs = 0;
 
   constructor(
     options: ThreadNodeOptions,
-    signs: Int32Array,
+    threadStatus: Int32Array,
     application: Rpc<ThreadCallbacks>,
     { clock, random }: ThreadHost,
   ) {
     this.clock = clock;
     this.random = random;
     this.#application = application;
-    this.#signs = signs;
+    this.#threadStatus = threadStatus;
     this.#options = options;
     this.databases = new OpenDatabases(this);
     this.#heartbeat();
   }
 
   #heartbeat(): void {
-    Atomics.add(this.#signs, PULSE, 1);
+    Atomics.add(this.#threadStatus, HEARTBEAT_SLOT, 1);
     this.clock.setTimer(HEARTBEAT_MS, () => this.#heartbeat());
-    const activity = Atomics.load(this.#signs, ACTIVITY);
+    const activity = Atomics.load(this.#threadStatus, ACTIVITY_SLOT);
     if (activity !== this.#lastActivity || activity % 2 === 1)
-      this.#activeHandles.add(Atomics.load(this.#signs, ACTIVE_ID));
+      this.#activeHandles.add(Atomics.load(this.#threadStatus, HANDLE_ID_SLOT));
     this.#lastActivity = activity;
     const nowMs = this.clock.monotonicMs();
-    if (nowMs - this.#keptAliveMs < KEEP_ALIVE_MS) return;
-    this.#keptAliveMs = nowMs;
+    if (nowMs - this.#lastKeepAliveMs < KEEP_ALIVE_MS) return;
+    this.#lastKeepAliveMs = nowMs;
     for (const id of this.#activeHandles) this.databases.keepAlive(id);
     this.#activeHandles.clear();
   }

@@ -34,9 +34,9 @@ export class TransactionState {
   }
 
   /** Must be called after each successful statement. */
-  ran(text: string, statement: StatementText): void {
+  recordStatement(text: string, statement: StatementText): void {
     const { kind } = statement;
-    if (kind === 'rollback' || this.isEnd(text, statement)) return this.ended();
+    if (kind === 'rollback' || this.isEnd(text, statement)) return this.markEnded();
     if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
     this.#savepoints.ran(text, statement);
   }
@@ -45,19 +45,19 @@ export class TransactionState {
     return this.#savepoints.isEnd(text, statement);
   }
 
-  ended(): void {
+  markEnded(): void {
     this.#phase = 'none';
     this.#savepoints.clear();
   }
 
-  lost(cause: string): void {
+  markLost(cause: string): void {
     this.#phase = 'lost';
     this.cause = cause;
   }
 
   /** Records that COMMIT has failed and ended the transaction. */
-  failed(): void {
-    this.ended();
+  markCommitFailed(): void {
+    this.markEnded();
     this.#phase = 'failed';
   }
 }
