@@ -31,13 +31,13 @@ function sample(atMs: number, stealMs: number, cpuMsByPid: Readonly<Record<numbe
 
 const BEFORE = sample(0, 5000, { 10: 90_000, 11: 60_000 });
 
-test('CPU time that was used before the run does not make the machine busy', () => {
+test('CPU time used before a benchmark run does not mark the machine as busy', () => {
   assert.equal(busyWarning(interferenceBetween(BEFORE, sample(10_000, 5100, { 10: 90_200, 11: 60_000 }))), undefined);
   // Process 11 has exited, and its parent has inherited its time.
   assert.equal(busyWarning(interferenceBetween(BEFORE, sample(10_000, 5000, { 10: 150_000 }))), undefined);
 });
 
-test('warns about other processes, steal time, and systems that report neither', () => {
+test('the idle check warns about other processes, about steal time, and if the system reports neither', () => {
   const withNewProcess = sample(10_000, 5000, { 10: 90_000, 11: 60_000, 12: 4000 });
   assert.match(busyWarning(interferenceBetween(BEFORE, withNewProcess))!, /used 20\.0%.*other \(pid 12\)/);
   const withSteal = sample(10_000, 7000, { 10: 90_000, 11: 60_000 });
@@ -45,7 +45,7 @@ test('warns about other processes, steal time, and systems that report neither',
   assert.match(busyWarning(undefined)!, /cannot check/);
 });
 
-test('parses a process whose name has spaces and parentheses', () => {
+test('the idle check parses a process name that contains spaces and parentheses', () => {
   const stat = '42 (a) b (c) S 7 42 42 0 -1 4194304 1 2 3 4 100 20 3 4 20 0 1 0 5';
   assert.deepEqual(parseProcess(stat), { pid: 42, parent: 7, name: 'a) b (c', isKernelThread: false, cpuMs: 1270 });
 });
@@ -92,7 +92,7 @@ function documents(scope: Scope): { root: string; page: () => string; readme: ()
   return { root, page: () => readFileSync(page, 'utf8'), readme: () => readFileSync(readme, 'utf8') };
 }
 
-test('a results update replaces only its section, and the headline results', t => {
+test("publishing benchmark results replaces only their section of the page and the README's headline results", t => {
   const { root, page, readme } = documents(t);
   const before = page();
   publish(root, 'peers', PEERS, MACHINE);
@@ -104,14 +104,14 @@ test('a results update replaces only its section, and the headline results', t =
   assert.match(readme(), /--- \|\n\| INSERT, three nodes \| 2\.00, 32\.00 and 128\.00 times [^\n]*\n\n<!-- end/);
 });
 
-test('a results update removes the tables of another version or machine', t => {
+test('publishing benchmark results removes tables that were measured on another version or machine', t => {
   const { root, page } = documents(t);
   publish(root, 'peers', PEERS, { ...MACHINE, identity: 'Version 2.' });
   assert.equal(sectionsOf(page()).get('machine'), 'Version 2. A fast disk.');
   assert.equal(sectionsOf(page()).get('sync'), 'Not measured: run `npm run bench -- --only sync`.');
 });
 
-test('rejects benchmark results unless the machine was idle and the page has their marker', t => {
+test('benchmark results are published only if the machine was idle and the page has a marker for them', t => {
   const { root, page, readme } = documents(t);
   const before = page() + readme();
   for (const interference of [{ ...IDLE, others: 0.2 }, { ...IDLE, steal: 0.2 }, undefined]) {
@@ -130,16 +130,16 @@ test('a comparison with a baseline reports the geometric mean of its rows', () =
   assert.match(peerTables(cases, PLAN).tables[0]![0], /baseline: 4\.000 \(geometric mean of 2 rows\)/);
 });
 
-test('the statistics benchmark finds every method that it switches off', t => {
+test('every method that the statistics benchmark disables exists', t => {
   assert.doesNotThrow(() => addSwitch(temporaryDirectory(t)));
 });
 
-test('verification fails if acknowledged writes are missing', async () => {
+test('benchmark verification fails if acknowledged writes are missing', async () => {
   const calls = { insert: 5, read: 0, transaction: 0, default: 0, parent: 0 };
   await assert.rejects(verify({ count: async () => 4 }, calls), /returned 4, but the acknowledged calls make 5/);
 });
 
-test('rejects invalid selections before it starts anything', async t => {
+test('an invalid benchmark selection is rejected before anything starts', async t => {
   for (const [args, message] of [
     ['--only peers --callers 1 --update', '--update publishes only complete runs: remove --callers'],
     ['--only peers --sides postgre', '--sides: unknown side "postgre": did you mean postgres?'],

@@ -127,7 +127,7 @@ test('every file imports only what its layer may import', () => {
   );
 });
 
-test('there is no import cycle, including types and thread programs', () => {
+test('src has no import cycle, counting type imports and worker thread scripts', () => {
   assert.deepEqual(cycles(sources), []);
 });
 

@@ -69,7 +69,7 @@ test('status shows how roles are managed and explains the roles in a two-member 
   );
 });
 
-test('status prints "at least" if the leader does not report how long it has led', () => {
+test('status prints "at least" before the leader\'s tenure if the leader does not report it', () => {
   assert.equal(fact('leader', status([{}], 90_000)), 'a:1, for 90s, term 3');
   assert.equal(fact('leader', status([{ version: undefined }], 9_000_000)), 'a:1, for at least 3h, term 3');
 });

@@ -33,7 +33,7 @@ test('converts durations to the unit in the name of the option', () => {
   assert.throws(() => durationOption('x-days', '36h', range), /must be a whole number of days, not "36h"/);
 });
 
-test('serve passes converted values to the node', () => {
+test('serve passes parsed sizes and durations to the node', () => {
   const limits = '--busy-timeout-ms 30s --max-step-ms 7 --max-database-bytes 2GB';
   const others = '--replace-after-seconds 5m --remove-after-seconds 1000000000 --archive a --archive-days 2w';
   const values = parseOptions(`--address 127.0.0.1:1 --dir d ${limits} ${others}`.split(' '), NODE_OPTIONS);

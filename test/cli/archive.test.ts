@@ -15,7 +15,7 @@ test('the archive commands work with a directory archive', async t => {
   await tryArchive(t, path.join(temporaryDirectory(t), 'archive'));
 });
 
-test('undo --missing keeps all existing rows and lists the rows whose keys are taken', async t => {
+test('undo --missing keeps all existing rows and lists the rows whose keys are already in use', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;
@@ -78,7 +78,7 @@ test('undo --missing keeps all existing rows and lists the rows whose keys are t
   assert.match(other.stderr, /price was altered after the restore point/);
 });
 
-test('after a node is rolled back to a directory copy, restore returns the new history, or the old one by time', async t => {
+test('after a node is rolled back to a directory copy, restore returns the new history, or the old history if given a time', async t => {
   const { dqliteNode } = new CommandLine(t);
   const folder = temporaryDirectory(t);
   const address = `127.0.0.1:${await freePort()}`;

@@ -38,7 +38,7 @@ test('servers come from -s, DQLITE_SERVERS, DQLITE_JOIN or DQLITE_ADDRESS, in th
   assert.match(empty.stderr, /^dqlite-node: DQLITE_SERVERS is empty/);
 });
 
-test("DQLITE_SECRET_FILE is used, but an application's secret is not sent to another cluster", async t => {
+test("DQLITE_SECRET_FILE is honored, but an application's secret is not sent to another cluster", async t => {
   const commandLine = new CommandLine(t);
   const secretFile = fileWith(t, createSecret());
   const [encrypted] = (await TestCluster.start(t, 1, { secretFile })).servers as [string];
@@ -80,7 +80,7 @@ test('restore finds its archive through DQLITE_ARCHIVE and DQLITE_S3_*', async t
   assert.match(stdout, /^shop as of entry \d+: written to /, stderr);
 });
 
-test('an S3 option overrides its variable, and the variables of the other kind of credentials', t => {
+test('an S3 option overrides its environment variable and the variables for other kinds of credentials', t => {
   const env = { DQLITE_S3_REGION: ' "eu-west-1" ', DQLITE_S3_KEYS_FILE: 'keys', DQLITE_S3_PROFILE: '' };
   Object.assign(process.env, env);
   t.after(() => Object.keys(env).forEach(name => delete process.env[name]));

@@ -64,7 +64,7 @@ test('import and export copy databases in and out of a cluster', async t => {
     check.close();
   });
 
-  await t.test('--replace is atomic', async () => {
+  await t.test('import --replace is atomic', async () => {
     const content = await readContent(address, 'first');
     const cut = path.join(folder, 'cut-off.db');
     const whole = readFileSync(source);

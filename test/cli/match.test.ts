@@ -36,7 +36,7 @@ async function start(t: TestContext) {
   return { node, servers, tenants, cwd, run };
 }
 
-test('migrate --match lists the failures, and the next run does the rest', async t => {
+test('migrate --match lists the databases that failed, and the next run migrates the remaining ones', async t => {
   const { tenants, run } = await start(t);
   const migrate = (...args: string[]): Promise<unknown[]> => run('migrate', ...MATCH, 'migrations', ...args);
   await tenants.get('tenant-2').exec('ALTER TABLE t RENAME TO u');
@@ -56,7 +56,7 @@ test('migrate --match lists the failures, and the next run does the rest', async
   assert.deepEqual([code, String(said).split('\n')[0]], [1, 'dqlite-node: no database matches "tenant_*"']);
 });
 
-test('migrate does not create a database when --match is forgotten', async t => {
+test('migrate does not create a database named after the pattern if --match is omitted', async t => {
   const { tenants, run } = await start(t);
   const [code, , said] = await run('migrate', 'tenant-*', 'migrations');
   assert.equal(code, 2);
@@ -80,7 +80,7 @@ test('migrate --match stops at SIGINT, even while a migration waits for the lock
   assert.deepEqual((await run('migrate', ...MATCH, 'migrations'))[1], ['tenant-2: 1_add.sql', 'tenant-3/x: 1_add.sql']);
 });
 
-test('export --match writes the same files as export, and resumes', async t => {
+test('export --match writes the same files as separate exports, and resumes an incomplete run', async t => {
   const { servers, tenants, cwd, run } = await start(t);
   const fileOf = (name: string): string => path.join(cwd, 'out', name);
   await tenants.get('tenant-2').exec('INSERT INTO t VALUES (zeroblob(3000000))');
@@ -99,7 +99,7 @@ test('export --match writes the same files as export, and resumes', async t => {
   assert.deepEqual([...exported], [['other', { file: fileOf('other'), isKept: false }]]);
 });
 
-test('--no-create rejects a misspelled name', async t => {
+test('--no-create rejects the name of a database that does not exist', async t => {
   const { tenants, run } = await start(t);
   for (const [command, last] of [
     ['migrate', 'migrations'],

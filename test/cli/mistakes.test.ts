@@ -85,7 +85,7 @@ test('rejects ATTACH and storage settings, each with its own hint', async t => {
   });
 });
 
-test('suggests the right command when an SQL or CSV file is passed to the wrong one', async t => {
+test('the CLI suggests the right command when an SQL or CSV file is passed to the wrong command', async t => {
   const sql = await commandLine.run(['sql', '-s', '127.0.0.1:1', 'app.db', 'dump.sql']);
   assert.match(sql.stderr, /^"dump\.sql" looks like a file name: use < dump\.sql to run the file as a script\n/);
   const file = path.join(temporaryDirectory(t), 'people.csv');

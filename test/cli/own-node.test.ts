@@ -9,7 +9,7 @@ import { CommandLine } from '../support/cli/command-line.ts';
 import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-test("loads a file into an application's embedded node, whether it is stopped or running", async t => {
+test("a file can be loaded into an application's embedded node, whether the node is stopped or running", async t => {
   const { dqliteNode } = new CommandLine(t);
   const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
   const file = path.join(directory, 'app.db');

@@ -86,7 +86,7 @@ test('convert succeeds after a crash and is idempotent', async t => {
   await assertConverted(t, directory);
 });
 
-test('convert can be interrupted at every change of the directory', async t => {
+test('convert loses no data if it is interrupted at any change to the directory', async t => {
   for (let steps = 0, isDone = false; !isDone; steps++) {
     const directory = copy(t);
     let left = steps;
@@ -147,7 +147,7 @@ test('convert falls back to the older root file if the log can replace the newer
   assert.ok((await dumped(t, directory)).equals(expected));
 });
 
-test('convert reports entries that C dqlite cannot apply, and its advice removes them', async t => {
+test('convert reports log entries that C dqlite cannot apply, and following its advice removes them', async t => {
   const place = { ...killed, directory: copy(t) };
   await withPagedNode(t, place, [], 'SIGKILL', async address => {
     const other = await Connection.open(address, 'other');
@@ -234,7 +234,7 @@ function replacingAt(directory: string, isDue: () => boolean): Host {
   }));
 }
 
-test('slots that a running node reuses during a read are not reported as damage', async t => {
+test('inspect does not report page file slots as damaged if a running node reuses them during the read', async t => {
   const directory = copy(t);
   const host = replacingAt(directory, () => true);
   const report = await survey({ ...host, directory, logger: silentLogger });
@@ -261,7 +261,7 @@ test('slots that a running node reuses during a read are not reported as damage'
   }
 });
 
-test('a replay with a scratch file keeps a large database out of memory', async t => {
+test('replaying the log into a scratch file keeps a large database out of memory', async t => {
   const host = nodeHost();
   const log = await ReadOnlyLog.open({ ...host, directory: copy(t), logger: silentLogger });
   t.after(() => log.close());
@@ -328,7 +328,7 @@ test('status and the metrics show the page file, the cache, the disk and a damag
   assert.ok(metric('disk_used_bytes') > ROWS * PAGE_SIZE && metric('disk_free_bytes') > 0, text);
 });
 
-test('inspect --dump follows forks in the log to their sources', async t => {
+test('inspect --dump resolves a fork in the log by reading its source database', async t => {
   const place = { directory: temporaryDirectory(t), address: `127.0.0.1:${await freePort()}` };
   let dumped: Buffer | undefined;
   await withPagedNode(t, place, [], 'SIGKILL', async address => {

@@ -136,7 +136,7 @@ test('random databases survive import, export, the first start, undo, fork, rest
   }
 });
 
-test('--replace takes files with another layout that are too large for one SQL transaction', async t => {
+test('import --replace accepts a file with a different page layout that is too large for one SQL transaction', async t => {
   const { ok, save, exported } = await start(t);
   const rows = 'CREATE TABLE t (a); INSERT INTO t (rowid, a) VALUES (5, zeroblob(9e6)), (9, zeroblob(9e6))';
   const state = async (): Promise<unknown> => {
@@ -172,7 +172,7 @@ test('rejects a damaged file whose schema cannot be evaluated', async t => {
   }
 });
 
-test('.dump --data-only rejects a contentless index by name, and a pattern includes its shadow tables', async t => {
+test('.dump --data-only rejects a contentless full-text index by name, and a table pattern includes shadow tables', async t => {
   const { run, ok } = await start(t);
   await ok('sql', [
     'app',
@@ -185,7 +185,7 @@ test('.dump --data-only rejects a contentless index by name, and a pattern inclu
   assert.equal(loaded.prepare("SELECT rowid FROM s('tea')").pluck().get(), 7);
 });
 
-test('.dump compares all pages of a large index with its content', async t => {
+test('.dump detects that a large full-text index differs from its content table, even in a late row', async t => {
   const { run, ok } = await start(t);
   await ok('sql', [
     'app',

@@ -38,7 +38,7 @@ async function webSocket(address: string): Promise<{ socket: net.Socket; reply: 
   return { socket, reply: frame.subarray(2).toString() };
 }
 
-test('three machines run one instance of an application through moves, kills, a pause and a restart', async t => {
+test('three machines run exactly one instance of an application across moves, kills, a pause and a restart', async t => {
   const root = temporaryDirectory(t);
   const secretFile = path.join(root, 'cluster.secret');
   writeFileSync(secretFile, createSecret(), { mode: 0o600 });
@@ -81,7 +81,7 @@ test('three machines run one instance of an application through moves, kills, a 
   writeFileSync(path.join(machines[2]!.directory, 'app.db'), existing.serialize());
   for (const machine of machines) machine.start(machines);
 
-  await t.test('every machine forwards HTTP and WebSocket to the active one', async () => {
+  await t.test('every machine forwards HTTP and WebSocket connections to the active machine', async () => {
     const [active, ...others] = await settled();
     for (const machine of machines) assert.equal((await add(machine)).machine, active.name);
     assert.equal(acknowledged[0], 101, 'the existing file was imported');
@@ -103,7 +103,7 @@ test('three machines run one instance of an application through moves, kills, a 
     await until(async () => warning.test((await command('status')).stdout), 'the warning', START_MS);
   });
 
-  await t.test('the command and the HTTP route move the application', async () => {
+  await t.test('both the CLI and the HTTP API can move the application to another machine', async () => {
     const [first, second, third] = await settled();
     const { stdout, stderr } = await command('move', second.address);
     assert.equal(stdout, `app is running on ${second.address}\n`, stderr);
@@ -124,7 +124,7 @@ test('three machines run one instance of an application through moves, kills, a 
     assert.equal(listed[0]!.active, third.address);
   });
 
-  await t.test('the guard kills the application of a killed supervisor, and new connections are held', async () => {
+  await t.test('the guard process kills the application if its supervisor dies, and new connections wait', async () => {
     const [active, other] = await settled();
     const { pid } = await add(other);
     active.supervisor.signal('SIGKILL');
@@ -134,7 +134,7 @@ test('three machines run one instance of an application through moves, kills, a 
     active.start(machines);
   });
 
-  await t.test('the leader fences an application that has outlived its supervisor and its guard', async () => {
+  await t.test('the leader fences an application that has outlived its supervisor and its guard process', async () => {
     const [active, other] = await settled();
     const { pid } = await active.ask('/');
     t.after(() => void (isAlive(pid) && process.kill(pid, 'SIGKILL')));
@@ -163,7 +163,7 @@ test('three machines run one instance of an application through moves, kills, a 
     active.supervisor.signal('SIGCONT');
   });
 
-  await t.test('a planned stop hands the application over, and a full restart keeps every write', async () => {
+  await t.test('a planned stop moves the application, and a restart of all machines keeps every write', async () => {
     const [active, ...others] = await settled();
     active.supervisor.signal('SIGTERM');
     assert.deepEqual(await active.supervisor.end(), { code: 0, signal: null });
@@ -178,7 +178,7 @@ test('three machines run one instance of an application through moves, kills, a 
   });
 
   await t.test(
-    'a changed database file withdraws a standby or suspends the application, but every node keeps running',
+    'an externally changed database file disqualifies a standby or suspends the application, but every node keeps running',
     async () => {
       const [active, other, third] = await settled();
       const replace = ({ directory }: SupervisedMachine): void => {
@@ -238,7 +238,7 @@ test('run updates the original database file after the application stops', async
   assert.deepEqual(valuesIn(file), [1], child.stderr);
 });
 
-test('run keeps its hook across a start script, and does not forward to a Node.js listener without the hook', async t => {
+test('run keeps its driver hook through a start script, and does not forward to a Node.js server that lacks the hook', async t => {
   const port = await freePort();
   const program = `require('net').createServer().listen(${port}, '127.0.0.1')`;
   const start = (node: string): Promise<Child> =>
@@ -303,7 +303,7 @@ test('run supports an application that drops its privileges', { skip: process.ge
   assert.equal(child.stdout, 'rows 1\n', child.stderr);
 });
 
-test('status names a database that the application uses instead of the listed one', async t => {
+test('status reports that the application uses a database other than the replicated one', async t => {
   const [address, directory] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
   writeFileSync(path.join(directory, 'real.db'), fileWith('row'));
   // The hook does not know this driver.
@@ -332,7 +332,7 @@ test('status reports a database that the application saves through node:fs', asy
   await until(isReported, 'status reports the file', START_MS);
 });
 
-test('exec runs a tool on the databases of the supervisor', async t => {
+test("exec runs a command against the supervisor's replicated databases", async t => {
   const [address, cwd] = [`127.0.0.1:${await freePort()}`, temporaryDirectory(t)];
   const secret = createSecret();
   const env = { ...process.env, DQLITE_SECRET: secret };
@@ -391,7 +391,7 @@ test('run exits with the exit code of an application that keeps failing or canno
   }
 });
 
-test('an import with an old epoch is rejected', async t => {
+test('an import with an outdated epoch is rejected', async t => {
   const { address } = await serve(t, { directory: temporaryDirectory(t) });
   const file = path.join(temporaryDirectory(t), 'template.db');
   writeFileSync(file, new Database(':memory:').exec('CREATE TABLE t (a)').serialize());

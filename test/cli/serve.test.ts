@@ -159,7 +159,7 @@ test('the last remaining voter of a cluster can restart after a kill', async t =
   await again.stop();
 });
 
-test('a restart keeps id, address and data', async t => {
+test('a restarted node keeps its ID, address and data', async t => {
   const directory = temporaryDirectory(t);
   const options = { directory, id: 0x2dc171858c3155ben, address: 'node.test:9', bind: '127.0.0.1:0' };
   const first = await serve(t, options);

@@ -101,7 +101,7 @@ test('the shell reconnects to a restarted server', async t => {
   await second.stop();
 });
 
-test("sql exits with 1 and lists each server's response without a leader, and with 2 on a usage error", async t => {
+test("sql exits with 1 and lists each server's response if there is no leader, and exits with 2 on a usage error", async t => {
   const port = await freePort();
   // The time counts, but not that of starting a process.
   const { dqliteNode } = new CommandLine(t);

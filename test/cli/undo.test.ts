@@ -53,7 +53,7 @@ test('undo prints the time it parsed, and phrases its errors in terms of command
   assert.equal(copy.code, 0, copy.stderr);
 });
 
-test('a time that a lagging archive has not reached does not resolve to its last entry', async t => {
+test('a restore time that a lagging archive has not reached does not resolve to the last archived entry', async t => {
   const s3 = await FakeS3.start(t);
   const archive = { to: 's3://bucket', endpoint: s3.endpoint, keys: { id: 'id', secret: 'secret' } };
   const cluster = await TestCluster.start(t, 1, { archive });

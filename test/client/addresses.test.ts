@@ -40,7 +40,7 @@ test('the client uses the leader even if the leader advertises a different addre
   await servers.run(db.close());
 });
 
-test('the client follows the leader from one tunnel to the next', async t => {
+test('the client follows a leader change when each server is reached through a tunnel', async t => {
   const servers = await hidden(3);
   const [a, , c] = servers.list as [FakeServer, FakeServer, FakeServer];
   const failovers: unknown[] = [];

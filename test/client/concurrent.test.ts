@@ -31,7 +31,7 @@ async function add(id: number, options: { retries?: number; mode?: 'concurrent' 
   }, options);
 }
 
-test('a transaction with retries does not wait for others, and reruns if they change data that it read', async () => {
+test('an optimistic transaction does not wait for other transactions, and is retried if they change data that it read', async () => {
   let release!: () => void;
   const released = new Promise<void>(resolve => (release = resolve));
   let runs = 0;
@@ -63,7 +63,7 @@ test('concurrent increments of one row each take effect exactly once', async () 
   assert.equal(n, 62 - failed.length);
 });
 
-test('rowids increase in commit order, and unread rowids cause no conflict', async () => {
+test('rowids increase in commit order, and rowids that the callback has not read cause no conflict', async () => {
   await db.exec('CREATE TABLE outbox (id INTEGER PRIMARY KEY AUTOINCREMENT, event)');
   const results = await db.transaction(
     async tx => {
@@ -101,7 +101,7 @@ test('a rowid that the callback has read never changes, and a conflict on it is 
   assert.ok(runs > 20 && runs <= 40, `${runs} runs`);
 });
 
-test('the rowid of a statement that the callback did not await is preserved', async () => {
+test('an INSERT that the callback did not await still reports the rowid that was committed', async () => {
   await db.exec('CREATE TABLE late (name)');
   let other: Promise<unknown> | undefined;
   let inserted: Promise<ExecResult> | undefined;
@@ -155,7 +155,7 @@ test('a transaction stays atomic if a long write fails to get the lock and the c
   assert.deepEqual(await numbers(db), [1, 2, 3, 4]);
 });
 
-test('a search followed by a long write conflicts only if another client has written in between', async () => {
+test('a read followed by a long write conflicts only if another client has written in between', async () => {
   await using client = await node.connect('search.db');
   await client.exec(
     'CREATE TABLE log (n); INSERT INTO log VALUES (1), (2); CREATE VIRTUAL TABLE note USING fts5(text)',
@@ -177,7 +177,7 @@ test('a search followed by a long write conflicts only if another client has wri
   assert.deepEqual(await client.query('SELECT n FROM log'), [{ n: 11 }, { n: 3 }]);
 });
 
-test('an unread rowid is reassigned after a statement with many parameters, and result objects are mutable', async () => {
+test('an INSERT with many parameters reports its reassigned rowid, and the result object is mutable', async () => {
   await using client = await node.connect('parameters.db');
   await client.exec('CREATE TABLE log (n)');
   const values = Array.from({ length: 300 }, (_, i) => i);

@@ -92,7 +92,7 @@ test('clients of different databases share the maxTotalConnections limit', async
   await read('tenant-4');
 });
 
-test('the client of a database is shared, survives close, and is collected once it is idle', async t => {
+test('the per-database client is shared between callers, stays usable after close(), and is garbage-collected when idle', async t => {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const { tenants } = await start(t, 2, { maxTotalConnections: 1, checkIntervalMs: 10, connectTimeoutMs: 60_000 });
@@ -126,7 +126,7 @@ test('create: false rejects a missing database, and one that is deleted while a 
   assert.deepEqual(await tenants.get('tenant-1').sql`SELECT * FROM t`, []);
 });
 
-test('create: false fails on a server that cannot check it', async t => {
+test('create: false fails on a server that cannot check whether the database exists', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
   await assert.rejects(connect({ servers: [server.address], database: 'a', create: false }), { code: 'UNSUPPORTED' });
@@ -149,7 +149,7 @@ test('a subscription reports changed, new and deleted databases, and resumes at 
   assert.throws(() => tenants.get('tenant-0'), { code: 'CLOSED' });
 });
 
-test('a subscription names only readable databases, and starts over when its permissions change', async t => {
+test('a subscription reports only readable databases, and resets when its permissions change', async t => {
   const secret = createSecret();
   const { servers } = await TestCluster.start(t, 1, { secret });
   const { text, client } = ownClientFile(readSecret(secret, 'the test'), 'worker');

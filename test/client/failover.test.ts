@@ -424,7 +424,7 @@ test('the client rejects calls with invalid arguments', async t => {
   }
 });
 
-test('options of other calls are accepted, and a query that was not sent can be logged', async t => {
+test('a call ignores options that belong to other methods, and an unsent query can be serialized as JSON', async t => {
   const db = await client(t, await servers(t, 1));
   const shared = { timeoutMs: 5000, retries: 3, mode: 'deferred' } as const;
   assert.deepEqual(await db.query('SELECT 1 AS x', [], shared), [{ x: 1 }]);

@@ -7,7 +7,7 @@ import type * as fragments from '../../src/client/values/fragment.ts';
 import type * as reals from '../../src/client/values/real.ts';
 import { TestCluster } from '../support/cluster/cluster.ts';
 
-test('in development, a new client makes the previous one release its idle connections', async t => {
+test('in development mode, creating a new client makes the previous client release its idle connections', async t => {
   const cluster = await TestCluster.start(t, 1);
   const servers = [(await (await cluster.client('app')).cluster.leader()).address];
   const open = async (database: string, options = {}): Promise<Client> => {
@@ -31,7 +31,7 @@ test('in development, a new client makes the previous one release its idle conne
   assert.deepEqual(await stateful.sql`SELECT a FROM t`, []);
 });
 
-test('accepts the fragments and numbers of another copy of the package', async t => {
+test('the client accepts SQL fragments and number wrappers from another copy of the package', async t => {
   const db = await (await TestCluster.start(t, 1)).client('app');
   const copy = (file: string): Promise<unknown> => import(`../../src/client/values/${file}.js?copy`);
   const { sql } = (await copy('fragment')) as typeof fragments;

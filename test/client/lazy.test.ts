@@ -37,7 +37,7 @@ const FIRST_STATEMENTS: Record<string, (tx: Transaction) => PromiseLike<unknown>
   },
 };
 
-test('the first statement takes the lock, and sees all earlier writes', async t => {
+test('the first statement of a lazy transaction takes the write lock and sees all earlier writes', async t => {
   const { db, other } = await setUp(t);
   const missing = { message: /no such table/ };
   const failing = (tx: Transaction): Promise<void> =>
@@ -53,7 +53,7 @@ test('the first statement takes the lock, and sees all earlier writes', async t 
   assert.deepEqual(await numbers(db), []);
 });
 
-test('an empty transaction does not take the write lock', async t => {
+test('an empty lazy transaction does not take the write lock', async t => {
   const { db, other } = await setUp(t, NO_WAIT);
   await other.transaction(async () => {
     assert.equal(await db.transaction(async () => 7, LAZY), 7);
@@ -65,7 +65,7 @@ test('an empty transaction does not take the write lock', async t => {
   assert.equal(db.pool.busy, 0);
 });
 
-test('no statement runs after the first one has failed to get the lock', async t => {
+test('a lazy transaction runs no further statement after its first statement fails to get the write lock', async t => {
   const { db, other } = await setUp(t, { ...NO_WAIT, maxConnections: 1 });
   await using holder = await other.reserve();
   for (const [what, first] of Object.entries(FIRST_STATEMENTS)) {
@@ -80,7 +80,7 @@ test('no statement runs after the first one has failed to get the lock', async t
   assert.deepEqual(await numbers(db), []);
 });
 
-test('a rollback caused by the first statement ends the transaction', async t => {
+test('a lazy transaction ends if its first statement causes a rollback', async t => {
   const { db } = await setUp(t);
   const work = async (tx: Transaction): Promise<void> => {
     await assert.rejects(tx.exec('INSERT OR ROLLBACK INTO t VALUES (2), (2)'), /UNIQUE/);
@@ -90,7 +90,7 @@ test('a rollback caused by the first statement ends the transaction', async t =>
   assert.deepEqual(await numbers(db), []);
 });
 
-test('a timeout stops the wait for the lock', async t => {
+test("a timeout ends a lazy transaction's wait for the write lock", async t => {
   const { db, other } = await setUp(t, { lockTimeoutMs: 600_000, cancelGraceMs: 600_000 });
   await other.transaction(async () => {
     const late = db.transaction(tx => tx.exec(INSERT), { ...LAZY, timeoutMs: 50 });
@@ -100,7 +100,7 @@ test('a timeout stops the wait for the lock', async t => {
   assert.deepEqual(await numbers(db), [2]);
 });
 
-test('concurrent increments are not lost, with and without waiting on the server', async t => {
+test('lazy transactions lose no concurrent increments, whether or not the server queues lock requests', async t => {
   const { cluster, db } = await setUp(t);
   const polling = await cluster.client('app', { lockTimeoutMs: 0, busyTimeoutMs: 60_000 });
   await db.exec('INSERT INTO t VALUES (0)');
@@ -112,7 +112,7 @@ test('concurrent increments are not lost, with and without waiting on the server
   assert.deepEqual(await numbers(db), [40]);
 });
 
-test('a leader change before the first statement is transparent to the caller', async t => {
+test('a leader change before the first statement of a lazy transaction is invisible to the caller', async t => {
   const { cluster, db } = await setUp(t, {}, 3);
   const kinds = Object.entries(FIRST_STATEMENTS);
   let runs = 0;
@@ -129,7 +129,7 @@ test('a leader change before the first statement is transparent to the caller', 
   assert.deepEqual(await numbers(db), [1, 2, 3, 4, 5]);
 });
 
-test('an older server gets a separate BEGIN, which is retried with the statement', async t => {
+test('on an older server, a lazy transaction sends a separate BEGIN and retries it together with the first statement', async t => {
   const server = await FakeServer.start();
   t.after(() => server.stop());
   const db = await connect({ servers: [server.address], database: 'x' });

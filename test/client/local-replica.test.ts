@@ -7,7 +7,7 @@ import type { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { formatToken } from '../../src/protocol/read-token.ts';
 import { Scheduler, simulatedHost } from '../../src/base/simulation/index.ts';
 
-test("a read with a token goes to the leader if the node's thread is blocked", async () => {
+test("a local read with a read token goes to the leader if the node's thread is blocked", async () => {
   const scheduler = new Scheduler();
   const host = simulatedHost({ seed: 1, scheduler });
   const address = 'n1.example:9001';

@@ -65,7 +65,7 @@ test('the node counts each channel as a connection, and the socket closes with t
   }
 });
 
-test('a stream that is not read stalls only its own channel', async t => {
+test('an unread row stream blocks only its own channel', async t => {
   const { node, sockets, client } = await start(t);
   const db = await client();
   const rows = db.query(ENDLESS)[Symbol.asyncIterator]();
@@ -127,13 +127,13 @@ test('each channel counts toward maxConnections, as does a socket without channe
   await first.call(LEADER);
 });
 
-test('calls wait for a connection if the node rejects further channels', async t => {
+test('calls wait for a pooled connection if the node rejects additional channels', async t => {
   const { node } = await start(t, { maxConnections: 2 });
   await using db = Client.create({ servers: [node.address], database: 'app.db' }, nodeHost());
   await Promise.all(Array.from({ length: 8 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));
 });
 
-test('calls that share a leader search wait for a connection if the node rejects further sockets', async t => {
+test('calls that share one leader discovery wait for a pooled connection if the node rejects additional sockets', async t => {
   const { node } = await start(t, { maxConnections: 1 });
   await using db = Client.create({ servers: [node.address], database: 'app.db', multiplex: false }, nodeHost());
   await Promise.all(Array.from({ length: 4 }, (_, i) => db.exec(`CREATE TABLE t${i} (v)`)));

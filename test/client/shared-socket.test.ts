@@ -61,7 +61,7 @@ test('new connections avoid an unresponsive socket', async () => {
   assert.equal(first.sockets.length, 2);
 });
 
-test('a hung leader delays a new connection only by its head start', async () => {
+test('a hung former leader delays a new connection by less than 300 ms', async () => {
   const { servers, db, timed, first, second } = await start();
   await servers.run(db.reserve());
   first.react = () => 'silence';

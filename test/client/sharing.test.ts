@@ -28,7 +28,7 @@ async function start(count: number, features: number = feature.readsAhead, maxCo
   return { servers, db, read, all, first: servers.list[0]! };
 }
 
-test('previously fast reads are pipelined on one connection if the server supports read-ahead', async () => {
+test('reads that were fast before are pipelined on one connection if the server supports read-ahead', async () => {
   for (const [features, busy] of [
     [feature.readsAhead, 1],
     [0, CALLERS],

@@ -45,7 +45,7 @@ const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
 
 for (const isTraced of [false, true]) {
   for (const [name, call] of Object.entries(CALLS)) {
-    test(`${name}${isTraced ? ', traced' : ''}`, async t => {
+    test(`the error stack includes the caller${isTraced ? ' with tracing enabled' : ''}: ${name}`, async t => {
       if (isTraced) trace(t);
       await assert.rejects(call(), (error: Error) => {
         assert.match(error.message, /no such table: missing/);

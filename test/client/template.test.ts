@@ -87,7 +87,7 @@ test('sql.identifier quotes any name as a single identifier', () => {
   assert.throws(() => sql.identifier(''), { code: 'USAGE' });
 });
 
-test('a template reuses its plan unless it contains a fragment', () => {
+test('a tagged template reuses its cached statement plan unless it contains a fragment', () => {
   const plans = new Plans();
   const bind = (strings: TemplateStringsArray, ...values: TemplateValue[]) => plans.ofTemplate(strings, values);
   const of = (one: TemplateValue) => bind`SELECT ${one}`;

@@ -114,7 +114,7 @@ for (const [ending, signal] of [
   ['', null],
   ["await createTestCluster(); process.kill(process.pid, 'SIGKILL');", 'SIGKILL'],
 ] as const) {
-  test(`a process that ends ${signal ? 'by a kill' : 'without closing'} leaves no file, and waits for long statements`, async t => {
+  test(`a test process that exits ${signal ? 'on a signal' : 'without closing'} leaves no files and can run long statements`, async t => {
     const directory = temporaryDirectory(t);
     const program = `
       import { writeSync } from 'node:fs';

@@ -20,7 +20,7 @@ function createProject(cwd: string): void {
   }
 }
 
-test('the tutorial works as printed', { skip: process.platform === 'win32' }, async t => {
+test("the tutorial's commands work as documented", { skip: process.platform === 'win32' }, async t => {
   const book = await Runbook.open(t, TUTORIAL);
   createProject(book.cwd);
   const status = (): ReturnType<Runbook['run']> => book.run('npx dqlite-node status --json');

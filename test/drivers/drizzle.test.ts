@@ -134,7 +134,7 @@ test('Drizzle supports transactions with savepoints', async () => {
   assert.equal(await db.$count(book), 1);
 });
 
-test('a transaction that loses its connection reports that it had no effect, and is retried if allowed', async () => {
+test('a Drizzle transaction that loses its connection reports that it had no effect, and is retried if allowed', async () => {
   let runs = 0;
   const loseOne = (retries: number): Promise<void> =>
     db.transaction(

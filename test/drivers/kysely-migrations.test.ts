@@ -47,7 +47,7 @@ test('instances that start together apply a migration once, even with one connec
   await migrate(db, { '001': toCents, '002': add });
 });
 
-test('an instance that has lost the lock runs no more statements', async () => {
+test('an instance that has lost the migration lock runs no more statements', async () => {
   const db = await open('lost.db');
   const client = clients.at(-1)!;
   let isOver = false;
@@ -63,7 +63,7 @@ test('an instance that has lost the lock runs no more statements', async () => {
   assert.equal(isOver, false);
 });
 
-test('a waiting statement and an open transaction do not take effect after the lock is lost', async () => {
+test('a waiting statement and an open transaction do not take effect after the migration lock is lost', async () => {
   await using other = await node.connect('waiting.db');
   await other.exec('CREATE TABLE item (cents INTEGER); INSERT INTO item VALUES (350)');
   // Closing the client aborts the signal of its lock at once.
@@ -82,7 +82,7 @@ test('a waiting statement and an open transaction do not take effect after the l
   }
 });
 
-test('a query outside an open transaction does not block or see its writes', async () => {
+test("a query outside an open transaction neither blocks nor sees that transaction's writes", async () => {
   const db = await open('beside.db');
   await sql`CREATE TABLE t (a)`.execute(db);
   await db.transaction().execute(async tx => {

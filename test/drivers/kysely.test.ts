@@ -150,7 +150,7 @@ test('rejects a manual BEGIN outside a dedicated connection', async () => {
   assert.equal(client.pool.busy, 0);
 });
 
-test('connection settings apply inside its transactions, even with a pool of one connection', async () => {
+test('the settings of a Kysely connection apply inside its transactions, even with a pool of one connection', async () => {
   const single = new Kysely<Schema>({
     dialect: new DqliteDialect(await node.connect('keys.db', { maxConnections: 1 })),
   });
@@ -207,7 +207,7 @@ test('rejects an unknown transaction mode', () => {
   assert.throws(create, { code: 'USAGE', message: /must be "immediate", "lazy" or "concurrent", not optimistic/ });
 });
 
-test("replaces the application's error only if the leader does not confirm an optimistic ROLLBACK", async t => {
+test("a callback's error is replaced only if the leader does not confirm the ROLLBACK of its optimistic transaction", async t => {
   const other = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
   t.after(() => other.close());
   const otherClient = await connect({ servers: [other.address], database: 'kysely.db' });

@@ -73,7 +73,7 @@ test('every socket gets every broadcast once and in order while the leader is ki
   }
 });
 
-test('supports rooms, binary data, acknowledgements and requests between instances', async t => {
+test('the Socket.IO adapter supports rooms, binary data, acknowledgements and requests between instances', async t => {
   const cluster = await TestCluster.start(t, 1);
   const clients = await Promise.all([0, 1, 2].map(() => cluster.client('app')));
   // Socket.IO never cancels the timer of a broadcast with acknowledgements.

@@ -11,7 +11,7 @@ import { openPast } from '../../src/recovery/point-in-time/index.ts';
 import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
-test('followers of a C leader write one archive, which continues when one of them leads', async t => {
+test('followers of a C dqlite leader write a single archive, which continues when one of them becomes the leader', async t => {
   const archive = path.join(temporaryDirectory(t), 'archive');
   const cluster = await MixedCluster.start(t, ['c', 'ours', 'ours'], ['--archive', archive]);
   const servers = cluster.addresses;

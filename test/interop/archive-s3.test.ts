@@ -41,7 +41,7 @@ async function assertWorks(objects: Objects): Promise<void> {
 }
 
 async function checkServer(t: TestContext, server: S3Server, folder: string): Promise<void> {
-  await t.test('supports object paths with special characters', async () => {
+  await t.test('the S3 store supports object paths with special characters', async () => {
     for (const path of ['old(1)', 'a b+c&ü', "it's*!~=,@$", '<a>'])
       await assertWorks(await open(server, `${BUCKET}/${folder}/${path}`));
   });
@@ -86,7 +86,7 @@ test('archiving works with SeaweedFS', async t => {
     assert.deepEqual([versions.match(/<Version>/g)?.length, versions.match(/<DeleteMarker>/g)?.length], [3, 3]);
   });
 
-  await t.test('errors identify wrong keys and a wrong bucket', async () => {
+  await t.test('S3 errors distinguish wrong credentials from a wrong bucket', async () => {
     const list = async (path: string, keys = {}): Promise<unknown> =>
       (await open({ ...server, keys: { ...server.keys, ...keys } }, path)).list('');
     await assert.rejects(list(BUCKET, { secret: 'no' }), {
@@ -105,7 +105,7 @@ test('archiving works with Garage', async t => {
   const server = await startGarage(t);
   await checkServer(t, server, 'direct');
 
-  await t.test('accepts the signature of a virtual-hosted request', async () => {
+  await t.test('the S3 server accepts the signature of a virtual-hosted-style request', async () => {
     const put: S3Request = { method: 'PUT', key: 'virtual/old(1).x', body: Buffer.from('content') };
     assert.deepEqual(await request(server, `s3://${BUCKET}`, put, GARAGE_DOMAIN), [200, '']);
     const list: S3Request = { method: 'GET', query: { 'list-type': '2', prefix: 'virtual/' } };

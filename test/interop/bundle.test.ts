@@ -105,7 +105,7 @@ test('a bundled program can use the synchronous driver', async t => {
 });
 
 test(
-  'a bundled node has one archive helper for all threads, and leaves no zombie',
+  'a bundled node shares one archive helper process among all threads, and leaves no zombie process',
   { skip: process.platform !== 'linux' },
   async t => {
     const project = await bundled(t, ARCHIVE_PROGRAM);

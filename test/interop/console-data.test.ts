@@ -18,7 +18,7 @@ const SHOP = `BEGIN;
   INSERT INTO tag VALUES ('green', 40), ('<b>black</b>', 80);
   COMMIT`;
 
-test('the table browser sorts, filters and pages, and follows changes at a limited rate', options, async t => {
+test('the table browser sorts, filters and paginates, and refreshes at a limited rate', options, async t => {
   const cluster = await TestCluster.start(t, 1, HTTP);
   const page = await Page.open(t);
   const db = await cluster.client('shop');

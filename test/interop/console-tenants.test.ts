@@ -26,7 +26,7 @@ const MANY = `{
 
 const hashOf = (page: Page): Promise<string> => page.evaluate('location.hash');
 
-test('links open a database, a table and a query, and never another database', options, async t => {
+test('console links open the given database, table and query, and never a different database', options, async t => {
   const cluster = await TestCluster.start(t, 1, HTTP);
   const page = await Page.open(t);
   await (await cluster.client(ODD)).exec(tickets(3));
@@ -72,7 +72,7 @@ test('links open a database, a table and a query, and never another database', o
   assert.deepEqual(page.complaints, []);
 });
 
-test('among 10,000 databases, the console finds the slow statement and its index', options, async t => {
+test('among 10,000 databases, the console finds the slow statement and suggests an index for it', options, async t => {
   const cluster = await TestCluster.start(t, 1, HTTP);
   const page = await Page.open(t);
   const [small, large] = [await cluster.client('tenant-1'), await cluster.client('tenant-2')];

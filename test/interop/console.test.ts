@@ -233,7 +233,7 @@ test('the console prompts for a token and can be operated by keyboard alone', op
   await page.shows(/Accepting writes/);
 });
 
-test('the editor highlights and completes SQL, and never shows a result under another statement', options, async t => {
+test("the SQL editor highlights and completes, and never shows another statement's result", options, async t => {
   const cluster = await TestCluster.start(t, 1, HTTP);
   const page = await Page.open(t);
   const db = await cluster.client('shop');
@@ -286,7 +286,7 @@ test('the editor highlights and completes SQL, and never shows a result under an
   assert.deepEqual(page.complaints, []);
 });
 
-test('the console shows the progress of a long write, and cancels that of another client', options, async t => {
+test("the console shows the progress of a long write, and can cancel another client's long write", options, async t => {
   const cluster = await TestCluster.start(t, 1, HTTP);
   const page = await Page.open(t);
   const db = await cluster.client('shop');

@@ -64,7 +64,7 @@ async function theirs(t: TestContext, { base, address }: Place, end: End, turn: 
 const SNAPSHOTS = ['--snapshot-threshold', '64', '--snapshot-trailing', '32'];
 
 for (const [name, args] of [
-  ['with snapshots of ours', SNAPSHOTS],
+  ['with dqlite-node snapshots', SNAPSHOTS],
   ['from the log alone', []],
 ] as const) {
   test(`dqlite-node and C dqlite alternate on one data directory four times, ${name}`, async t => {

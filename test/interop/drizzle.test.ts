@@ -56,7 +56,7 @@ for (const [installed, config] of [
   ['drizzle-orm', SCHEMA],
   ['drizzle-orm-next', RELATIONS],
 ] as const) {
-  test(`queries and transactions work on ${installed}`, async t => {
+  test(`Drizzle queries and transactions work with ${installed}`, async t => {
     const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
     t.after(() => node.close());
     const cwd = projectWith(t, { 'drizzle-orm': installed }, [PROGRAM]);
@@ -64,7 +64,7 @@ for (const [installed, config] of [
     assert.equal(code, 0, stderr);
   });
 
-  test(`types are inferred on ${installed}`, async t => {
+  test(`Drizzle infers result types with ${installed}`, async t => {
     const cwd = projectWith(t, { 'drizzle-orm': installed }, []);
     const compilerOptions = { target: 'es2022', module: 'nodenext', strict: true, noEmit: true, skipLibCheck: true };
     writeFileSync(path.join(cwd, 'program.mts'), typedProgram(config));

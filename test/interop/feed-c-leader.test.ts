@@ -8,7 +8,7 @@ import { MixedCluster } from '../support/cluster/mixed-cluster.ts';
 import { needPrograms } from '../support/cluster/peers.ts';
 import { within } from '../support/wait.ts';
 
-test('a C cluster reports that it has no change feed, but one dqlite-node member streams the writes of C leaders', async t => {
+test("a C dqlite cluster reports that it has no change feed, but a dqlite-node member can stream a C leader's writes", async t => {
   needPrograms('dqlite-demo');
   const cluster = await MixedCluster.start(t, ['c']);
   const alone = await cluster.client('app');

@@ -213,7 +213,7 @@ test('a partial import is removed after the server restarts in the middle of it'
   await again.stop();
 });
 
-test('a C leader gets a partial FTS5 index through SQL and dumps it, and a contentless one is rejected', async t => {
+test('a partial FTS5 index can be imported into and dumped from a C dqlite leader, and a contentless index is rejected', async t => {
   const address = await node(t, 'theirs');
   const [partial, contentless, loaded] = ['partial', 'contentless', 'loaded'].map(name =>
     path.join(temporaryDirectory(t), name),

@@ -23,7 +23,7 @@ const BATCH = 20_000;
 const OPTIONS = REBUILD_MB === undefined ? ['--max-step-ms', '500'] : [];
 const DEADLINE_MS = 120_000 + 2 * ROWS;
 
-test('knex rebuilds a table in one transaction, with no election and with reads answered', async t => {
+test('knex rebuilds a large table in one transaction without causing an election or blocking reads', async t => {
   const cluster = await ServedCluster.start(t, 3, OPTIONS, []);
   const db = await cluster.client('rebuild.db');
   await db.exec(

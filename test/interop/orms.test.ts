@@ -14,7 +14,7 @@ const DEADLINE_MS = 120_000;
 const SILENCE_MS = 11_000;
 
 describe('ORMs on three nodes', { timeout: 300_000 }, () => {
-  test('each ORM works through a follower and continues after the leader restarts during a pause', async t => {
+  test('each ORM works through a follower, and continues if the leader restarts while the ORM is idle', async t => {
     const cluster = await ServedCluster.start(t, 3, ['--http', '127.0.0.1:0']);
     const leader = await cluster.leader();
     const follower = (await httpAddresses(cluster)).find((_, i) => cluster.members[i] !== leader);
@@ -30,7 +30,7 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
     });
     const children = new Map<string, Child>();
     for (const name of ['drizzle', 'prisma', 'kysely', 'libsql', 'serverless', 'typeorm', 'mikro-orm']) {
-      await t.test(name, async () => {
+      await t.test(`${name} works through a follower`, async () => {
         const args = [path.join(CLIENTS, `${name}.mjs`), `http://${follower}/${name}/`];
         const child = new Child(t, process.execPath, args, { cwd });
         children.set(name, child);
@@ -42,7 +42,7 @@ describe('ORMs on three nodes', { timeout: 300_000 }, () => {
     await cluster.restart(leader);
     await silence;
     for (const [name, child] of children) {
-      await t.test(`${name} works after the pause`, async () => {
+      await t.test(`${name} keeps working after the leader has restarted`, async () => {
         child.input('go on\n');
         assert.equal((await child.end(DEADLINE_MS)).code, 0, child.stderr);
       });

@@ -32,7 +32,7 @@ void test('the Prisma adapter works with a generated client and survives a kille
   await t.test('optimistic transactions fail with P2034 after a conflict', () =>
     runOptimistic('optimistic', ...cluster.servers),
   );
-  await t.test('optimistic transactions take the lock on C dqlite', async subtest => {
+  await t.test('on C dqlite, optimistic Prisma transactions fall back to taking the write lock', async subtest => {
     needPrograms('dqlite-demo');
     const node = await CNode.start(subtest, temporaryDirectory(subtest), `127.0.0.1:${await freePort()}`);
     await runOptimistic('locked', node.address);

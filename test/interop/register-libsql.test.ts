@@ -11,7 +11,7 @@ import { freePort } from '../support/ports.ts';
 const PACKAGES = path.join(ROOT, 'test/interop/clients/node_modules/@libsql');
 const skip = !fs.existsSync(PACKAGES) && 'the clients in test/interop/clients are not installed';
 
-test('redirects @libsql/client for replicated paths', { skip }, async t => {
+test('the driver hook redirects @libsql/client for replicated paths', { skip }, async t => {
   const machine = new Machine(t, `127.0.0.1:${await freePort()}`);
   fs.symlinkSync(PACKAGES, machine.at('node_modules/@libsql'));
   fs.symlinkSync(path.join(PACKAGES, '../libsql'), machine.at('node_modules/libsql'));

@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 before(() => needPrograms('dqlite-demo'));
 
-test('run refuses a cluster with a C voter, and a client with an epoch refuses a C leader', async t => {
+test('run rejects a cluster with a C dqlite voter, and a client with an epoch rejects a C dqlite leader', async t => {
   const cluster = await MixedCluster.start(t, ['ours', 'c', 'ours']);
   const c = cluster.members[1]!;
   const args = [MAIN, 'run', '--address', await freeAddress(), '--join', cluster.addresses.join()];

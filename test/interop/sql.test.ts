@@ -149,7 +149,7 @@ test('on a terminal, SQL passed as an argument reports changed rows, and prompts
   }
 });
 
-test('delete fails on a C node that ignores the pragma', async t => {
+test('the delete command fails on a C dqlite node that ignores PRAGMA delete_database', async t => {
   const { dqliteNode } = new CommandLine(t);
   const address = `127.0.0.1:${await freePort()}`;
   await CNode.start(t, temporaryDirectory(t), address);

@@ -16,7 +16,7 @@ function halfClosed(address: string): number {
   return readFileSync('/proc/net/tcp', 'utf8').match(new RegExp(`:${port} \\S+ 08 `, 'gi'))?.length ?? 0;
 }
 
-test('a C leader receives no unsupported requests, and a C follower applies entries with receipts', async t => {
+test('the synchronous driver sends a C leader no unsupported requests, and a C follower applies entries with commit receipts', async t => {
   const [c, address] = [await freeAddress(), await freeAddress()];
   await CNode.start(t, temporaryDirectory(t), c);
   const application = new SyncClient(t, {

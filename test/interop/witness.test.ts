@@ -54,7 +54,7 @@ const OTHERS: Record<string, (scope: Scope, directory: string, address: string) 
 };
 
 for (const [name, commandOf] of Object.entries(OTHERS)) {
-  test(`a member with ${name} prevents a witness, and gets no vote from one`, async t => {
+  test(`a member with ${name} prevents enabling a witness, and gets no vote from a witness`, async t => {
     const cluster = await TestCluster.start(t, 1, { roles: {} });
     const { admin } = cluster;
     const address = `127.0.0.1:${await freePort()}`;

@@ -91,7 +91,7 @@ test('counters, timestamps and random values are the same when a transaction is 
   assert.deepEqual(await two.query('SELECT a FROM t WHERE id = 102'), [['101 1 5']]);
 });
 
-test('a transaction that has seen an error commits only if the replay produces the same error', async () => {
+test('an optimistic transaction in which a statement failed commits only if the replay produces the same error', async () => {
   const [one, two] = await fresh();
   for (const [change, isSame] of [
     ['UPDATE t SET n = n + 1', true],
@@ -171,7 +171,7 @@ test('a rowid returned to the client causes a conflict if another client commits
   }
 });
 
-test('COMMIT reassigns only the rowids that its parameters allow', async () => {
+test('the COMMIT of an optimistic transaction reassigns only the rowids that its parameters allow', async () => {
   const [one, two] = await fresh();
   for (const [count, seen, commits] of [
     [2, 1, true],
@@ -198,7 +198,7 @@ test('long reads and full-text searches see the writes of their transaction', as
   await one.exec('COMMIT');
 });
 
-test('a result that is too large to record arrives whole', async () => {
+test('an optimistic transaction returns a complete result even if it is too large to record for replay', async () => {
   const [one] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   const numbers = 'WITH RECURSIVE c (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 60)';
@@ -207,7 +207,7 @@ test('a result that is too large to record arrives whole', async () => {
   await one.exec('COMMIT');
 });
 
-test('a temporary table persists and shadows a table with the same name', async () => {
+test('in an optimistic transaction, a temporary table persists and shadows a permanent table with the same name', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   await one.exec('CREATE TEMP TABLE t AS SELECT * FROM main.t');
@@ -217,7 +217,7 @@ test('a temporary table persists and shadows a table with the same name', async 
   assert.equal((await rows(two)).length, 2);
 });
 
-test('the replay uses the settings and temporary triggers that the statements ran with', async () => {
+test('an optimistic transaction is replayed with the settings and temporary triggers that its statements ran with', async () => {
   const FAMILY = `CREATE TABLE child (parent REFERENCES t ON DELETE CASCADE); INSERT INTO child VALUES (1);
     CREATE TABLE log (n); CREATE TRIGGER again AFTER INSERT ON log WHEN new.n < 3 BEGIN INSERT INTO log VALUES (new.n + 1); END`;
   const trigger = 'CREATE TEMP TRIGGER gone AFTER DELETE ON t BEGIN INSERT INTO log VALUES (9); END';
@@ -239,7 +239,7 @@ test('the replay uses the settings and temporary triggers that the statements ra
   }
 });
 
-test('failed statements and a nested BEGIN take no lock', async () => {
+test('in an optimistic transaction, failed statements and a nested BEGIN do not take the write lock', async () => {
   const [one, two] = await fresh();
   await one.exec('BEGIN CONCURRENT');
   await fails(one.exec('INSERT INTO t (a) VALUES (2)'), 2067, /UNIQUE/);

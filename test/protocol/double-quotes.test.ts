@@ -65,7 +65,7 @@ test('the double-quoted string setting applies per client, even for the same cac
   assert.equal(await usual.value(select, 1), 2);
 });
 
-test('a column that is dropped while a write waits for the lock does not become a string', async () => {
+test('a double-quoted column name does not become a string if the column is dropped while the write waits for the lock', async () => {
   const { strict, usual } = await fresh(
     'CREATE TABLE drift (id INTEGER PRIMARY KEY, expired_at, v); INSERT INTO drift VALUES (1, 1, 0), (2, 2, 0)',
   );
@@ -94,7 +94,7 @@ test('a column that is dropped while a write waits for the lock does not become 
   }
 });
 
-test('a quoted column that a concurrent write has just dropped does not become a string', async () => {
+test('a double-quoted column name does not become a string if a concurrent write has just dropped the column', async () => {
   const { strict, usual } = await fresh('CREATE TABLE drift (id); INSERT INTO drift VALUES (1)');
   for (let round = 0; round < 10; round++) {
     await usual.exec('ALTER TABLE drift ADD COLUMN expired_at');
@@ -105,7 +105,7 @@ test('a quoted column that a concurrent write has just dropped does not become a
   }
 });
 
-test('a quoted column does not become a string when its table resolves to another attached database', async () => {
+test('a double-quoted column name does not become a string if its table resolves to another attached database', async () => {
   const { strict } = await fresh('CREATE TABLE t (a)');
   await strict.exec(`ATTACH '' AS a; ATTACH '' AS b; CREATE TABLE a.drift (id, expired_at); CREATE TABLE b.drift (id)`);
   await strict.exec('INSERT INTO b.drift VALUES (1)');

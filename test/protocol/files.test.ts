@@ -105,7 +105,7 @@ function withSize(bytes: number): Buffer {
   return page;
 }
 
-test('content is replaced atomically, even for clients that have the database open', async () => {
+test("replacing a database's content is atomic, even for clients that have the database open", async () => {
   const other = await node.connect('app');
   await other.exec('BEGIN');
   assert.deepEqual(await other.query('SELECT v FROM old'), [['kept']]);
@@ -123,7 +123,7 @@ test('content is replaced atomically, even for clients that have the database op
   assert.equal(node.database('app').committedBytes, small.body.length);
 });
 
-test('UPLOAD must be negotiated, and a client that disconnects during one changes nothing', async () => {
+test('UPLOAD must be negotiated first, and an upload whose client disconnects changes nothing', async () => {
   const connection = await node.raw();
   const welcome = await connection.call(requests.client(EXTENSION_ID, feature.uploads));
   assert.ok(welcome.kind === 'welcome' && welcome.features === feature.uploads);
@@ -155,7 +155,7 @@ test('UPLOAD must be negotiated, and a client that disconnects during one change
   );
 });
 
-test('the response for a WAL-mode file warns that data may be missing', async () => {
+test('the response to uploading a WAL-mode file warns that data may be missing', async () => {
   const wal = Buffer.from(file);
   wal.fill(2, 18, 20);
   assert.match(

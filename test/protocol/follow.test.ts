@@ -90,7 +90,7 @@ test('a mirror is rejected if the database is too large or its name is invalid',
   }
 });
 
-test('a partial mirror gets the numbers of changed pages, and only the pages that it requests', async () => {
+test('a partial mirror receives the page numbers of all changes, but the content of only the pages that it requests', async () => {
   const big = await node.connect('big');
   await big.exec('CREATE TABLE t (a); INSERT INTO t SELECT randomblob(5e6)');
   const updates: MirrorUpdate[] = [];

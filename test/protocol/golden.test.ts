@@ -96,7 +96,7 @@ const setUp: Readonly<Record<string, (connection: Connection) => Promise<void>>>
 };
 
 for (const [name, prepare] of Object.entries(setUp)) {
-  test(name, async () => {
+  test(`the responses match the captured ${name} example`, async () => {
     const connection = await server.raw();
     await prepare(connection);
     await replay(connection, name);

@@ -164,7 +164,7 @@ test('conflict clauses, UPSERT, WITH and triggers behave the same in a commit gr
   assert.equal(await clients[0]!.value('PRAGMA integrity_check'), 'ok');
 });
 
-test('a FAIL clause keeps its rows and splits the commit group', async () => {
+test('a statement with OR FAIL keeps the rows written before its error, and splits the commit group', async () => {
   const violated = '2067 UNIQUE constraint failed: t.a';
   const cases = [
     ['CREATE TABLE t (a UNIQUE)', 'INSERT OR FAIL INTO t VALUES (2), (0), (3)'],
@@ -226,7 +226,7 @@ test('a statement that fails midway changes no row in a group, with RETURNING or
   assert.deepEqual(await values(one, 'SELECT b FROM t'), [10, 2, 3, 4, 5]);
 });
 
-test('an oversized statement in a commit group fails alone, and a slow one continues alone', async () => {
+test('in a commit group, an oversized statement fails alone, and a slow statement continues outside the group', async () => {
   const clients = await fresh(3);
   const rows = 'WITH RECURSIVE c(x) AS (SELECT 100 UNION ALL SELECT x + 1 FROM c LIMIT 5000) SELECT x';
   const answers = await apart(

@@ -21,7 +21,7 @@ async function start(t: { after(work: () => Promise<void>): void }): Promise<Tes
   return server;
 }
 
-test('page caches of idle transactions leave room for other databases', async t => {
+test('the page caches of idle transactions leave heap space for other databases', async t => {
   const server = await start(t);
   const first = await server.connect('greedy');
   await first.exec(`
@@ -42,7 +42,7 @@ test('page caches of idle transactions leave room for other databases', async t 
   }
 });
 
-test('hundreds of small idle transactions leave room for other databases', async t => {
+test('hundreds of small idle transactions leave heap space for other databases', async t => {
   const server = await start(t);
   const first = await server.connect('greedy');
   await first.exec('CREATE TABLE t (a); INSERT INTO t VALUES (1)');
@@ -55,7 +55,7 @@ test('hundreds of small idle transactions leave room for other databases', async
   assert.ok(lostStates(server) > 0);
 });
 
-test('statements that hold large values while their clients do not read leave room for others', async t => {
+test('statements that hold large values for stalled clients leave heap space for other clients', async t => {
   const server = await start(t);
   const other = await server.connect('other');
   const held = "(SELECT zeroblob(5000000) || '')";
@@ -78,7 +78,7 @@ test('statements that hold large values while their clients do not read leave ro
   assert.ok(lost > 0 && lost < 8, `${lost} results were ended`);
 });
 
-test('large temporary tables leave room for others', async t => {
+test('large temporary tables leave heap space for other clients', async t => {
   const server = await start(t);
   const other = await server.connect('other');
   const client = await server.connect('greedy');

@@ -111,7 +111,7 @@ test('garbage input closes its connection without harming the node', async () =>
   await expectUnharmed();
 });
 
-test('one connection survives every request that must never be sent to C dqlite', async () => {
+test('a connection survives all of the requests that are unsafe to send to C dqlite', async () => {
   const connection = await server.connect('never');
   const refused = async (request: WireRequest): Promise<void> => {
     await assert.rejects(connection.call(request), Failure);
@@ -215,7 +215,7 @@ test('connections over the limit get an error, and a disconnect frees a slot', a
   await own.close();
 });
 
-test('a flood of silent connections is bounded', async () => {
+test('the number of connections that send nothing is limited', async () => {
   const own = await TestNode.start({ maxConnections: 10 });
   const client = await own.connect('flood');
   const flood = await Promise.all(
@@ -230,7 +230,7 @@ test('a flood of silent connections is bounded', async () => {
   await own.close();
 });
 
-test('closes connections that send no handshake or stay open after being rejected', async () => {
+test('the node closes connections that send no handshake or stay open after being rejected', async () => {
   const own = await TestNode.start({ maxConnections: 20 });
   const client = await own.connect('deadline');
   const mute = Array.from({ length: 19 }, () => own.raw({ version: undefined }));
@@ -248,7 +248,7 @@ test('closes connections that send no handshake or stay open after being rejecte
   await own.close();
 });
 
-test('closes a lingering connection once its responses are delivered, but not while they are unread', async () => {
+test('the node closes a lingering connection once its responses are delivered, but not while they are unread', async () => {
   const own = await TestNode.start({ maxRequestBytes: MIB });
   const [host, port] = own.address.split(':');
   const open = async (bytes: Buffer): Promise<net.Socket> => {
@@ -388,7 +388,7 @@ test('pipelined requests are read from the socket only as they are served', asyn
   await own.close();
 });
 
-test('requests pipelined behind a waiting request stay in the socket', async () => {
+test('requests pipelined behind a blocked request are not read from the socket', async () => {
   const own = await TestNode.start({ maxBufferedBytes: 8 * MIB, engine: { busyTimeoutMs: 1e9 } });
   const [holder, client] = await own.connectMany('behind', 2);
   await holder!.exec('CREATE TABLE t (a); BEGIN IMMEDIATE');

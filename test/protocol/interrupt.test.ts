@@ -79,7 +79,7 @@ test('INTERRUPT removes a write that waits for the lock', async () => {
   assert.deepEqual(await values(client), [4]);
 });
 
-test('a statement that has already run gets its response before the INTERRUPT does', async () => {
+test('a statement that has already run gets its response before the response to a following INTERRUPT', async () => {
   const { clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
   for (const returning of [false, true]) {
@@ -190,7 +190,7 @@ test('an INTERRUPT stops only the request right before it', async () => {
   await expectInStep(client);
 });
 
-test('two INTERRUPTs get two answers', async () => {
+test('two consecutive INTERRUPTs each get a response', async () => {
   const { name, clients } = await fresh(2);
   const [holder, client] = clients as [Connection, Connection];
   await holder.exec('BEGIN IMMEDIATE');
@@ -205,7 +205,7 @@ test('two INTERRUPTs get two answers', async () => {
   assert.deepEqual(await values(client), [2]);
 });
 
-test('an INTERRUPT behind many pipelined requests waits for its turn', async () => {
+test('an INTERRUPT behind many pipelined requests is processed in order', async () => {
   const { clients } = await fresh(1);
   const [client] = clients as [Connection];
   const list = [];

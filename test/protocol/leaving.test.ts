@@ -230,7 +230,7 @@ test('closing the node closes its client connections', async () => {
   await rm(own.directory, { recursive: true, force: true });
 });
 
-test("a stopping node rejects each client's next request in advance, so an in-flight request has no effect", async t => {
+test('a stopping node sends each idle client a failure in advance, so a request in flight fails without effect', async t => {
   const own = await TestNode.start();
   const idle = await own.connect('farewell');
   await idle.exec('CREATE TABLE t (a)');

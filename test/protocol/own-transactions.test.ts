@@ -54,7 +54,7 @@ async function open(name: string): Promise<Connection> {
   return client;
 }
 
-test('shipped pages take effect at COMMIT, even for connections that have already read the database', async () => {
+test('pages shipped by a client take effect at COMMIT, even for connections that have already read the database', async () => {
   const [client, other] = [await open('app'), await node.connect('app')];
   assert.deepEqual(await other.query('SELECT v FROM t'), [['old']]);
   await client.exec('BEGIN IMMEDIATE');
@@ -68,7 +68,7 @@ test('shipped pages take effect at COMMIT, even for connections that have alread
   assert.deepEqual(await other.query('PRAGMA integrity_check'), [['ok']]);
 });
 
-test('shipped pages are rejected without the lock, mixed with other writes, or if they are not a valid database', async () => {
+test('shipped pages are rejected without the write lock, together with other writes, or if they form an invalid database', async () => {
   const client = await open('refused');
   const isMisuse = /shipped only in a transaction that began with BEGIN IMMEDIATE/;
   await fails(client.call(changes(pagesOf(file))), 21, isMisuse);
@@ -96,7 +96,7 @@ test('shipped pages are rejected without the lock, mixed with other writes, or i
   assert.deepEqual(await client.query('SELECT v FROM t'), [['old']]);
 });
 
-test('a transaction that follows one aborted by the server starts fresh', async () => {
+test('after the server aborts a transaction and the client rolls back, the next transaction can ship pages', async () => {
   const client = await open('ended');
   await client.exec('BEGIN IMMEDIATE');
   const [session] = node.database('ended').sessions as unknown as Set<Session>;

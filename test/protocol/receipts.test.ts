@@ -30,7 +30,7 @@ async function tagged(name: string, writer: bigint): Promise<[Connection, () => 
   return [client, stateOf];
 }
 
-test('a request that is reported as absent cannot commit afterwards', async () => {
+test('a request that a receipt lookup reports as absent cannot commit afterwards', async () => {
   const [client, stateOf] = await tagged('fenced', 1n);
   const owner = await node.connect('fenced');
   await owner.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId: 0n, changes: 0 });
@@ -40,7 +40,7 @@ test('a request that is reported as absent cannot commit afterwards', async () =
   assert.deepEqual(await owner.query('SELECT * FROM t'), []);
 });
 
-test('the outcome of a request that waits for its commit is reported after the commit', async () => {
+test('a receipt lookup for an uncommitted request is answered after that request commits', async () => {
   const [client, stateOf] = await tagged('pending', 2n);
   node.host.files.hold();
   const written = client.exec('INSERT INTO t VALUES (1)');
@@ -52,7 +52,7 @@ test('the outcome of a request that waits for its commit is reported after the c
   await written;
 });
 
-test('a request that changes nothing gets no receipt', async () => {
+test('a request that changes nothing gets no commit receipt', async () => {
   const [client, stateOf] = await tagged('unchanged', 3n);
   await client.exec('DELETE FROM t WHERE v = 1');
   assert.equal(await stateOf(), outcomeState.absent);
@@ -62,13 +62,13 @@ test('a TAG request requires an open database', async () => {
   await fails((await node.raw()).call({ kind: 'tag', writer: 4n, sequence: 1 }), 12, /no database opened/);
 });
 
-test('SESSION continues the counters of an earlier connection', async () => {
+test('a SESSION request restores last_insert_rowid() and changes() from an earlier connection', async () => {
   const client = await node.connect('counters');
   await client.call({ kind: 'session', options: 0, lastInsertId: 42n, changes: 3 });
   assert.deepEqual(await client.query('SELECT last_insert_rowid(), changes()'), [[42, 3]]);
 });
 
-test('on request, an idle transaction keeps the lock until another writer needs it', async () => {
+test('a client can request that its idle transaction keep the write lock until another writer needs it', async () => {
   const begin = async (name: string, options: number): Promise<Connection> => {
     const client = await node.connect(name);
     await client.call({ kind: 'session', options, lastInsertId: 0n, changes: 0 });

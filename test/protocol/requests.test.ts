@@ -63,7 +63,7 @@ test('reading from a database does not create it', async () => {
   await until(() => !server.engine.databases.has('misspelt'), 'nothing left of it');
 });
 
-test('a database name can be any bytes, up to 511', async () => {
+test('a database name can consist of any bytes and be up to 511 bytes long', async () => {
   const good = [
     'a',
     'prefix',

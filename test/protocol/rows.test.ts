@@ -58,7 +58,7 @@ function sizesInC(count: number, preambleSize: number, rowSize: number): number[
   }
 }
 
-test('results are split into parts of the same size as in C dqlite', async () => {
+test('results are split into ROWS messages of the same size as in C dqlite', async () => {
   // Rows of 16, 24 and 32 bytes; names of one and two words.
   const shapes: readonly (readonly [string, number, number])[] = [
     ['x', 16, 16],
@@ -79,7 +79,7 @@ test('results are split into parts of the same size as in C dqlite', async () =>
   }
 });
 
-test('a part that the last row fills is followed by an empty part', async () => {
+test('a result whose last row exactly fills a ROWS message ends with an empty ROWS message', async () => {
   // 24 + 255 x 16 = 4104.
   const messages = await parts(counting(255, 'x'));
   check(messages);
@@ -97,7 +97,7 @@ test('a result without rows is one message', async () => {
   assert.deepEqual(only!.body, Buffer.from(`0100000000000000${'6100000000000000'}ffffffffffffffff`, 'hex'));
 });
 
-test('a row larger than the usual part size is sent in one message', async () => {
+test('a row that exceeds the usual ROWS message size is sent in one message', async () => {
   const messages = await parts("SELECT 1, printf('%.*c', 100000, 'x') AS s, zeroblob(50001)");
   check(messages);
   assert.equal(messages.length, 2, 'the full part, and the end');
@@ -107,7 +107,7 @@ test('a row larger than the usual part size is sent in one message', async () =>
   assert.equal(many.length, 6);
 });
 
-test('a part holds at least one row even if the column names alone fill it', async () => {
+test('a ROWS message holds at least one row, even if the column names alone fill it', async () => {
   // C servers send parts without rows for ever.
   const name = 'n'.repeat(4200);
   const messages = await parts(counting(3, `x AS "${name}"`));

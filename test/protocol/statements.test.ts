@@ -106,7 +106,7 @@ test('spaces and comments after a statement do not count as another statement', 
   await fails(connection.query('COMMIT'), 1, 'cannot commit - no transaction is active');
 });
 
-test('in schema 1, STMT has the offset of the next statement', async () => {
+test('in schema 1, the STMT response contains the offset of the next statement', async () => {
   const connection = await fresh('CREATE TABLE t (a)');
   const cases: readonly (readonly [string, number])[] = [
     ['SELECT 1; SELECT 2', 9],
@@ -252,7 +252,7 @@ test('QUERY runs writes, with RETURNING or without result columns', async () => 
   assert.equal(await other.value('SELECT count(*) FROM t'), 3);
 });
 
-test('RETURNING of many rows arrives whole', async () => {
+test('a RETURNING clause with many rows delivers all of them', async () => {
   const connection = await fresh('CREATE TABLE t (a INTEGER PRIMARY KEY)');
   const insert =
     'INSERT INTO t WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 10000) SELECT x FROM c RETURNING a';
@@ -262,7 +262,7 @@ test('RETURNING of many rows arrives whole', async () => {
   assert.equal(await connection.value('SELECT count(*) FROM t'), 10_000);
 });
 
-test('a deferred foreign key fails a RETURNING statement as it fails any other', async () => {
+test('a deferred foreign key violation fails a statement with RETURNING like any other statement', async () => {
   const connection = await fresh(
     'CREATE TABLE p (a PRIMARY KEY); CREATE TABLE c (a REFERENCES p DEFERRABLE INITIALLY DEFERRED)',
   );
@@ -418,7 +418,7 @@ test('a query that fails while it runs is answered with a clean FAILURE', async 
   assert.equal(await connection.value('SELECT 1'), 1);
 });
 
-test('SQL functions that reach outside the database do not exist', async () => {
+test('SQL functions that access resources outside the database are unavailable', async () => {
   const connection = await fresh();
   for (const sql of ["SELECT load_extension('x')", "SELECT readfile('/etc/passwd')", "SELECT writefile('x', 'y')"]) {
     await fails(connection.query(sql), 1, /no such function|not authorized/);
@@ -451,7 +451,7 @@ test('the total size of prepared statements is limited, and the error names the 
   await own.close();
 });
 
-test('a client that never finalizes its statements does not stop others from preparing a few', async () => {
+test('a client that never finalizes its statements does not prevent other clients from preparing a few statements', async () => {
   const own = await TestNode.start({ engine: { maxPreparedBytes: 100_000 } });
   const [greedy, modest] = await own.connectMany('limit', 2);
   await greedy!.prepare(`SELECT 1 /* ${'x'.repeat(99_900)} */`);

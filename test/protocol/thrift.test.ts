@@ -8,7 +8,7 @@ import { until } from '../support/wait.ts';
 const MIB = 1024 * 1024;
 const LARGE = 'SELECT length(hex(zeroblob(30000000)))';
 
-test('frees the connections of unused databases and the heap of an idle SQLite instance', async t => {
+test('the node closes the SQLite connections of unused databases and frees the heap of an idle SQLite instance', async t => {
   const server = await TestNode.start();
   t.after(() => server.close());
   const { engine, host } = server;

@@ -302,7 +302,7 @@ test('a client must reopen the database if an SQLite restart loses its connectio
   await expectWell(client);
 });
 
-test('a client with connection state gets exactly one response when its request finds SQLite crashed', async () => {
+test('a client with connection state gets exactly one response if SQLite has crashed before its request', async () => {
   const { name, clients } = await fresh(1);
   const [client] = clients as [Connection];
   await client.exec('CREATE TEMP TABLE x (a)');

@@ -8,7 +8,7 @@ import { TestNode } from '../support/cluster/node.ts';
 
 const REFUSAL = /cause more than 50 changes to tables \(maxTriggers\)/;
 
-test('a schema that takes too long to load cannot grow further', async t => {
+test('a schema that takes too long to load cannot be extended further', async t => {
   const server = await TestNode.start({ engine: { maxSchemaBytes: 100_000 } });
   t.after(() => server.close());
   const client = await server.connect('app');

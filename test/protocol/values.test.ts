@@ -370,7 +370,7 @@ test('a text value is sent up to its first NUL, at any length and position', asy
   connection.close();
 });
 
-test('a client can request values as stored, without conversion by declared type', async () => {
+test('a client can request values as they are stored, without conversion by declared column type', async () => {
   const name = `values ${names++}`;
   const usual = await server.connect(name);
   await usual.exec('CREATE TABLE s (b BOOLEAN, d DATETIME, n); INSERT INTO s VALUES (NULL, NULL, NULL), (7, 5, 1)');

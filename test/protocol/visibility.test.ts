@@ -237,7 +237,7 @@ test('writes that arrive while the disk is busy are batched into one log entry',
   assert.equal(server.node.metrics().commitIndex, before + 2);
 });
 
-test('one log write contains an entry for each database', async () => {
+test('a single log write contains one entry for each database that has pending writes', async () => {
   const [first] = (await fresh(1)) as [Connection];
   const others: Connection[] = [];
   for (let i = 0; i < 5; i++) others.push((await fresh(1))[0]!);

@@ -154,7 +154,7 @@ async function clusterOf(t: TestContext, size: number): Promise<Cluster> {
   return cluster;
 }
 
-test('a rolling upgrade continues the archive, merges it afterwards, and 0.3.0 then refuses to restore it', async t => {
+test('after a rolling upgrade, the archive continues and is merged, and version 0.3.0 then refuses to restore it', async t => {
   const cluster = await clusterOf(t, 3);
   const { archive, folder } = cluster;
   await cluster.lead(0);
@@ -212,7 +212,7 @@ test('a rolling upgrade continues the archive, merges it afterwards, and 0.3.0 t
   assert.deepEqual([await cluster.restored(first.entry), (await cluster.restored()).rows], [first, cluster.rows]);
 });
 
-test('continues the archive of a cluster that 0.3.0 restored from a base snapshot, and records its origin', async t => {
+test('the archive of a cluster that version 0.3.0 restored from a base snapshot is continued, and its origin is recorded', async t => {
   const cluster = await clusterOf(t, 1);
   const { archive, folder, secretFile, addresses } = cluster;
   await cluster.write();
@@ -253,7 +253,7 @@ test('continues the archive of a cluster that 0.3.0 restored from a base snapsho
   );
 });
 
-test('0.3.0 refuses to restore an archive that has a new timeline, although nothing is merged', async t => {
+test('version 0.3.0 refuses to restore an archive that has a new timeline, even if nothing is merged', async t => {
   const cluster = await clusterOf(t, 1);
   const { archive, folder } = cluster;
   const copy = path.join(folder, 'copy');

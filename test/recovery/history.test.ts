@@ -96,7 +96,7 @@ test('historical queries work on a database larger than the caches', async t => 
   await using past = await openPast({ archive, at: yesterday });
   const db = past.connect(DATABASE);
 
-  await t.test('streams a result that cannot be repeated', async () => {
+  await t.test('a historical query streams a nondeterministic result with each row exactly once', async () => {
     let count = 0;
     for await (const row of db.sql`SELECT id, version, length(data) AS size, random() % 2 AS r FROM t`) {
       assert.deepEqual([row['id'], row['version'], row['size']], [count + 1, versions[count++], DATA_BYTES]);
@@ -105,7 +105,7 @@ test('historical queries work on a database larger than the caches', async t => 
     assert.deepEqual(await db.query('PRAGMA integrity_check', [], ARRAYS), [['ok']]);
   });
 
-  await t.test('a script runs until its last query has ended, and exits without closing anything', async t => {
+  await t.test('a script runs until its last historical query ends, then exits without calling close()', async t => {
     const module = JSON.stringify(new URL('../../src/recovery/point-in-time/index.js', import.meta.url).href);
     const script = `const past = await (await import(${module})).openPast(${JSON.stringify({ archive, at: past.entry })});
       const db = past.connect('${DATABASE}');
@@ -119,7 +119,7 @@ test('historical queries work on a database larger than the caches', async t => 
     assert.deepEqual([code, stdout], [0, `${[2000 * DATA_BYTES, ...total].join(' ')}\n`], stderr);
   });
 
-  await t.test('fills a temporary table, and rejects writes', async () => {
+  await t.test('a historical connection can fill a temporary table, but rejects writes to the database', async () => {
     const session = await db.reserve();
     await session.exec('CREATE TEMP TABLE changed AS SELECT version FROM t WHERE version > 0');
     assert.deepEqual(await session.query('SELECT sum(version) FROM changed', [], ARRAYS), [[total[1]]]);
@@ -131,7 +131,7 @@ test('historical queries work on a database larger than the caches', async t => 
     assert.deepEqual(await db.query(TOTAL, [], ARRAYS), [total]);
   });
 
-  await t.test('cancels an endless query, and serves other queries meanwhile', async () => {
+  await t.test('an endless historical query can be canceled, and other queries are served meanwhile', async () => {
     const controller = new AbortController();
     const sql = 'SELECT count(*) FROM t AS a, t AS b WHERE a.data < b.data';
     const endless = assert.rejects(db.query(sql, [], { signal: controller.signal }));
@@ -141,7 +141,7 @@ test('historical queries work on a database larger than the caches', async t => 
   });
   await db.close();
 
-  await t.test('retries a statement of an undo only a few times', async () => {
+  await t.test('an undo statement that has to fetch archived pages is retried at most 20 times', async () => {
     const { pages } = await restore(host, opened, yesterday, { directory: folder });
     const restored = new RestoredSource(pages, DATABASE);
     const source = await restored.open();
@@ -152,7 +152,7 @@ test('historical queries work on a database larger than the caches', async t => 
     assert.ok(runs > 1 && runs <= 20, `${runs} runs`);
   });
 
-  await t.test('forks the database and restores deleted rows', async t => {
+  await t.test('a database can be forked from a restore point, and its deleted rows can be restored', async t => {
     const servers = [`127.0.0.1:${await freePort()}`];
     await serve(t, { directory: temporaryDirectory(t), address: servers[0]! });
     const source = { servers, archive, cluster: SYNTHETIC_CLUSTER, at: past.entry };
@@ -165,7 +165,7 @@ test('historical queries work on a database larger than the caches', async t => 
     assert.deepEqual(await live.query(TOTAL, [], ARRAYS), [total]);
   });
 
-  await t.test('runs a query in a process that cannot start threads', async () => {
+  await t.test('a historical query works in a process that cannot start threads', async () => {
     const { pages } = await restore(host, opened, yesterday, { directory: folder });
     const start = (): never => {
       throw new DqliteError('CONFIGURATION', 'this process is not allowed to start worker threads');
@@ -176,7 +176,7 @@ test('historical queries work on a database larger than the caches', async t => 
     for (const closable of [client, server, pages]) await closable.close();
   });
 
-  await t.test('reports a damaged block, and still reads the others', async () => {
+  await t.test('a historical query reports a damaged archive block, and other blocks stay readable', async () => {
     const part = readdirSync(archive, { recursive: true, encoding: 'utf8' }).find(name =>
       name.endsWith('00002.pages'),
     )!;

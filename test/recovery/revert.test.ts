@@ -77,7 +77,7 @@ test('an operator finds an UPDATE without WHERE 1,000 commits back, and reverts 
   assert.deepEqual(new Map(rows.map(({ id, ...row }) => [id, row])), expected);
 });
 
-test('reverts a large transaction, including over HTTP, and undoes to a point inside it', async t => {
+test('a large transaction can be reverted, even over HTTP, and undo accepts a restore point inside it', async t => {
   const db = await cluster.client('large');
   await db.exec(`CREATE TABLE t (a, b); INSERT INTO t SELECT i, hex(randomblob(200)) FROM ${series(1000)}`);
   const before = entryOf(await db.token());
@@ -110,7 +110,7 @@ test('reverts a large transaction, including over HTTP, and undoes to a point in
   assert.deepEqual(await db.query('SELECT min(a) AS a FROM t'), [{ a: 1 }]);
 });
 
-test('accounts for writes between planning and locking, and rereads only their rows under the lock', async t => {
+test('revert accounts for writes made between planning and locking, and rereads only their rows under the lock', async t => {
   const { exec, rows } = TransferConnection.prototype;
   let [late, isLocked, rowsRead] = [async (): Promise<unknown> => 0, false, 0];
   t.mock.method(
@@ -151,7 +151,7 @@ test('accounts for writes between planning and locking, and rereads only their r
   }
 });
 
-test('reverts rows that swapped unique values, and skips those whose values are taken', async () => {
+test('revert restores rows that swapped unique values, and skips rows whose old values are in use', async () => {
   const setup =
     "CREATE TABLE t (id TEXT PRIMARY KEY, code UNIQUE); INSERT INTO t VALUES ('a', 1), ('b', 2), ('c', 3), ('d', 4)";
   const entry =
@@ -161,7 +161,7 @@ test('reverts rows that swapped unique values, and skips those whose values are 
   assert.deepEqual(await scene.rows('SELECT * FROM t ORDER BY id'), ['a|1', 'b|2', 'c|4', 'd|5', 'e|3']);
 });
 
-test('restores cascaded deletes, but attaches no row to a parent with a reused key', async () => {
+test('revert restores rows deleted by a cascade, but attaches no row to a new parent that reuses a key', async () => {
   const cascade = await play(SHOP, 'DELETE FROM customer WHERE id = 2');
   const partial = await cascade.previewRevert({ tables: ['invoice'] });
   assert.match(partial.notes.join('\n'), /parent rows in customer are missing: id 7\nthe entry also changed customer/);
@@ -185,7 +185,7 @@ test('restores cascaded deletes, but attaches no row to a parent with a reused k
   );
 });
 
-test('reverts only row changes, not a VACUUM or a notification', async () => {
+test('revert undoes only row changes, not a VACUUM or a notification', async () => {
   const setup =
     'CREATE TABLE t (a); CREATE TABLE dqlite_message (m); CREATE TABLE old (a); INSERT INTO t VALUES (1), (2), (3); DELETE FROM t WHERE a = 1';
   assert.deepEqual((await (await play(setup, 'VACUUM')).previewRevert()).differences, []);
@@ -196,7 +196,7 @@ test('reverts only row changes, not a VACUUM or a notification', async () => {
   assert.deepEqual(await scene.rows('SELECT a FROM t UNION ALL SELECT m FROM dqlite_message'), ['2', '3', '1']);
 });
 
-test('warns once if several tables have newer rows under reverted parents', async () => {
+test('revert warns once if several tables have newer rows that refer to reverted parent rows', async () => {
   const scene = await UndoScene.play(
     cluster,
     `${SHOP}; CREATE TABLE visit (customer REFERENCES customer)`,
@@ -207,7 +207,7 @@ test('warns once if several tables have newer rows under reverted parents', asyn
   ]);
 });
 
-test('does not mistake a row for another after VACUUM has renumbered a table without a key', async () => {
+test('revert does not confuse rows after VACUUM has renumbered the rowids of a table without a primary key', async () => {
   const setup = `CREATE TABLE t (name, status); INSERT INTO t VALUES ('x', 0), ('a', 1), ('b', 2), ('c', 3);
     DELETE FROM t WHERE name = 'x'`;
   const updated = await play(setup, 'UPDATE t SET status = 9', 'VACUUM');
@@ -237,7 +237,7 @@ test('does not mistake a row for another after VACUUM has renumbered a table wit
   assert.deepEqual(await edited.rows('SELECT * FROM t'), ['A|1', 'B|2', 'C|3']);
 });
 
-test('keeps a row under its new key if its old key is taken', async () => {
+test('revert keeps a row under its new key if its old key is in use', async () => {
   for (const suffix of ['', 'WITHOUT ROWID']) {
     const scene = await play(
       `CREATE TABLE t (login TEXT PRIMARY KEY, name) ${suffix}; INSERT INTO t VALUES ('a', 'Ada'), ('g', 'Grace')`,
@@ -252,7 +252,7 @@ test('keeps a row under its new key if its old key is taken', async () => {
 const PEOPLE =
   "CREATE TABLE t (id INTEGER PRIMARY KEY, name, v); INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)";
 
-test('skips a row with a changed key while its original key is taken', async () => {
+test('revert skips a row whose key was changed while its original key is in use', async () => {
   const scene = await play(PEOPLE, 'UPDATE t SET id = id + 100, v = v + 1', "INSERT INTO t VALUES (1, 'x', 0)");
   assert.match((await scene.revert()).join('\n'), /in use: id 1\n.*earlier keys.*run undo again.*: id 101$/);
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|x|0', '2|b|2', '3|c|3', '101|a|2']);
@@ -261,7 +261,7 @@ test('skips a row with a changed key while its original key is taken', async () 
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|c|3', '9|x|0']);
 });
 
-test('keeps shifted and swapped rows if one of them cannot be reverted', async () => {
+test('revert leaves rows with shifted or swapped keys unchanged if one of them cannot be reverted', async () => {
   const swap = 'UPDATE t SET id = -id WHERE id < 3; UPDATE t SET id = 3 + id, v = v + 1 WHERE id < 0';
   const long = `${PEOPLE}; INSERT INTO t SELECT i + 3, i, i FROM ${series(50)}`;
   for (const [setup, entry, later] of [
@@ -282,7 +282,7 @@ test('keeps shifted and swapped rows if one of them cannot be reverted', async (
   }
 });
 
-test('does not mistake an increment for a key shift, and trusts keys on request', async () => {
+test('revert does not mistake incremented values for shifted keys, and matches rows by key on request', async () => {
   const increment = await play(PEOPLE, 'UPDATE t SET v = v + 1', 'UPDATE t SET v = 0 WHERE id = 3');
   assert.match((await increment.revert()).join(), /^t: [^,]* changed them: id 3$/);
   assert.deepEqual(await increment.rows('SELECT v FROM t'), ['1', '2', '0']);
@@ -294,7 +294,7 @@ test('does not mistake an increment for a key shift, and trusts keys on request'
   assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|n|0']);
 });
 
-test('keeps rows that moved to another table until they are restored to the original table', async () => {
+test('revert keeps rows that were moved to another table until they are restored to the original table', async () => {
   const setup = `${PEOPLE}; CREATE TABLE old (json)`;
   const copy = 'INSERT INTO old SELECT json_array(name, v) FROM t WHERE id = 3';
   const move = `${copy}; DELETE FROM t WHERE id = 3`;
@@ -317,7 +317,7 @@ test('keeps rows that moved to another table until they are restored to the orig
   assert.deepEqual(await partial.rows('SELECT name FROM t UNION ALL SELECT * FROM old'), ['a', 'b', 'c']);
 });
 
-test('keeps a moved row that overwrote a row of another table', async () => {
+test('revert keeps a row that was moved over a row of another table if it cannot be moved back', async () => {
   const setup = `${PEOPLE}; CREATE TABLE old (id INTEGER PRIMARY KEY, name); INSERT INTO old VALUES (3, 'older')`;
   const move = 'REPLACE INTO old SELECT id, name FROM t WHERE id = 3; DELETE FROM t WHERE id = 3';
   for (const options of [{}, { tables: ['old'] }]) {
@@ -327,7 +327,7 @@ test('keeps a moved row that overwrote a row of another table', async () => {
   }
 });
 
-test('keeps the archived copy of an all-numeric row whose key the entry reused', async () => {
+test("revert keeps the copy of an all-numeric row in another table if the entry reused the original row's key", async () => {
   const scene = await play(
     'CREATE TABLE t (x, y); CREATE TABLE old (x, y); INSERT INTO t VALUES (1, 2), (3, 4)',
     'INSERT INTO old SELECT * FROM t; DELETE FROM t; INSERT INTO t VALUES (5, 6), (7, 8)',
@@ -340,7 +340,7 @@ test('keeps the archived copy of an all-numeric row whose key the entry reused',
 const TICKETS = `CREATE TABLE t (id INTEGER PRIMARY KEY, title, status, day); CREATE TABLE other (a, b);
   INSERT INTO t SELECT i, 'title ' || i, 'open', date('2020-01-01', i || ' days') FROM ${series(20)}`;
 
-test('reverts the other rows of an ordinary update that has one conflict', async () => {
+test('revert restores the remaining rows of an UPDATE if one of its rows conflicts', async () => {
   const close = "UPDATE t SET status = 'closed'";
   const audit =
     'CREATE TRIGGER audit AFTER UPDATE ON t WHEN new.day BEGIN INSERT INTO other VALUES (old.id, old.status); END';
@@ -361,7 +361,7 @@ test('reverts the other rows of an ordinary update that has one conflict', async
   }
 });
 
-test('reverts a bulk insert although an updated row of another table is not reverted', async () => {
+test('revert undoes a bulk insert even if it has to skip an updated row of another table', async () => {
   const bulk = `INSERT INTO t (title, status) SELECT i, 'open' FROM ${series(30)}`;
   for (const [update, options] of [
     ['UPDATE other SET b = b + 30', {}],
@@ -374,7 +374,7 @@ test('reverts a bulk insert although an updated row of another table is not reve
   }
 });
 
-test('skips a row whose unique value is still held by a merged row', async () => {
+test('revert skips a row whose unique value is still in use by a merged row', async () => {
   const scene = await play(
     "CREATE TABLE t (id INTEGER PRIMARY KEY, code UNIQUE, status); INSERT INTO t VALUES (1, 'a', 0), (2, 'b', 0)",
     'DELETE FROM t WHERE id = 1; UPDATE t SET status = 1',
@@ -384,7 +384,7 @@ test('skips a row whose unique value is still held by a merged row', async () =>
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['2|a|0']);
 });
 
-test('reverts the rows of a table that the entry rebuilt with the same definition', async () => {
+test('revert restores the rows of a table that the entry rebuilt with the same definition', async () => {
   const scene = await play(
     'CREATE TABLE t (id INTEGER PRIMARY KEY, a); INSERT INTO t VALUES (1, 1), (2, NULL)',
     'CREATE TABLE new (id INTEGER PRIMARY KEY, a); INSERT INTO new SELECT * FROM t WHERE a; DROP TABLE t; ALTER TABLE new RENAME TO t',
@@ -393,21 +393,21 @@ test('reverts the rows of a table that the entry rebuilt with the same definitio
   assert.deepEqual(await scene.rows('SELECT * FROM t'), ['1|1', '2|null']);
 });
 
-test('keeps foreign keys intact when it is forced to leave out a table', async () => {
+test('a forced revert that skips a table keeps foreign keys intact', async () => {
   const entry = "CREATE TABLE new (a); INSERT INTO customer VALUES (3, 'Alan', 'Rome')";
   const scene = await play(SHOP, entry, 'INSERT INTO invoice VALUES (8, 3)');
   assert.match((await scene.revert({ force: true })).join(), /rows of invoice refer to them: id 3/);
   await scene.assertSound();
 });
 
-test('does not release a lock that was acquired in the same entry', async () => {
+test('revert does not release a distributed lock that was acquired in the reverted entry', async () => {
   const setup = 'CREATE TABLE t (a); CREATE TABLE dqlite_lock (name TEXT PRIMARY KEY, owner, renewals) WITHOUT ROWID';
   const scene = await play(setup, "INSERT INTO t VALUES (1); INSERT INTO dqlite_lock VALUES ('job', 'x', 0)");
   assert.deepEqual(await scene.revert(), []);
   assert.deepEqual(await scene.rows('SELECT a FROM t UNION ALL SELECT name FROM dqlite_lock'), ['job']);
 });
 
-test('fails with a relevant hint if a partial index rejects a row', async () => {
+test('revert fails with a relevant hint if a partial index rejects a row', async () => {
   const setup = 'CREATE TABLE t (id INTEGER PRIMARY KEY, a); CREATE UNIQUE INDEX one ON t (a) WHERE a > 0';
   const scene = await play(`${setup}; INSERT INTO t VALUES (1, 1)`, 'DELETE FROM t', 'INSERT INTO t VALUES (2, 1)');
   await assert.rejects(scene.revert(), { committed: false, hint: /^change or delete the newer rows/ });

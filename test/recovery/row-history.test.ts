@@ -43,7 +43,7 @@ async function mergeAll(archive: Archive): Promise<void> {
   await reader.objects.remove(chain.map(({ object }) => object.path));
 }
 
-test('history for a pattern matches that of each database, despite interleaved parts, forks and deletions', async t => {
+test('the history for a database name pattern matches the history of each database, despite multi-part commits, forks and deletions', async t => {
   const [random, to] = [streamOf(1, 'many histories'), temporaryDirectory(t)];
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 32 * 1024 } });
   const [{ servers }, commandLine] = [cluster, new CommandLine(t)];
@@ -222,7 +222,7 @@ test('history lists commits and their rows, on the command line and over HTTP', 
   assert.equal((await past({ do: 'history', limit: 501 }))['message'], '"limit" must be at most 500');
 });
 
-test('a restore point is opened without reading large chunks, unless their indexes are damaged', async t => {
+test('opening a restore point does not read large log chunks, unless their indexes are damaged', async t => {
   const to = temporaryDirectory(t);
   const cluster = await TestCluster.start(t, 1, { archive: to, engine: { divideBytes: 2 * 1024 * 1024 } });
   const db = await cluster.client('app');
@@ -401,7 +401,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
     writeFileSync(`${to}/${path}`, intact);
   };
 
-  await t.test('falls back to the chunk if its index is damaged, even an index that was read ahead', async () => {
+  await t.test('history falls back to the log chunk if its index is damaged, even a prefetched index', async () => {
     const changes = async (): Promise<unknown[]> => {
       const all = [];
       for await (const change of listChanges(options, 'app')) all.push(change);
@@ -414,7 +414,7 @@ test('damage to the archived VACUUM does not prevent history or undo', async t =
   });
 
   // An undo compares the rows of a virtual table only after it has taken the write lock.
-  await t.test('falls back to a dump if a damaged chunk is first read after planning', async () => {
+  await t.test('undo falls back to a dump if it first reads a damaged log chunk after planning', async () => {
     const [, second] = (await timeline.chunks.from(0)).filter(({ first }) => first > before);
     await withDamage(second!.path, async () => {
       for (const method of ['preview', 'undo'] as const) {

@@ -455,7 +455,7 @@ test('a second undo changes nothing, although later writes have reused keys', as
   assert.ok(partial > 0, 'no run has both restored and skipped rows');
 });
 
-test('undo does not attach rows to a new owner that reuses the keys and resembles the deleted rows', async t => {
+test('undo does not attach rows to a new parent that reuses the key of a deleted parent and resembles it', async t => {
   const cluster = await TestCluster.start(t, 1);
   const counts = { restored: 0, distant: 0 };
   const first = freshSeed();

@@ -25,7 +25,7 @@ const notes = (options: string, body = 'body'): string => `CREATE TABLE note (id
   INSERT INTO note (body) VALUES ('green tea'), ('black tea')`;
 
 for (const options of ['content=note, content_rowid=id', "content=''"]) {
-  test(`keeps a search index with ${options} in sync without running the other statements of its triggers`, async () => {
+  test(`undo keeps a full-text index with ${options} in sync without running the other statements of its triggers`, async () => {
     for (const accident of [
       'DELETE FROM note',
       'DROP TABLE note',
@@ -44,7 +44,7 @@ for (const options of ['content=note, content_rowid=id', "content=''"]) {
   });
 }
 
-test('rebuilds an index with the values that its triggers compute, and with its settings', async () => {
+test('undo rebuilds a full-text index with its settings and with the values that its triggers compute', async () => {
   const rank = "INSERT INTO search (search, rank) VALUES ('rank', 'bm25(2.0)')";
   const scene = await play(`${notes('content=note', "replace(body, 'tea', 'chai')")}; ${rank}`, 'DROP TABLE search');
   assert.deepEqual(await scene.undo({ tables: ['note'] }), []);
@@ -52,7 +52,7 @@ test('rebuilds an index with the values that its triggers compute, and with its 
   assert.deepEqual(await scene.rows("SELECT v FROM search_config WHERE k = 'rank'"), ['bm25(2.0)']);
 });
 
-test('indexes a restored parent row before its children extend its entry', async () => {
+test('undo indexes a restored parent row before the child rows whose triggers update its full-text entry', async () => {
   for (const key of ['REFERENCES post', '']) {
     const scene = await play(
       `CREATE TABLE tag (post ${key}, name); CREATE TABLE post (id INTEGER PRIMARY KEY);
@@ -68,7 +68,7 @@ test('indexes a restored parent row before its children extend its entry', async
   }
 });
 
-test('a second undo adds no entry to an index whose triggers assigned new rowids', async () => {
+test('a second undo adds no duplicate entry to a full-text index whose triggers assigned new rowids', async () => {
   for (const key of ['id INTEGER PRIMARY KEY', 'id']) {
     for (const deleted of ['1', '1, 3', '2, 3']) {
       const scene = await play(
@@ -86,7 +86,7 @@ test('a second undo adds no entry to an index whose triggers assigned new rowids
   }
 });
 
-test('refuses the undo or reports the search index if its triggers cannot keep it in sync', async () => {
+test('undo fails or reports a full-text index if its triggers cannot keep it in sync', async () => {
   const withTriggers = (triggers: string): Promise<UndoScene> =>
     play(
       `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); ${triggers};
@@ -114,7 +114,7 @@ test('refuses the undo or reports the search index if its triggers cannot keep i
 });
 
 for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) {
-  test(`updates fts5(body${options}) if triggers write to it through a view`, async () => {
+  test(`undo updates fts5(body${options}) if triggers write to it through a view`, async () => {
     const remove =
       options === ''
         ? 'DELETE FROM search WHERE rowid = old.id'
@@ -141,7 +141,7 @@ for (const options of ['', ', content=note, content_rowid=id', ", content=''"]) 
   });
 }
 
-test('reports an index that the application writes together with its table through a view', async () => {
+test('undo reports a full-text index that the application writes together with its table through a view', async () => {
   const scene = await play(
     `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body); CREATE VIEW api AS SELECT * FROM note;
      CREATE TRIGGER added INSTEAD OF INSERT ON api BEGIN
@@ -156,7 +156,7 @@ test('reports an index that the application writes together with its table throu
   assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
 });
 
-test('rebuilds or reports an index that a REPLACE has corrupted, before or after the restore point', async () => {
+test('undo rebuilds or reports a full-text index that a REPLACE has corrupted, before or after the restore point', async () => {
   const replace = "REPLACE INTO note VALUES (2, 'milk')";
   const remove = 'DELETE FROM note WHERE id = 1';
   const external = notes('content=note, content_rowid=id');
@@ -180,7 +180,7 @@ test('rebuilds or reports an index that a REPLACE has corrupted, before or after
   );
 });
 
-test('a preview does not report an index as corrupt because of concurrent writes', async () => {
+test('an undo preview does not report a full-text index as corrupt because of concurrent writes', async () => {
   const scene = await play(notes('content=note, content_rowid=id'));
   let isOver = false;
   const write = async (): Promise<void> => {
@@ -195,7 +195,7 @@ test('a preview does not report an index as corrupt because of concurrent writes
   }
 });
 
-test('reports a dropped view through which triggers write to an index', async () => {
+test('undo reports a dropped view through which triggers write to a full-text index', async () => {
   const scene = await play(
     `CREATE TABLE note (id INTEGER PRIMARY KEY, body); CREATE VIRTUAL TABLE search USING fts5(body, content='');
      CREATE VIEW api (id, body) AS SELECT 0, 0;
@@ -207,7 +207,7 @@ test('reports a dropped view through which triggers write to an index', async ()
   assert.match((await scene.undo({ tables: ['note'] })).join(), /write to the view api, which is missing/);
 });
 
-test('rebuilds an index over a view that no trigger maintains, in several batches', async () => {
+test('undo rebuilds, in several batches, a full-text index over a view that no trigger maintains', async () => {
   const scene = await play(
     `CREATE TABLE note (body); CREATE VIEW texts AS SELECT rowid AS id, upper(body) AS body FROM note;
      CREATE VIRTUAL TABLE search USING fts5(body, content=texts, content_rowid=id);
@@ -221,7 +221,7 @@ test('rebuilds an index over a view that no trigger maintains, in several batche
   await scene.assertSound();
 });
 
-test('refuses to empty a contentless index that the application fills, and restores it with the database', async () => {
+test('undo refuses to empty a contentless full-text index, but restores it along with the whole database', async () => {
   const scene = await play(
     "CREATE VIRTUAL TABLE search USING fts5(body, content=''); INSERT INTO search (rowid, body) VALUES (1, 'tea'); CREATE TABLE t (a)",
     "INSERT INTO search (search) VALUES ('delete-all'); INSERT INTO t VALUES (1)",
@@ -236,7 +236,7 @@ test('refuses to empty a contentless index that the application fills, and resto
   assert.deepEqual(await scene.rows("SELECT rowid FROM search('tea')"), ['1']);
 });
 
-test('detects every kind of difference in a whole database', async () => {
+test('an undo of a whole database detects every kind of difference', async () => {
   const setup = `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); INSERT INTO t VALUES (1); CREATE INDEX i ON t (id);
     CREATE VIEW v AS SELECT 1; CREATE TRIGGER g AFTER DELETE ON t BEGIN SELECT 1; END;
     CREATE VIRTUAL TABLE box USING rtree(id, a, b); INSERT INTO box VALUES (1, 2, 3)`;
@@ -258,7 +258,7 @@ test('detects every kind of difference in a whole database', async () => {
   }
 });
 
-test('restores a table with its indexes, triggers, views, counter and statistics, and reports newer objects', async () => {
+test('undo restores a table with its indexes, triggers, views, AUTOINCREMENT counter and statistics, and reports newer objects', async () => {
   const setup = `CREATE TABLE guest (id INTEGER PRIMARY KEY AUTOINCREMENT, name); CREATE UNIQUE INDEX one_name ON guest (name);
     CREATE VIEW names AS SELECT name FROM guest; CREATE TRIGGER g AFTER DELETE ON guest BEGIN SELECT 1; END;
     INSERT INTO guest (name) VALUES ('Ada'), ('Grace'); DELETE FROM guest WHERE id = 2; ANALYZE`;
@@ -286,7 +286,7 @@ test('restores a table with its indexes, triggers, views, counter and statistics
   ]);
 });
 
-test('restores a single index, and reports if newer rows violate it', async () => {
+test('undo restores a single index, and reports newer rows that violate it', async () => {
   const setup =
     "CREATE TABLE guest (name); CREATE UNIQUE INDEX one_name ON guest (name); INSERT INTO guest VALUES ('Ada')";
   const scene = await play(setup, "DROP INDEX one_name; INSERT INTO guest VALUES ('Ada'), ('Alan')");
@@ -310,7 +310,7 @@ const DELETE = 'DELETE FROM customer WHERE id = 2';
 const SIGN_UP = "INSERT INTO customer (name, email) VALUES ('Alan', 'al@')";
 const OWNERS = 'SELECT name, invoice.id FROM invoice JOIN customer ON customer.id = customer';
 
-test('does not attach rows to a different parent that now has the same key', async () => {
+test('undo does not attach rows to a different parent that now has the same key', async () => {
   const scene = await play(shop(), DELETE, SIGN_UP);
   const left = await scene.undo({ tables: ALL, missing: true });
   assert.match(
@@ -328,7 +328,7 @@ test('does not attach rows to a different parent that now has the same key', asy
   assert.deepEqual(await scene.rows(OWNERS), ['Grace|7']);
 });
 
-test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or on request', async () => {
+test('undo recognizes an edited parent row by its AUTOINCREMENT key, by a unique value, or on request', async () => {
   const edit = "DELETE FROM invoice; UPDATE customer SET name = 'G.' WHERE id = 2";
   for (const [setup, trustKeys, expected] of [
     [shop(), false, []],
@@ -350,7 +350,7 @@ test('recognizes an edited parent by AUTOINCREMENT, by a unique value, or on req
   assert.deepEqual(await reset.rows(OWNERS), []);
 });
 
-test('does not attach rows to an identical-looking parent whose own parent has a reused key', async () => {
+test('undo does not attach rows to an identical-looking parent whose own parent has a reused key', async () => {
   for (const [columns, values, newValues] of [
     ['customer REFERENCES customer ON DELETE CASCADE, state', "'open'", "'open'"],
     ['customer UNIQUE REFERENCES customer ON DELETE CASCADE, iban', "'DE1'", "'FR2'"],
@@ -381,7 +381,7 @@ test('does not attach rows to an identical-looking parent whose own parent has a
 
 const FILES = 'CREATE TABLE file (id INTEGER PRIMARY KEY, folder REFERENCES folder ON DELETE CASCADE)';
 
-test('does not attach rows to identical-looking parents, however often the path repeats a foreign key', async () => {
+test('undo does not attach rows to identical-looking parents, even in a deep self-referencing hierarchy', async () => {
   const home = (id: number, name: string): string =>
     `INSERT INTO folder VALUES (${id}, NULL, '${name}'), (${id + 1}, ${id}, 'docs'), (${id + 2}, ${id + 1}, 'tax')`;
   const tree = `CREATE TABLE folder (id INTEGER PRIMARY KEY, parent REFERENCES folder ON DELETE CASCADE, name); ${FILES};
@@ -415,7 +415,7 @@ test('does not attach rows to identical-looking parents, however often the path 
   assert.deepEqual(await renamed.undo({ tables: ['file'], missing: true }), []);
 });
 
-test('follows a long chain of parents', async () => {
+test('undo follows a long chain of parent rows', async () => {
   const chain =
     'WITH n(i) AS (SELECT 2 UNION ALL SELECT i + 1 FROM n WHERE i < 5000) INSERT INTO folder SELECT i, i - 1, 0 FROM n';
   const scene = await play(
@@ -426,7 +426,7 @@ test('follows a long chain of parents', async () => {
   assert.match((await scene.undo({ tables: ['file'], missing: true })).join(), /^file: .* reused keys .*: id 7$/);
 });
 
-test("does not treat a tenant's UUID as proof that a key was not reused", async () => {
+test("undo does not treat a tenant's UUID as proof that a key was not reused", async () => {
   const tenant = "'0b5f3f0e-6f0a-4c53-9d53-1c1f6f6f2a10'";
   const scene = await play(
     `CREATE TABLE tenant (id PRIMARY KEY); CREATE TABLE user (tenant REFERENCES tenant, n, name, PRIMARY KEY (tenant, n));
@@ -437,7 +437,7 @@ test("does not treat a tenant's UUID as proof that a key was not reused", async 
   assert.match((await scene.undo({ tables: ['post'], missing: true })).join(), /^post: .* reused keys/);
 });
 
-test('skips or reports rows whose parent key may have been reused after an AUTOINCREMENT counter was lowered', async () => {
+test('undo skips or reports rows whose parent key may have been reused after an AUTOINCREMENT counter was lowered', async () => {
   const setup = `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role); CREATE TABLE log (id INTEGER PRIMARY KEY AUTOINCREMENT);
     CREATE TABLE folder (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES user ON DELETE CASCADE); ${FILES};
     INSERT INTO user VALUES (1, 'Ada', 'admin'), (2, 'Grace', 'admin'); INSERT INTO log VALUES (1);
@@ -464,7 +464,7 @@ test('skips or reports rows whose parent key may have been reused after an AUTOI
   );
 });
 
-test('reports newer rows under a reverted parent if a lowered counter may have reused its key', async () => {
+test('undo reports newer child rows of a restored parent if a lowered AUTOINCREMENT counter may have reused its key', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, role DEFAULT 0); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);
      INSERT INTO user (name) VALUES ('Ada'), ('Grace')`,
@@ -477,7 +477,7 @@ test('reports newer rows under a reverted parent if a lowered counter may have r
   );
 });
 
-test('recognizes an edited parent after a migration has filled a new column in every row', async () => {
+test('undo recognizes an edited parent row after a migration has filled a new column in every row', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY AUTOINCREMENT, name, visits); CREATE TABLE post (user REFERENCES user);
      INSERT INTO user VALUES (1, 'Ada', 0), (2, 'Ben', 0); INSERT INTO post VALUES (1), (2)`,
@@ -497,7 +497,7 @@ const blog = (key: string, action = 'CASCADE'): string =>
    INSERT INTO user VALUES (1, 'Ada', 0), (2, 'Ben', 0), (3, 'Cy', 0); INSERT INTO blog VALUES (1, 1), (2, 2), (3, 3);
    INSERT INTO post VALUES (1, 1), (2, 2), (3, 3)`;
 
-test('recognizes edited parents after every row was updated, and one was changed back', async () => {
+test('undo recognizes edited parent rows after every row was updated and one was changed back', async () => {
   const back = 'UPDATE user SET plan = 0 WHERE id = 3';
   for (const [key, table] of [
     ['AUTOINCREMENT', 'blog'],
@@ -520,7 +520,7 @@ test('recognizes edited parents after every row was updated, and one was changed
   }
 });
 
-test('does not identify a parent by a row that was changed back after a commit may have replaced it', async () => {
+test('undo does not trust a parent row that has its old values again if a commit may have replaced it in between', async () => {
   const refill = "DELETE FROM user; INSERT INTO user (name, plan) VALUES ('Dee', 0), ('Eve', 0), ('Flo', 0)";
   for (const [action, accident] of [
     ['CASCADE', `BEGIN; ${refill}; INSERT INTO blog VALUES (1, 1); COMMIT`],
@@ -537,7 +537,7 @@ test('does not identify a parent by a row that was changed back after a commit m
   }
 });
 
-test('a second revert does not identify parents by rows that the first revert changed back', async () => {
+test('a second revert does not identify parent rows by values that the first revert restored', async () => {
   const scene = await play(blog(''), 'DELETE FROM post WHERE id = 1', 'UPDATE user SET plan = 1 WHERE id = 3');
   await scene.endEntry();
   await scene.db.exec("UPDATE user SET name = name || '.' WHERE id < 3");
@@ -547,7 +547,7 @@ test('a second revert does not identify parents by rows that the first revert ch
   assert.deepEqual(await scene.rows('SELECT id FROM post'), posts);
 });
 
-test('detects an explicit AUTOINCREMENT key that is reused in a later commit, but not in the same one', async () => {
+test('undo detects an explicit AUTOINCREMENT key that is reused in a later commit, but not within the same commit', async () => {
   const replace = ['DELETE FROM user WHERE id = 1', "INSERT INTO user VALUES (1, 'Dee', 0)"];
   for (const [commits, blogs] of [
     [replace, ['2', '3']],
@@ -561,7 +561,7 @@ test('detects an explicit AUTOINCREMENT key that is reused in a later commit, bu
   }
 });
 
-test('compares parents by a column that was renamed', async () => {
+test('undo compares parent rows by a column even if it was renamed', async () => {
   const scene = await play(
     `CREATE TABLE user (id INTEGER PRIMARY KEY, name); CREATE TABLE file (id INTEGER PRIMARY KEY, user REFERENCES user);
      INSERT INTO user VALUES (1, 'Ada'), (2, 'Grace'); INSERT INTO file VALUES (6, 1), (7, 2)`,
@@ -572,7 +572,7 @@ test('compares parents by a column that was renamed', async () => {
   assert.deepEqual(await scene.rows('SELECT id FROM file'), ['6']);
 });
 
-test('restores rows whose ancestors refer to each other', async () => {
+test('undo restores rows whose ancestors refer to each other', async () => {
   const scene = await play(
     `CREATE TABLE team (id INTEGER PRIMARY KEY, head REFERENCES person); CREATE TABLE task (person REFERENCES person);
      CREATE TABLE person (id INTEGER PRIMARY KEY, team REFERENCES team, boss REFERENCES person);
@@ -583,13 +583,13 @@ test('restores rows whose ancestors refer to each other', async () => {
   assert.deepEqual(await scene.rows('SELECT person FROM task'), ['1']);
 });
 
-test('reverts an UPDATE without WHERE on a parent table that has new children', async () => {
+test('undo reverts an UPDATE without WHERE on a parent table that has new child rows', async () => {
   const scene = await play(shop(), "UPDATE customer SET name = 'x'; INSERT INTO invoice VALUES (8, 2), (9, 1)");
   assert.match((await scene.undo({ tables: ['customer'] })).join(), /2 rows of invoice .*: id 8; id 9/);
   assert.deepEqual(await scene.rows(OWNERS), ['Grace|7', 'Grace|8', 'Ada|9']);
 });
 
-test('leaves out the children of a row that only an index on an expression rejects', async () => {
+test('undo skips the children of a row that cannot be restored because of an expression index', async () => {
   const scene = await play(
     `${shop()}; CREATE UNIQUE INDEX one_email ON customer (lower(email))`,
     `${DELETE}; INSERT INTO customer VALUES (3, 'Grace', 'G@')`,
@@ -598,7 +598,7 @@ test('leaves out the children of a row that only an index on an expression rejec
   assert.deepEqual(await scene.rows('SELECT count(*) FROM invoice UNION ALL SELECT count(*) FROM line'), ['0', '0']);
 });
 
-test('reports rows that a cascade has deleted or changed', async () => {
+test('undo reports rows that a cascade has deleted or changed', async () => {
   assert.deepEqual(await (await play(shop(), DELETE)).undo({ tables: ['customer'], missing: true }), [
     'invoice has lost 1 row that referred to customer (restore invoice too): id 7',
     "line has lost 1 row that referred to invoice (restore line too): invoice 7, item 'tea'",
@@ -608,7 +608,7 @@ test('reports rows that a cascade has deleted or changed', async () => {
   ]);
 });
 
-test('refuses to leave dangling references unless forced', async () => {
+test('undo refuses to leave dangling references unless forced', async () => {
   const scene = await play(shop(), `${SIGN_UP}; INSERT INTO invoice VALUES (8, 3)`);
   const message = '1 row of invoice would refer to rows missing from customer: id 8';
   assert.equal((await scene.preview({ tables: ['customer'] })).refusal?.message, message);
@@ -620,7 +620,7 @@ test('refuses to leave dangling references unless forced', async () => {
   assert.deepEqual(await scene.rows('SELECT count(*) FROM customer'), ['2']);
 });
 
-test('checks every row if a foreign key is restored whose parent was renamed', async () => {
+test('undo checks every row when it restores a foreign key whose parent table was renamed', async () => {
   const scene = await play(shop(), 'ALTER TABLE customer RENAME TO client');
   await assert.rejects(
     scene.undo({ tables: ['invoice'] }),
@@ -628,7 +628,7 @@ test('checks every row if a foreign key is restored whose parent was renamed', a
   );
 });
 
-test('ignores broken foreign keys and views of unrelated tables', async () => {
+test('undo ignores broken foreign keys and views of unrelated tables', async () => {
   const scene = await play(
     `CREATE TABLE tag (name); CREATE TABLE old (tag REFERENCES tag (name), b REFERENCES nowhere); CREATE VIEW v AS SELECT * FROM nowhere;
      CREATE TABLE guest (name); INSERT INTO guest VALUES (1)`,
@@ -637,7 +637,7 @@ test('ignores broken foreign keys and views of unrelated tables', async () => {
   assert.deepEqual(await scene.undo({ tables: ['guest', 'tag'], missing: true }), []);
 });
 
-test('reports the new name of a renamed table, and succeeds once it is renamed back', async () => {
+test('undo reports the new name of a renamed table, and succeeds once the table has its old name again', async () => {
   const scene = await play(
     'CREATE TABLE guest (name); CREATE INDEX by_name ON guest (name); INSERT INTO guest VALUES (1)',
     'DELETE FROM guest; ALTER TABLE guest RENAME TO guest_old',
@@ -649,7 +649,7 @@ test('reports the new name of a renamed table, and succeeds once it is renamed b
   assert.deepEqual(await scene.rows('SELECT name FROM guest'), ['1']);
 });
 
-test('refuses a definition that would break newer views, triggers, foreign keys or search indexes', async () => {
+test('undo refuses to restore a table definition that would break newer views, triggers, foreign keys or full-text indexes', async () => {
   for (const [newer, message] of [
     ['CREATE VIEW v AS SELECT b FROM t', /reading the view v would fail: no such column: b/],
     ['CREATE TRIGGER g AFTER DELETE ON u BEGIN UPDATE t SET b = 1; END', /writing to u would fail: no such column: b/],
@@ -669,7 +669,7 @@ test('refuses a definition that would break newer views, triggers, foreign keys 
   }
 });
 
-test('restores unusual values, names and keys exactly, and only once', async () => {
+test('undo restores unusual values, names and keys exactly, and only once', async () => {
   const values = `(CAST(x'610062' AS TEXT), 1), (CAST(x'ff' AS TEXT), 1.0), (x'', -9223372036854775808), ('', 9e999), ('A, b', x'74')`;
   for (const definition of [
     '("a""b", "order")',
@@ -697,7 +697,7 @@ test('restores unusual values, names and keys exactly, and only once', async () 
   assert.deepEqual(await keyless.rows('SELECT * FROM t'), ['1|2|3']);
 });
 
-test('finds rows by their keys without scanning the table', async () => {
+test('undo finds rows by their keys without scanning the table', async () => {
   for (const key of ['a', 'a COLLATE NOCASE', 'a, b', 'b DESC, a']) {
     const scene = await play(`CREATE TABLE w (a TEXT, b INT, c, PRIMARY KEY (${key})) WITHOUT ROWID`);
     const { database } = scene.target;
@@ -713,7 +713,7 @@ test('finds rows by their keys without scanning the table', async () => {
   }
 });
 
-test('creates an index after the commit if that takes too long for one step of a transaction', async t => {
+test('undo creates an index after its commit if building it would exceed the time limit inside a transaction', async t => {
   const slow = await TestCluster.start(t, 1, { engine: { maxStepMs: 250 } });
   const scene = await UndoScene.play(
     slow,

@@ -69,7 +69,7 @@ for (const years of [1, -1]) {
 }
 
 for (const years of [1, -1]) {
-  test(`a clock that was temporarily off by ${years} year hides no other restore point`, async () => {
+  test(`a clock that was temporarily off by ${years} year does not make other restore points unavailable`, async () => {
     const world = newWorld(1, 30);
     await world.run(async () => {
       const before = await writeFor(world, 0.75);
@@ -82,7 +82,7 @@ for (const years of [1, -1]) {
   });
 }
 
-test('a cluster restored with an old clock rejects restore times that belong to its origin', async () => {
+test('a cluster restored under a clock that is behind rejects restore times that belong to the original cluster', async () => {
   const world = newWorld(1, 30);
   const objects = world.objects.at('copy', world.clock);
   await world.run(async () => {
@@ -94,7 +94,7 @@ test('a cluster restored with an old clock rejects restore times that belong to 
   });
 });
 
-test('restarts and leader changes with ever later clocks do not expire archived data', async () => {
+test('archived data does not expire when each restart and leader change moves the clock a year ahead', async () => {
   const world = newWorld(2, 2);
   await world.run(async () => {
     const [oldest] = await writeFor(world, 1.75);
@@ -108,7 +108,7 @@ test('restarts and leader changes with ever later clocks do not expire archived 
   });
 });
 
-test('starting from an old image with its old clock neither hides nor expires the abandoned history', async () => {
+test('starting from an old machine image with its old clock neither hides nor expires the abandoned history', async () => {
   const world = newWorld(1, 3);
   await world.run(async () => {
     await writeFor(world, 0.25);
@@ -127,7 +127,7 @@ test('starting from an old image with its old clock neither hides nor expires th
   });
 });
 
-test('a time at which two timelines both have commits is rejected', async () => {
+test('a restore time is rejected as ambiguous if two timelines have commits at that time', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {
     await writeFor(world, 0.25);
@@ -140,7 +140,7 @@ test('a time at which two timelines both have commits is rejected', async () => 
   });
 });
 
-test('a timeline that began under a clock a year ahead is not mistaken for the one that it replaced', async () => {
+test('a timeline that began while the clock was a year ahead is not confused with the timeline that it replaced', async () => {
   const world = newWorld(1, 30);
   await world.run(async () => {
     await writeFor(world, 0.25);
@@ -185,7 +185,7 @@ test('retention waits for a member whose retention period is unknown', async () 
 });
 
 for (const folder of ['state', 'merged']) {
-  test(`without permission to delete, maintenance does not read objects in ${folder}/ again and again`, async () => {
+  test(`without permission to delete, archive maintenance does not repeatedly read the objects in ${folder}/`, async () => {
     const world = newWorld(1, 1);
     const at = world.objects.at.bind(world.objects);
     let isDenied = false;
@@ -217,7 +217,7 @@ for (const folder of ['state', 'merged']) {
 }
 
 for (const event of ['within five minutes', 'when it stops']) {
-  test(`an idle cluster records a copy of itself ${event}`, async () => {
+  test(`an idle cluster notes in its archive record that another cluster was restored from it, ${event}`, async () => {
     const world = newWorld(1, 30);
     const objects = world.objects.at('copy', world.clock);
     const [copy, stranger] = ['c'.repeat(32), 'd'.repeat(32)];

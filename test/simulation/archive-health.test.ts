@@ -18,7 +18,7 @@ const ACCIDENTS: Record<string, (world: ArchiveWorld) => void> = {
 };
 
 for (const [name, accident] of Object.entries(ACCIDENTS)) {
-  test(`reports a risk and repairs the archive when ${name}`, async () => {
+  test(`the archiver reports a risk and repairs the archive when ${name}`, async () => {
     const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0, secret: new Uint8Array(32) });
     const risk = (): string | undefined =>
       world.leader!.archiver!.findings.find(({ severity }) => severity !== 'warning')?.message;
@@ -38,7 +38,7 @@ for (const [name, accident] of Object.entries(ACCIDENTS)) {
   });
 }
 
-test('reports a hung archive request and stops without waiting for it', async () => {
+test('the archiver reports a hung request and can stop without waiting for it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1 });
   await world.run(async () => {
     await world.sleep(5000);
@@ -73,7 +73,7 @@ async function commitFor(world: ArchiveWorld, seconds: number): Promise<void> {
   }
 }
 
-test('reports and repairs an older copy of the archive that was put back under a busy cluster', async () => {
+test('the archiver reports and repairs an archive that was replaced with an older copy while the cluster was writing', async () => {
   const world = new ArchiveWorld({ seed: 1, oddities: 0 });
   const { stored } = world.objects;
   await world.run(async () => {
@@ -93,7 +93,7 @@ test('reports and repairs an older copy of the archive that was put back under a
   });
 });
 
-test('a restarted node that becomes leader includes the archive lag from before its restart', async () => {
+test('a restarted node that becomes the leader reports an archive lag that includes the time before its restart', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0 });
   const [first, second] = [world.nodes[0]!, world.nodes[1]!];
   await world.run(async () => {

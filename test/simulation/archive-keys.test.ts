@@ -101,7 +101,7 @@ scenario(
   },
 );
 
-scenario('a damaged copy of a key is replaced before the old secret is reported as unnecessary', async world => {
+scenario('a damaged copy of the archive key is replaced before the old secret is declared unneeded', async world => {
   await useSecrets(world, OLD, NEW);
   world.damage(keyPaths(world, NEW)[0]!);
   await useSecrets(world, NEW, OLD);
@@ -110,7 +110,7 @@ scenario('a damaged copy of a key is replaced before the old secret is reported 
   await world.assertRestores(world.checkpoint());
 });
 
-scenario('a secret rotation covers all clusters that this one was restored from', async world => {
+scenario('a secret rotation also covers the archives from which this cluster was restored', async world => {
   const objects = world.objects.at('test', world.clock);
   const lineage = [CLUSTER, 'a'.repeat(32), 'b'.repeat(32)];
   const keys: (readonly Uint8Array[])[] = [];

@@ -9,11 +9,11 @@ for (const [name, months] of [
   ['quiet', { count: 5, days: 4, commitEveryMs: 3 * HOUR_MS }],
   ['busy', { count: 4, days: 1, commitEveryMs: MINUTE_MS }],
 ] as const) {
-  test(`a ${name} cluster keeps its retention period, at a constant cost`, t =>
+  test(`the archive of a ${name} cluster covers its retention period at a constant cost`, t =>
     new MonthsRun(months).run((month, number) => t.diagnostic(`${number}: ${JSON.stringify(month)}`)));
 }
 
-test('after a month, a restore takes no longer than after a day, and idle followers hardly send requests', async t => {
+test('after a month of archiving, a restore takes no longer than after a day, and idle followers send few requests', async t => {
   const run = new MonthsRun({ count: 1, days: 30, commitEveryMs: 4 * HOUR_MS });
   const { world } = run;
   await world.run(async () => {

@@ -94,7 +94,7 @@ for (const how of ['stop', 'kill'] as const) {
   });
 }
 
-test('followers that stop while the archive is healthy retain no log entries for it', async () => {
+test('followers that stop while the archive is healthy keep no extra log entries for archiving', async () => {
   const outage = new Outage(3);
   await outage.run(async () => {
     await outage.exec(FILL, ...SHRINK);
@@ -129,7 +129,7 @@ test('restore points survive the snapshot that a node with a page file takes whe
   });
 });
 
-test('backlog entries are deleted from disk once archived, without another write', async () => {
+test('log entries kept for the archive are deleted from disk once archived, even without another write', async () => {
   const outage = new Outage(1);
   await outage.run(async () => {
     const { disk } = outage.world.members[0]!.host.files;

@@ -113,7 +113,7 @@ test('a damaged block fails only the reads that need it', async () => {
   });
 });
 
-test('the neighbors of a page are cached from its block only if they have not changed since', async () => {
+test('the neighbors of a page in an archive block are cached only if they have not changed since that block', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   await world.run(async () => {
     write(world, 'large', 60, upTo(60));
@@ -134,7 +134,7 @@ test('the neighbors of a page are cached from its block only if they have not ch
   });
 });
 
-test("a fork keeps its source's pages, and objects that contain a fork use a format that 0.4.0 rejects", async () => {
+test("a fork keeps its source's pages in the archive, and its objects use a format that version 0.4.0 rejects", async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   await world.run(async () => {
     write(world, 'large', 60, upTo(60));
@@ -180,7 +180,7 @@ test("a fork keeps its source's pages, and objects that contain a fork use a for
   });
 });
 
-test('a restore of many small databases shares its requests among them', async () => {
+test('restoring many small databases shares archive requests among them', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   await world.run(async () => {
     for (const i of upTo(300)) write(world, `db${i}`, 3, upTo(3));
@@ -194,7 +194,7 @@ test('a restore of many small databases shares its requests among them', async (
   });
 });
 
-test('reads a large database with scattered changes from the archive', async t => {
+test('a large database with scattered changes is read correctly from the archive', async t => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, hasInlineThreads: true });
   world.nodes[0]!.kill();
   const objects = world.objects.at('restore', world.clock);
@@ -225,14 +225,14 @@ test('reads a large database with scattered changes from the archive', async t =
   };
 
   await t.test(
-    'a stream fetches each block once, and buffers only two windows and the newer pages from the log',
+    'streaming a database fetches each block once, and buffers only two read-ahead windows and the pages changed in the log',
     async () => {
       const { bytes } = await measured(inMemory(36 * MIB), stream);
       assert.ok(bytes <= storedBytes, `${bytes} of ${storedBytes} bytes`);
     },
   );
 
-  await t.test('a full disk fails a read only at the memory limit', async () => {
+  await t.test('an archive read on a full disk fails only if its data exceeds the memory limit', async () => {
     await assert.rejects(measured(inMemory(2 * MIB), stream), {
       code: 'IO',
       message: /cannot be stored temporarily: .*ENOSPC/,
@@ -240,7 +240,7 @@ test('reads a large database with scattered changes from the archive', async t =
   });
 
   for (const step of [1, -1]) {
-    await t.test(`read-ahead doubles in a scan with step ${step}`, async () => {
+    await t.test(`the archive read-ahead size doubles during a scan with a stride of ${step}`, async () => {
       let fetches = 0;
       await measured(inMemory(Infinity), async pages => {
         const cache = new ArchivePageCache(pages);
@@ -256,7 +256,7 @@ test('reads a large database with scattered changes from the archive', async t =
   }
 });
 
-test('the last WAL frame of a page in a snapshot of C dqlite replaces the main file', () => {
+test('in a C dqlite snapshot, the last WAL frame of a page overrides the page in the main file', () => {
   const slots = new DatabaseSlots({ name: new Uint8Array(), mainPages: 3, walPages: [2, 5, 2, 6], pageCount: 5 }, 10);
   assert.deepEqual(
     upTo(6).map(page => slots.slotOf(page)),

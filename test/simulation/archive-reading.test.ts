@@ -186,7 +186,7 @@ test('a restore time never selects a later commit, even after an outage with mor
   });
 });
 
-test('after a gap, a base snapshot follows, and restore points in the gap are rejected', async () => {
+test('a gap in the archived log triggers a base snapshot, and restore points in the gap are rejected', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const node = world.nodes[0]!;
   const commit = async (count: number): Promise<Checkpoint> => {
@@ -234,7 +234,7 @@ test('after a gap, a base snapshot follows, and restore points in the gap are re
   });
 });
 
-test('a follower fills the gap that a leader with a short log has left', async () => {
+test("a follower archives the entries that the leader's compacted log no longer contains", async () => {
   const world = new ArchiveWorld({ seed: 1, oddities: 0 });
   await world.run(async () => {
     await world.sleep(2000);
@@ -253,7 +253,7 @@ test('a follower fills the gap that a leader with a short log has left', async (
 
 for (const [name, newEntries] of [
   ['is shorter', 0],
-  ['has overtaken it in the same terms', 30],
+  ['is longer and was written in the same terms', 30],
 ] as const) {
   test(`a cluster rolled back to a copy begins a new timeline if its new history ${name}`, async () => {
     const world = new ArchiveWorld({ seed: 1, days: 2, oddities: 0 });
@@ -297,7 +297,7 @@ for (const [name, newEntries] of [
   });
 }
 
-test('a leader takes the archive back from a copy of its cluster once, and then reports a problem', async () => {
+test('if a copy of the cluster writes to the archive, the leader reclaims it once and reports a problem the second time', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const objects = world.objects.at('copy', world.clock);
   const copyBranches = async (): Promise<void> => {
@@ -355,7 +355,7 @@ test('a large database that rarely changes gets one base snapshot per retention 
   assert.deepEqual(written, [1, 11, 21]);
 });
 
-test('an archive stays in format 1 while a member is old or silent, but not for C dqlite', async () => {
+test('an archive stays in format 1 while a member is outdated or unresponsive, but C dqlite members are ignored', async () => {
   const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
   const [leader, other] = [world.nodes[0]!, world.nodes[1]!];
   await world.run(async () => {
@@ -389,7 +389,7 @@ for (const isDowngraded of [false, true]) {
   const name = isDowngraded
     ? 'waits for a silent member that was downgraded'
     : 'does not wait for a silent member that has reported format 2';
-  test(`the first merge ${name}`, async () => {
+  test(`the first merge of archive objects ${name}`, async () => {
     const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
     const [leader, other, third] = [world.nodes[0]!, world.nodes[1]!, world.nodes[2]!];
     await world.run(async () => {
@@ -416,7 +416,7 @@ for (const isDowngraded of [false, true]) {
   });
 }
 
-test('a new leader merges although its predecessor went down before the first merge', async () => {
+test('a new leader merges archive objects even if its predecessor went down before the first merge', async () => {
   const world = new ArchiveWorld({ seed: 1, days: 1, oddities: 0 });
   const [leader, successor] = [world.nodes[0]!, world.nodes[1]!];
   await world.run(async () => {
@@ -465,7 +465,7 @@ test('seeking in a directory of 200,000 objects takes a few dozen requests', asy
   }
 });
 
-test('lists the clusters in an archive location with times, size, addresses and origin, including those of version 0.3.0', async () => {
+test("listing an archive location shows each cluster's times, size, addresses and origin, even for version 0.3.0", async () => {
   const world = new ArchiveWorld({ seed: 1 });
   const [old, startMs] = ['f'.repeat(32), world.clock.wallMs()];
   for (let i = 1; i <= 20_000; i++) {

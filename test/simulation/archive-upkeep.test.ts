@@ -268,7 +268,7 @@ test('commits that arrive faster than the store responds share chunks, and maint
   assert.ok([...world.objects.stored.keys()].some(path => path.includes('/about/')));
 });
 
-test('a follower whose archive location the leader does not use warns, merges it, and applies retention', async () => {
+test("a follower whose archive location differs from the leader's warns, and merges and expires that location itself", async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, days: 1, oddities: 0, hasInlineThreads: true });
   const follower = world.nodes[1]!;
   const isWarned = (): boolean =>
@@ -291,7 +291,7 @@ test('a follower whose archive location the leader does not use warns, merges it
   });
 });
 
-test('two followers that alternate writing to a location that the leader does not use still merge it', async () => {
+test('an archive location that the leader does not use is still merged if two followers take turns writing to it', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 3, oddities: 0, hasInlineThreads: true });
   const objects = new SimulatedObjects(streamOf(1, 'separate'));
   await world.run(async () => {
@@ -306,7 +306,7 @@ test('two followers that alternate writing to a location that the leader does no
   });
 });
 
-test('a leader that is stopped archives its last entries', async () => {
+test('a leader archives its last entries when it is stopped', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2 });
   await world.run(async () => {
     await world.sleep(2000);
@@ -379,7 +379,7 @@ test('retention keeps the history before a damaged base snapshot', async () => {
   });
 });
 
-test('a base snapshot from a clock that was set back does not expire what precedes it', async () => {
+test('a base snapshot dated by a clock that was set back does not cause earlier history to expire', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const { clock } = world.nodes[0]!;
   await world.run(async () => {

@@ -147,7 +147,7 @@ for (const [format, change] of [
   });
 }
 
-test('an upload without progress releases its snapshot, and the next one removes its parts', async () => {
+test('a stalled upload releases its snapshot, and the next upload removes the parts that it left', async () => {
   const uploader = new Uploader(1);
   const { world } = uploader;
   await world.run(async () => {
@@ -179,7 +179,7 @@ test('an interrupted upload releases its snapshot when the disk is nearly full',
   });
 });
 
-test('keeps snapshots that are complete or that another node may be uploading', async () => {
+test('cleanup keeps base snapshots that are complete or that another node may still be uploading', async () => {
   const uploader = new Uploader(1);
   const { world } = uploader;
   const nowMs = Math.floor(world.clock.wallMs());

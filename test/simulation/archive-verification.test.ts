@@ -13,7 +13,7 @@ function findings({ archiver }: ModelNode): string[] {
     .map(({ kind, severity }) => `${severity} ${kind}`);
 }
 
-test('daily verification reads a sample of a large snapshot, and the samples cover all of it', async () => {
+test('daily verification reads a sample of a large snapshot, and successive samples cover the whole snapshot', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 2, oddities: 0, hasInlineThreads: true });
   const [leader, follower] = [world.nodes[0]!, world.nodes[1]!];
   const pageCount = 2 * PART_SLOTS + 100;
@@ -57,7 +57,7 @@ test('daily verification reads a sample of a large snapshot, and the samples cov
   });
 });
 
-test('a failed verification is a problem until a new base snapshot has been verified', async () => {
+test('a failed verification is reported as a problem until a new base snapshot has been verified', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const node = world.nodes[0]!;
   await world.run(async () => {
@@ -75,7 +75,7 @@ test('a failed verification is a problem until a new base snapshot has been veri
   });
 });
 
-test('a verification that cannot run is a warning, and a problem after a day', async () => {
+test('a verification that cannot run is reported as a warning, and as a problem after a day', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, oddities: 0 });
   const node = world.nodes[0]!;
   await world.run(async () => {

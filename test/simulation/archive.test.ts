@@ -161,7 +161,7 @@ test('a cluster that has just been bootstrapped is archived within two seconds',
   await world.scheduler.runUntil(() => objects.stored.size > 0, 2000, 'the first chunk');
 });
 
-test('detects a wrong page and a flipped bit, rewrites a missing object, and replaces a corrupt base snapshot', async () => {
+test('the archiver detects a wrong page and a flipped bit, rewrites a missing object, and replaces a corrupt base snapshot', async () => {
   const written = await write(4);
   const { world, objects } = written;
   const { scheduler } = world;

@@ -25,7 +25,7 @@ test('acknowledged writes survive and all nodes agree under random node, network
   }
 });
 
-test('leader changes are safe while several consecutive lock holders are uncommitted', async () => {
+test('leader changes are safe while several consecutive transactions are uncommitted', async () => {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure, counts } = await simulateCluster({ seed, steps: 3, cutsOffHolders: true });
     assert.equal(failure, undefined, `seed ${seed}: ${failure?.stack}`);
@@ -34,7 +34,7 @@ test('leader changes are safe while several consecutive lock holders are uncommi
   assert.fail('no run has undone several lock holders');
 });
 
-test('detects damaged bases of page deltas, and loses no entry', async () => {
+test('followers detect corrupt base pages of page deltas, and no entry is lost', async () => {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure, counts } = await simulateCluster({ seed, steps: 6, damagesBases: true });
     assert.equal(failure, undefined, `seed ${seed}: ${failure?.stack}`);

@@ -59,7 +59,7 @@ async function interrupt(world: ClusterWorld, call: Promise<object>, delayMs: nu
 
 const INSERTED = { changes: 1, latestChanges: 1, lastInsertRowid: 8n };
 
-test('run() of a write with RETURNING returns its counters, whenever the leader is killed', () =>
+test('run() returns the change counters of a write with RETURNING, no matter when the leader is killed', () =>
   play(async ({ world, open, count }) => {
     for (let delayMs = 0.5; delayMs < 9; delayMs++) {
       const session = await open();
@@ -68,7 +68,7 @@ test('run() of a write with RETURNING returns its counters, whenever the leader 
     }
   }));
 
-test('a write takes no more round trips than on a plain connection', () =>
+test('a write through the synchronous driver takes no more round trips than on a plain connection', () =>
   play(async ({ world, other, open }) => {
     const session = await open(INSERT);
     const elapsedMs = async (work: () => Promise<unknown>): Promise<number> => {
@@ -92,7 +92,7 @@ test('a committed write with RETURNING is never reported as retryable', () =>
     }
   }));
 
-test('a statement does not use the permanent table after the temporary one was lost with the leader', () =>
+test('a statement does not fall back to a permanent table after a temporary table of that name was lost with the leader', () =>
   play(async ({ world, open, count }) => {
     const session = await open('CREATE TEMP TABLE t (v)');
     assert.equal(await interrupt(world, session.run('DELETE FROM t', []), 0.5), 'SQLITE_MISUSE');
@@ -135,7 +135,7 @@ test('a lost temporary table is reported until the application creates it again 
     }
   }));
 
-test('an interrupted DROP of a temporary table is not repeated on the permanent one', () =>
+test('an interrupted DROP of a temporary table is not retried on the permanent table of the same name', () =>
   play(async ({ world, open, count }) => {
     const session = await open('CREATE TEMP TABLE t (v)');
     await interrupt(world, session.run('DROP TABLE t', []), 0.5);
@@ -163,7 +163,7 @@ test('a temporary table counts as lost only if it existed after the last commit'
     }
   }));
 
-test('a lost temporary trigger stops the first write, and all writes to its table', () =>
+test("after a temporary trigger is lost, the next write fails, as do all later writes to the trigger's table", () =>
   play(async ({ world, open }) => {
     const trigger = 'CREATE TEMP TRIGGER t AFTER DELETE ON t BEGIN SELECT 1; END';
     const session = await open('CREATE TABLE u (v)', trigger);
@@ -192,7 +192,7 @@ test('ROLLBACK succeeds after a local COMMIT has found that the write lock was l
     await assert.rejects(session.run('ROLLBACK', []), /no transaction is active/);
   }));
 
-test('a query that writes leaves no receipt that the next write could be mistaken for', () =>
+test('the commit receipt of a query that writes is not mistaken for the receipt of the next write', () =>
   play(async ({ world, open, count }) => {
     const session = await open('SELECT * FROM pragma_optimize(0x10002)');
     assert.deepEqual(await interrupt(world, session.run(INSERT, []), 0.5), INSERTED);
@@ -216,7 +216,7 @@ test('a script waits for the write lock like a single statement', () =>
     assert.equal(await scene.count(), 3);
   }));
 
-test('a script continues after the statements that were committed before it lost the write lock', () =>
+test('a script that loses the write lock resumes after its last committed statement', () =>
   play(async scene => {
     const session = await scene.open();
     const later = (delayMs: number, work: () => Promise<void>): Promise<void> => scene.world.sleep(delayMs).then(work);
@@ -229,7 +229,7 @@ test('a script continues after the statements that were committed before it lost
     assert.equal(await scene.count(), 3);
   }));
 
-test('run() of a write with RETURNING that changes no page counts its rows, whenever the leader is killed', () =>
+test('run() counts the rows of a write with RETURNING that changes no page, no matter when the leader is killed', () =>
   play(async ({ world, open }) => {
     for (let delayMs = 2.5; delayMs < 7; delayMs++) {
       const outcome = await interrupt(world, (await open()).run('UPDATE t SET v = v RETURNING v', []), delayMs);

@@ -45,7 +45,7 @@ test('a commit reaches a listener on a follower within 5 ms', () =>
     }
   }));
 
-test('a listener leaves a node that is cut off, and gets an error when no node has a leader', () =>
+test('a change feed listener leaves a node that is cut off, and gets an error if no node has a leader', () =>
   play({}, async (world, db) => {
     const [first, second, third] = world.members;
     const feed = (await second!.node!.connect('app')).changes();
@@ -101,7 +101,7 @@ test("an idle listener's position keeps advancing, and a position from the futur
     assert.equal((await next(db.changes({ after: `${token}000` }))).reset, true);
   }));
 
-test('a listener leaves a node that cannot read its page file', () =>
+test('a change feed listener switches to another node if its node cannot read the page file', () =>
   play({ thresholds: { flushBytes: 4096, cacheBytes: 4096 } }, async (world, db) => {
     for (let i = 0; i < 60; i++) await db.exec('INSERT INTO t (n) VALUES (zeroblob(3000))');
     await world.sleep(2000);

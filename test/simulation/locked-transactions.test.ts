@@ -77,7 +77,7 @@ for (const [what, send] of Object.entries(STALE)) {
 }
 
 for (const end of ['COMMIT', 'ROLLBACK', 'INSERT OR ROLLBACK INTO t VALUES (0)']) {
-  test(`a leadership confirmation does not outlast ${end}`, async () => {
+  test(`a transaction's leadership confirmation does not outlast ${end}`, async () => {
     await withCluster(async (world, client) => {
       await client.exec('BEGIN IMMEDIATE');
       await client.query(READ);
@@ -107,7 +107,7 @@ test('a commit between BEGIN and the first write does not confirm leadership for
   });
 });
 
-test('a confirmed transaction keeps its snapshot, but cannot commit on a deposed leader', async () => {
+test('a transaction that has confirmed leadership keeps its snapshot, but cannot commit on a deposed leader', async () => {
   await withCluster(async (world, client) => {
     await client.exec('BEGIN IMMEDIATE; SAVEPOINT s');
     await depose(world);
@@ -117,7 +117,7 @@ test('a confirmed transaction keeps its snapshot, but cannot commit on a deposed
   });
 });
 
-test('a confirmed transaction does not show the uncommitted write of the previous lock holder', async () => {
+test('a transaction that has confirmed leadership does not show the uncommitted write of the previous lock holder', async () => {
   await withCluster(async (world, first) => {
     const [second, third] = [await world.connect(DATABASE), await world.connect(DATABASE)];
     await first.exec('BEGIN IMMEDIATE; UPDATE t SET n = 1');
@@ -135,7 +135,7 @@ test('a confirmed transaction does not show the uncommitted write of the previou
   });
 });
 
-test('the statements of a single caller do not wait for a round of leadership probes', async () => {
+test("a single caller's statements under the write lock do not wait for a round of leadership probes", async () => {
   await withCluster(async (world, client) => {
     await client.exec('BEGIN IMMEDIATE');
     const startMs = world.scheduler.nowMs;

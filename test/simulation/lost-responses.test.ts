@@ -71,7 +71,7 @@ const CASES: Readonly<Record<string, readonly [SyncOrder, readonly string[], obj
 };
 
 for (const [name, [order, added, expected, lastMs]] of Object.entries(CASES)) {
-  test(`${name} takes effect once and returns its result, whenever the leader is killed`, () =>
+  test(`${name} takes effect once and returns its result, no matter when the leader is killed`, () =>
     play(async ({ other, interrupt }) => {
       for (let delayMs = 0.5; delayMs < lastMs; delayMs++) {
         assert.deepEqual(await interrupt(order, delayMs, kill), expected, `killed after ${delayMs} ms`);

@@ -152,7 +152,7 @@ test('a subscriber continues on another node without a reset', () =>
     assert.deepEqual(await next(), { changed: ['tenant-3'], deleted: ['tenant-2'], reset: false });
   }));
 
-test('a subscriber gets the whole list after its node installs a snapshot, or if its position is not from this log', () =>
+test('a subscriber receives the full database list if its node installs a snapshot or its position is from another log', () =>
   play(async (world, tenants) => {
     const [first, second, third] = world.members;
     const next = nextOf((await second!.node!.connectMany()).changes(MATCH));
@@ -168,7 +168,7 @@ test('a subscriber gets the whole list after its node installs a snapshot, or if
       assert.deepEqual(await nextOf(tenants.changes({ ...MATCH, after }))(), whole, after);
   }));
 
-test('a transaction in several log entries is reported when it commits', () =>
+test('a subscriber is notified of a transaction that spans several log entries when it commits', () =>
   play(async (world, tenants) => {
     const nexts = await Promise.all(
       world.members.map(async ({ node }) => nextOf((await node!.connectMany()).changes(MATCH))),

@@ -12,7 +12,7 @@ test('a node keeps all acknowledged writes after a kill or power failure at any 
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
   for (const repeat of [false, true]) {
-    test(`client guarantees hold after ${code} at any write${repeat ? ' and later ones' : ''}`, async () => {
+    test(`acknowledged writes survive ${code} at any disk write${repeat ? ' and all later writes' : ''}`, async () => {
       const operations = await sweepFaults(code, repeat, { stride: 11 });
       assert.ok(operations > 20, `${operations} operations`);
     });
@@ -29,7 +29,7 @@ test('a node with a page file keeps all acknowledged writes after a crash at any
 });
 
 for (const code of ['ENOSPC', 'EIO'] as const) {
-  test(`client guarantees hold after ${code} at any write of a node with a page file`, async () => {
+  test(`acknowledged writes survive ${code} at any disk write of a node with a page file`, async () => {
     for (const repeat of [false, true]) await sweepFaults(code, repeat, { stride: repeat ? 37 : 41, paged: true });
   });
 }

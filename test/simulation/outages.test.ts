@@ -144,7 +144,7 @@ test('a leader that pauses once for less than an election timeout stays leader',
 /** How a leader can go, and within which time there is another one. */
 const ENDS: readonly [what: string, end: (world: ClusterWorld, leader: Member) => void, limitMs: number][] = [
   ['its process is killed', (_world, leader) => leader.end('kill'), 400],
-  ['its machine loses its power', (_world, leader) => void leader.host.crash(), 1300],
+  ['its machine loses power', (_world, leader) => void leader.host.crash(), 1300],
   ['its network fails', (world, leader) => isolate(world, leader), 1300],
 ];
 

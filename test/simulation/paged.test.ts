@@ -61,10 +61,10 @@ test('a cluster repairs a member whose page file is permanently damaged', () =>
     'the damaged data was replaced by a snapshot from another node',
   ]));
 
-test('a cluster is restored from base snapshots that were root files', () =>
+test('a cluster can be restored from base snapshots that were archived from root files', () =>
   runUntilSeen('recovery', { seed: 1, steps: 2 }, [...UPKEEP, ...TRANSFERS, 'root files archived', 'restores']));
 
-test('the simulation detects a sweep that frees the slots of older versions', async t => {
+test('the simulation detects a page file sweep that frees slots still used by older versions', async t => {
   const retained = Object.getOwnPropertyDescriptor(Slots.prototype, 'retained')!;
   t.mock.getter(Slots.prototype, 'retained', function (this: Slots) {
     return (retained.get!.call(this) as Slots['retained']).slice(-1);

@@ -87,7 +87,7 @@ test('a long result pipelined behind short ones arrives complete and in order', 
   });
 });
 
-test('a leader partitioned mid-pipeline confirms none of the reads that it ran ahead', async () => {
+test('a leader that is partitioned in the middle of a pipeline returns none of the reads that it executed in advance', async () => {
   await withCluster(async world => {
     const old = world.leader()!;
     const client = await openAtLeader(world);

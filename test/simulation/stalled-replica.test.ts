@@ -63,5 +63,5 @@ async function play(isPrimary: boolean): Promise<void> {
   await world.scheduler.run(Promise.race([live(), world.violation]));
 }
 
-test('a primary process waits for a stalled replica once, unless it needs that replica', () => play(true));
-test('a secondary process waits for a stalled mirror once, unless it needs that mirror', () => play(false));
+test('a primary process waits only once for a stalled replica, unless it needs that replica', () => play(true));
+test('a secondary process waits only once for a stalled mirror, unless it needs that mirror', () => play(false));

@@ -21,7 +21,7 @@ const CHAOS = 'under all faults at once';
 const REPLAY = 'pages equal a full replay';
 const MUTANTS: readonly Mutant[] = [
   [
-    'sources are removed after only the index of their replacement was read',
+    'merged source objects are removed after verifying only the index of their replacement',
     'maintenance/merger',
     "reader.run('verify', await reader.fetch(object.path), object)",
     '(await reader.index(object)).terms',
@@ -42,16 +42,16 @@ const MUTANTS: readonly Mutant[] = [
     'true',
     'miss a merged object',
   ],
-  ['a reader does not list again', 'read/archived-log', 'await retry(error);', 'throw error;', 'a slow restore'],
+  ['a reader never repeats its listing', 'read/archived-log', 'await retry(error);', 'throw error;', 'a slow restore'],
   [
-    'retention trusts its base snapshot',
+    'retention does not verify the base snapshot that it keeps',
     'maintenance/retention',
     'await checkSnapshot(reader, snapshot);',
     '',
     'damaged base snapshot',
   ],
   [
-    'retention removes an object that reaches past its base',
+    'retention removes an object that has entries after the base snapshot',
     'maintenance/retention',
     '({ last }) => last <= index)',
     '({ first }) => first <= index + 1)',
@@ -76,7 +76,7 @@ const MUTANTS: readonly Mutant[] = [
     'maintenance/retention-record',
     'Math.abs(ms) <= HANDOVER_MS',
     'true',
-    'ever later clocks',
+    'moves the clock a year ahead',
   ],
   [
     'retention applies the shortest period',
@@ -85,15 +85,15 @@ const MUTANTS: readonly Mutant[] = [
     'Math.min(...Object.values(days))',
     'the longest period',
   ],
-  ['a timeline is chosen by its date alone', 'read/timeline-at', 'endMs <= beganMs ||', 'true ||', 'an old image'],
+  ['a timeline is chosen by its date alone', 'read/timeline-at', 'endMs <= beganMs ||', 'true ||', 'machine image'],
   [
-    'retention downloads before it retries',
+    'retention downloads objects again before it retries a failed removal',
     'maintenance/retention',
     'await this.#remover.retry();',
     '',
-    'again and again',
+    'repeatedly read',
   ],
-  ['merging downloads before it retries', 'maintenance/merger', 'await this.#remover.retry();', '', 'again and again'],
+  ['merging downloads before it retries', 'maintenance/merger', 'await this.#remover.retry();', '', 'repeatedly read'],
   [
     'a deposed leader begins a timeline',
     'archiver',
@@ -122,7 +122,7 @@ const MUTANTS: readonly Mutant[] = [
     'false',
     'every page at every kind',
   ],
-  ['a range reader does not list again', 'read/page-reader', 'isStale || this.#index', 'this.#index', 'merged again'],
+  ['a range reader never lists again', 'read/page-reader', 'isStale || this.#index', 'this.#index', 'merged again'],
   [
     'a range reader applies an unfinished transaction',
     'read/indexed-database',
@@ -130,17 +130,17 @@ const MUTANTS: readonly Mutant[] = [
     'true',
     REPLAY,
   ],
-  ['a range reader looks past the restore point', 'read/page-lookup', 'entry <= slice.last', 'true', REPLAY],
+  ['a range reader applies entries after the restore point', 'read/page-lookup', 'entry <= slice.last', 'true', REPLAY],
   ['a range reader lists a deleted database', 'read/page-reader', 'reader.#sizes.get(key) !== 0', 'true', REPLAY],
   [
-    'a range reader keeps outdated neighbors from the snapshot',
+    'a range reader caches outdated neighboring pages from the snapshot',
     'read/page-lookup',
     'found.record === 0 && found.database === database',
     'true',
     'neighbors of a page',
   ],
   [
-    'a range reader keeps outdated neighbors from the log',
+    'a range reader caches outdated neighboring pages from the log',
     'read/page-lookup',
     'index.blockOf(index.find(database, page)) === block',
     'true',
@@ -156,7 +156,7 @@ const MUTANTS: readonly Mutant[] = [
 ];
 
 for (const [what, file, find, replace, name] of MUTANTS) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, [{ file: `recovery/archive/${file}`, find, replace }]);
     const tests = TESTS.map(tested => path.join(folder, `dist/${tested}.test.js`)).filter(tested =>
       readFileSync(tested, 'utf8').includes(name),

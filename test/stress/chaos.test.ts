@@ -25,7 +25,7 @@ test('a cluster recovers from random faults and keeps all acknowledged writes', 
   assert.match(stdout, /^ *\d+ channels$/m);
 });
 
-test('channels and page deltas work in a cluster with the last release and a C member', { skip }, async t => {
+test('multiplexing and page deltas work with members that run the previous release and C dqlite', { skip }, async t => {
   const { code, stdout, stderr } = await chaos(t, '--seconds', '8', '--mixed', '--c-member');
   t.diagnostic(stdout);
   assert.equal(code, 0, `${stdout}${stderr}`);

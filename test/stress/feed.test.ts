@@ -8,10 +8,10 @@ import { freshSeed } from '../support/fresh-seed.ts';
 const KILLS = Number(process.env['KILLS'] ?? 100);
 const seed = freshSeed();
 
-test(`the change feed stays exact while simulated leaders are killed, seed ${seed}`, async t => {
+test(`the change feed misses and repeats no event while simulated leaders are killed, seed ${seed}`, async t => {
   t.diagnostic(JSON.stringify(await simulateFeed(seed, KILLS)));
 });
 
-test(`the change feed stays exact while real leaders are killed, seed ${seed}`, async t => {
+test(`the change feed misses and repeats no event while real leaders are killed, seed ${seed}`, async t => {
   t.diagnostic(JSON.stringify(await feedThroughKills(t, seed, KILLS)));
 });

@@ -21,7 +21,7 @@ const search = (simulate: string): string => `
   }`;
 
 for (const { what, violation, simulate = 'simulateCoordination', ...patch } of COORDINATION_MUTANTS) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, [patch]);
     writeFileSync(path.join(folder, 'search.js'), search(simulate));
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });

@@ -14,21 +14,21 @@ const OVERLAP = /both hold the lock/;
 
 export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
-    what: 'once forgets an unknown outcome when a stale snapshot lacks the key',
+    what: 'once() forgets an unknown outcome when a stale snapshot lacks the key',
     file: 'client/coordination/once',
     find: 'let stored;',
     replace: 'let stored; this.#uncertainCommit = undefined;',
     violation: TOOK_EFFECT,
   },
   {
-    what: 'once does not fence a COMMIT that is still in flight',
+    what: 'once() does not fence a COMMIT that is still in flight',
     file: 'client/coordination/once',
     find: 'await transaction.exec(ONCE.fence, [this.#key]);',
     replace: '',
     violation: TOOK_EFFECT,
   },
   {
-    what: 'once does not store its result',
+    what: 'once() does not store its result',
     file: 'client/coordination/once',
     find: 'await transaction.exec(ONCE.keep, [this.#key, stored]);',
     replace: '',

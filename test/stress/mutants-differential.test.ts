@@ -24,7 +24,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     find: 'client.transaction.mayHaveWritten = true;\n            if (outcome.error',
     replace: 'if (outcome.error',
   },
-  'a transaction continues without its writes after a long one did not get the lock': {
+  'a transaction continues without its writes after a long write failed to get the lock': {
     route: 'optimistic-handover',
     file: OPTIMISTIC,
     find: 'this.#tornVersion !== undefined || !RECORDABLE_KINDS',
@@ -61,13 +61,13 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
     replace: 'false ? nestedBegin()',
     client: PROBING_CLIENT,
   },
-  'a moved transaction loses its savepoints': {
+  'a transaction loses its savepoints when it moves to a runner': {
     route: 'moved-transactions',
     file: 'core/engine/session/transaction-record',
     find: 'return isSavepoint || ',
     replace: 'return ',
   },
-  'a returned transaction loses what it wrote on the runner': {
+  'a transaction loses its writes when it returns from a runner': {
     route: 'moved-transactions',
     file: 'core/engine/session/moved-transaction',
     find: 'isOpen && hasEffect(',
@@ -104,7 +104,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
 };
 
 for (const [what, { route, client, ...patch }] of Object.entries(MUTANTS)) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const outcome = await runRoute(t, {
       route,
       firstSeed: 0,

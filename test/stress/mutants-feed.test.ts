@@ -39,7 +39,7 @@ const MUTANTS = [
 ] as const;
 
 for (const { what, patch, foundBy } of MUTANTS) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const file = path.join(patchedBuild(t, [patch]), 'dist/test', `${foundBy[0]}.test.js`);
     const args = ['--test-reporter=tap', `--test-name-pattern=${foundBy[1]}`, file];
     const env = { ...process.env, NODE_TEST_CONTEXT: undefined, SUMMARY_FILE: undefined };

@@ -26,7 +26,7 @@ const MUTANTS = [
 ];
 
 for (const { what, patch, file, failure } of MUTANTS) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const { NODE_TEST_CONTEXT: _, ...inherited } = process.env;
     const env = { ...inherited, SEED: '1', SEEDS: '1' };
     const args = [path.join(patchedBuild(t, [patch]), `dist/test/${file}.test.js`)];

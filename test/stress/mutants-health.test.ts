@@ -63,7 +63,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     violation: LOST_DATA,
     seed: 1,
   },
-  'a refused start erases the page file': {
+  'a failed startup erases the page file': {
     patches: [
       { file: 'core/log/load-directory', find: 'const checked = isEmptied ?', replace: 'const checked = false ?' },
     ],
@@ -79,7 +79,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     violation: /healthy, but a restore/,
     seed: 32,
   },
-  'a restart during an outage drops the waiting entries': {
+  'a restart during an archive outage drops the unarchived entries': {
     patches: [
       {
         file: 'core/replica/snapshots',
@@ -96,7 +96,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
     violation: LOST_HISTORY,
     seed: 5,
   },
-  'a rotated secret does not reach the keys': {
+  'the archive keys are not re-encrypted after a secret rotation': {
     patches: [
       { file: 'recovery/archive/archiver', find: 'this.#keyCheck = new KeyCheck(', replace: 'void new KeyCheck(' },
     ],
@@ -150,7 +150,7 @@ const MUTANTS: Readonly<Record<string, Mutant>> = {
 
 describe('the health simulation detects injected bugs', { concurrency: 2 }, () => {
   for (const [what, mutant] of Object.entries(MUTANTS)) {
-    test(what, async t => {
+    test(`detects the injected bug: ${what}`, async t => {
       const folder = patchedBuild(t, mutant.patches);
       writeFileSync(path.join(folder, 'search.js'), search(mutant));
       const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });

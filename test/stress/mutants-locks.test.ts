@@ -19,14 +19,14 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
     scenario: 'does not return rows',
   },
   {
-    what: 'a confirmation outlasts its transaction',
+    what: 'a leadership confirmation outlasts its transaction',
     file: CLIENT,
     find: 'this.#lockConfirmation = undefined;',
     replace: '',
     scenario: 'does not outlast COMMIT',
   },
   {
-    what: 'a commit before the request counts as a confirmation',
+    what: 'a commit before the request counts as a leadership confirmation',
     file: CONFIRMATION,
     find: 'acknowledgedVersion > this.#proposedBefore',
     replace: 'acknowledgedVersion >= this.#proposedBefore',
@@ -49,7 +49,7 @@ const MUTANTS: readonly (Patch & { readonly what: string; readonly scenario: str
 ];
 
 for (const { what, scenario, ...patch } of MUTANTS) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const file = path.join(patchedBuild(t, [patch]), 'dist/test/simulation/locked-transactions.test.js');
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;
     const args = [`--test-name-pattern=${scenario}`, file];

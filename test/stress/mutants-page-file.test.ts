@@ -35,7 +35,7 @@ test('removing any page file safeguard makes a test fail', async t => {
   const root = patchedBuild(t, [{ file: 'core/pages/slots', find: 'class Slots', replace: 'class Slots' }]);
   const { NODE_TEST_CONTEXT: _, ...env } = process.env;
   for (const [what, file, find, replace, name] of MUTANTS) {
-    await t.test(what, async t => {
+    await t.test(`detects the injected bug: ${what}`, async t => {
       const compiled = `dist/src/${file}.js`;
       writeFileSync(path.join(root, compiled), patched({ file, find, replace }));
       t.after(() => cpSync(path.join(ROOT, compiled), path.join(root, compiled)));

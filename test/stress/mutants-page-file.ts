@@ -13,7 +13,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Slots
   ['a sweep ignores the claims of runners', SLOTS, 'const claims = [...this.#claims];', 'const claims = [own];', MODEL],
   [
-    'a sweep frees what is written meanwhile',
+    'a sweep frees slots that are written while it runs',
     SLOTS,
     'const claims = [...this.#claims];',
     'const claims = [...this.#claims].slice(0, -1);',
@@ -35,9 +35,9 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'return',
     'stays intact',
   ],
-  ['a truncated page comes back', 'core/pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
+  ['a truncated page reappears', 'core/pages/write-set', 'Math.min(this.#writerLimit, this.size)', 'this.size', MODEL],
   [
-    'a runner keeps its claim',
+    'a runner never releases its claim on slots',
     'core/engine/session/runner-pages',
     'this.#claim !== undefined',
     'false',
@@ -45,7 +45,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   ['a reused slot stays in the cache', 'core/pages/page-file', 'this.uncache(slot)', '', 'stale cache line'],
   [
-    'read-ahead serves another version',
+    'read-ahead returns pages of another version',
     'core/pages/read-ahead',
     'version !== this.#version',
     'false',
@@ -53,7 +53,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   ['read-ahead verifies no checksums', 'core/pages/read-ahead', 'checksumOf(content) === checksum', 'true', MODEL],
   [
-    'the file is closed under a write runner',
+    'the page file is closed while a write runner uses it',
     'node/local-node',
     'await this.#parts.engine.writeRunners?.close();',
     '',
@@ -68,9 +68,9 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     '',
     MODEL,
   ],
-  ['a hold does not keep its base', STORE, '            retainBase();\n', '', MODEL],
-  ['a pin does not keep its base', STORE, '|| images.hasPinIn(from, end)', '|| end > this.committed', MODEL],
-  ['old bases are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL],
+  ['a hold does not retain its base version', STORE, '            retainBase();\n', '', MODEL],
+  ['a pin does not retain its base version', STORE, '|| images.hasPinIn(from, end)', '|| end > this.committed', MODEL],
+  ['old base versions are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL],
   ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
   ['a spilled commit keeps the shared table', 'core/pages/shared-table', '|| hasSpilled', '', MODEL],
   [
@@ -83,7 +83,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   // Snapshots
   ['a failed removal is not retried', SNAPSHOTS, 'if (isRemoved)', '', 'whose removal has failed'],
   [
-    'an unpublished root is never released',
+    'an unpublished root file is never released',
     SNAPSHOTS,
     'this.#roots?.unpublished.delete(name);',
     '',
@@ -91,13 +91,13 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ],
   ['a root file is written before the sync', SNAPSHOTS, 'await this.pages.sync();', '', MODEL],
   [
-    'a root is released before its removal is durable',
+    "a root file's slots are released before its removal is durable",
     SNAPSHOTS,
     'if (removed.length > 0)',
     'if (false)',
     'until its removal is durable',
   ],
-  ['a removed root is never released', SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
+  ["a removed root file's slots are never released", SNAPSHOTS, 'await this.#releaseRemoved();', '', MODEL],
   [
     'a snapshot is not protected while it is sent',
     SNAPSHOTS,
@@ -113,7 +113,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'no sync succeeds',
   ],
   ['a failed sync does not stop the node', UPKEEP, 'failure !== undefined', 'false', 'a failed sync'],
-  ['a conversion does not check the disk', SNAPSHOTS, 'free >= needed', 'true', 'without enough disk space'],
+  ['a conversion does not check the free disk space', SNAPSHOTS, 'free >= needed', 'true', 'without enough disk space'],
   // Damage and limits
   [
     'a read does not verify the checksum',
@@ -122,9 +122,9 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'fails only the statements that need it',
   ],
-  ['a start does not check the file', SNAPSHOTS, 'await pages.checkEnd(stored);', '', 'is cut short'],
+  ["startup does not check the page file's length", SNAPSHOTS, 'await pages.checkEnd(stored);', '', 'is cut short'],
   [
-    'damage is not recorded at a stop',
+    'damage is not recorded when the node stops',
     UPKEEP,
     'hasFailed && this.damage',
     'false && this.damage',
@@ -145,7 +145,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'of 400 pages on the main',
   ],
-  ['waits for the disk do not count', 'core/sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
+  ['disk waits do not move a read to a runner', 'core/sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
   [
     'the watchdog terminates a maintenance statement',
     'core/engine/runners/runner-thread',
@@ -157,7 +157,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
 
 /** These need many seeds or a cluster, so they run only with `ALL_MUTANTS=1`. */
 export const SLOW_MUTANTS: readonly Mutant[] = [
-  ['the file is truncated under a claim', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
+  ['the page file is truncated while a claim is open', SLOTS, 'if (this.#claims.size > 0)\n', 'if (false)\n', MODEL],
   [
     'a writer does not keep the pages that it links',
     'core/pages/version-writer',
@@ -179,7 +179,7 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
     'false',
     'is not sent',
   ],
-  ['a start ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'suspect pages'],
+  ['startup ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'suspect pages'],
   [
     'an installed snapshot keeps dormant databases',
     'core/engine/engine',
@@ -194,5 +194,5 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
     '',
     'after a VACUUM on the main',
   ],
-  ['a start protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
+  ['startup protects only the newest root', SNAPSHOTS, 'names).complete : []', 'names).complete.slice(-1) : []', MODEL],
 ];

@@ -14,7 +14,7 @@ const RUN_MS = 3_600_000;
 
 for (const { what, edits, seed, failure, isDefault, onRunners } of SHIPPING_MUTANTS) {
   const skip = isDefault !== true && process.env['ALL_MUTANTS'] === undefined;
-  test(what, { skip }, async t => {
+  test(`detects the injected bug: ${what}`, { skip }, async t => {
     const folder = patchedBuild(t, edits);
     const args = ['--kind', 'cluster', '--seed', seed, '--runs', MAX_RUNS, '--steps', STEPS, '--bail'].map(String);
     if (onRunners) args.push('--on-runners');

@@ -107,7 +107,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     failure: /gave up: TypeError/,
   },
   {
-    what: 'followers keep no receipts',
+    what: 'followers keep no commit receipts',
     edits: [
       { file: 'core/engine/engine', find: 'this.receipts.add(database.key, index, command.receipts);', replace: '' },
     ],

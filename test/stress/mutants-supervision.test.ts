@@ -33,7 +33,7 @@ const MUTANTS: Readonly<Record<string, Patch>> = {
 };
 
 for (const [what, patch] of Object.entries(MUTANTS)) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, [patch]);
     writeFileSync(path.join(folder, 'search.js'), SEARCH);
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });

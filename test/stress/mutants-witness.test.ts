@@ -49,7 +49,7 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
     'old copy',
     { file: 'core/raft/witness', find: 'this.isArmed && this.isInStep', replace: 'this.isArmed' },
   ],
-  'an only voter leads without checking for an old copy': [
+  'a sole voter leads without checking whether it is an old copy': [
     'old copy',
     { file: 'core/replica/replica', find: 'this.witness.mustHold', replace: 'false' },
   ],
@@ -67,7 +67,7 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
 };
 
 for (const [what, [fault, ...patches]] of Object.entries(MUTANTS)) {
-  test(what, async t => {
+  test(`detects the injected bug: ${what}`, async t => {
     const folder = patchedBuild(t, patches);
     writeFileSync(path.join(folder, 'search.js'), search(fault));
     const { stdout } = await promisify(execFile)(process.execPath, ['search.js'], { cwd: folder });

@@ -25,14 +25,14 @@ function succeeds(program: readonly string[], folder: string): Promise<boolean> 
 }
 
 const HARMLESS: Mutant = {
-  what: 'nothing is changed',
+  what: 'the unmodified Raft core passes',
   file: 'raft',
   find: 'export class Raft {',
   replace: 'export class Raft {',
 };
 
 for (const mutant of [HARMLESS, ...MUTANTS]) {
-  test(mutant.what, async t => {
+  test(mutant === HARMLESS ? mutant.what : `detects the injected bug: ${mutant.what}`, async t => {
     const folder = temporaryDirectory(t);
     for (const name of COPIED) cpSync(path.join(ROOT, 'dist', name), path.join(folder, name), { recursive: true });
     writeFileSync(path.join(folder, 'package.json'), '{ "type": "module" }');

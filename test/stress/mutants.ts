@@ -42,7 +42,7 @@ export const MUTANTS: readonly Mutant[] = [
     replace: 'false',
   },
   {
-    what: 'a new leader appends no barrier',
+    what: 'a new leader appends no barrier entry',
     file: 'raft',
     find: 'this.#leader = new Leader(core, this.#transitions);\n        this.#leader.appendBarrier();',
     replace: 'this.#leader = new Leader(core, this.#transitions);',

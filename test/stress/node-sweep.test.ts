@@ -15,7 +15,7 @@ for (const paged of [false, true]) {
 
   for (const code of ['ENOSPC', 'EIO'] as const) {
     for (const repeat of [false, true]) {
-      test(`client guarantees hold after ${code} at every write of ${node}${repeat ? ' and later ones' : ''}`, async t => {
+      test(`acknowledged writes survive ${code} at every disk write of ${node}${repeat ? ' and all later writes' : ''}`, async t => {
         const operations = await sweepFaults(code, repeat, { stride: 1, paged });
         t.diagnostic(`${operations} operations`);
         assert.ok(operations > 20);

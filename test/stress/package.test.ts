@@ -150,7 +150,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     home = await install(scope, project, tarball);
   });
 
-  test('contains exactly the required files', () => {
+  test('the package contains exactly the required files', () => {
     const files = readdirSync(home, { recursive: true, encoding: 'utf8' });
     for (const file of [
       'LICENSE',
@@ -176,7 +176,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.ok(sizes.length < 1400 && bytes < 7.2e6, `${sizes.length} files, ${bytes} bytes`);
   });
 
-  test('exposes no internals in its type declarations', () => {
+  test("the package's type declarations expose no internals", () => {
     const types = path.join(home, 'dist/types');
     const declarations = readdirSync(types, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.ts'));
     const text = declarations.map(file => readFileSync(path.join(types, file), 'utf8')).join('');
@@ -187,7 +187,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     );
   });
 
-  test('has no links to files outside the package', () => {
+  test('the package has no links to files outside of it', () => {
     const documents = readdirSync(home, { recursive: true, encoding: 'utf8' }).filter(file => file.endsWith('.md'));
     assert.ok(documents.length > 5, documents.join());
     for (const document of documents) {
@@ -198,13 +198,13 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     }
   });
 
-  test('passes publint', async t => {
+  test('the package passes publint', async t => {
     const { code, stdout } = await run(t, process.execPath, [tool('publint/src/cli.js'), 'run', tarball, '--strict']);
     assert.equal(code, 0, stdout);
     assert.match(stdout, /All good!/);
   });
 
-  test('passes attw', async t => {
+  test('the package passes the Are the Types Wrong check', async t => {
     // The CommonJS entry points return the ES modules, so the declarations of those are right for them.
     const rules = ['--profile', 'esm-only', '--ignore-rules', 'false-esm'];
     const args = [tool('@arethetypeswrong/cli/dist/index.js'), tarball, '--no-color', ...rules];
@@ -222,14 +222,14 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.equal(code, 0, `${name}: ${stdout}`);
   };
 
-  test('has types that work with every supported compiler', async t => {
+  test("the package's types work with every supported compiler", async t => {
     for (const [name, options] of Object.entries(COMPILERS)) {
       await compile(t, name, PROGRAM, { skipLibCheck: false, ...options });
       await compile(t, `${name}, Drizzle`, DRIZZLE_PROGRAM, { skipLibCheck: true, ...options });
     }
   });
 
-  test("loads WebAssembly and Raft only in a node's thread, never for the client", async t => {
+  test("WebAssembly and Raft are loaded only in a node's thread, never by the client", async t => {
     assert.deepEqual(await loadedBy(t, project, 'dqlite-node/client'), [
       'base/host',
       'base/lib',
@@ -245,7 +245,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     }
   });
 
-  test('loads TLS for the client only when it is needed', async t => {
+  test('the client loads TLS only when it is needed', async t => {
     const program = path.join(project, 'builtins.mjs');
     const isLoaded = "process.moduleLoadList.includes('NativeModule tls')";
     writeFileSync(
@@ -260,7 +260,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
     assert.equal(stdout, 'false true\n', stderr);
   });
 
-  test('has a working CLI', async t => {
+  test('the packaged CLI works', async t => {
     const { bin, version } = JSON.parse(readFileSync(path.join(home, 'package.json'), 'utf8')) as {
       bin: Record<string, string>;
       version: string;

@@ -271,7 +271,7 @@ for (const release of RELEASES) {
   const { version } = release;
   for (const { name, end, since = version, args = () => [], databases = [], write, last, check } of STATES) {
     if (since > version) continue;
-    test(`opens data written by version ${version}: ${name}`, async t => {
+    test(`a node opens data written by version ${version}: ${name}`, async t => {
       const folder = temporaryDirectory(t);
       writeFileSync(path.join(folder, 'cluster.secret'), createSecret(), { mode: 0o600 });
       const address = `127.0.0.1:${await freePort()}`;
@@ -307,7 +307,7 @@ for (const release of RELEASES) {
     });
   }
 
-  test(`opens data from version ${version} after a kill in the middle of a large transaction`, async t => {
+  test(`a node opens data that version ${version} left when it was killed during a large transaction`, async t => {
     const address = `127.0.0.1:${await freePort()}`;
     const node = new DataNode(t, address, temporaryDirectory(t), ['--id', '1']);
     await node.start(mainOf(releaseFolder(release)));
@@ -327,7 +327,7 @@ for (const release of RELEASES) {
     reader.close();
   });
 
-  test(`opens the data of a three-node cluster written by version ${version}`, async t => {
+  test(`nodes open the data of a three-node cluster written by version ${version}`, async t => {
     const folder = temporaryDirectory(t);
     const addresses = [await freePort(), await freePort(), await freePort()].map(port => `127.0.0.1:${port}`);
     const nodes = addresses.map((address, i) => {

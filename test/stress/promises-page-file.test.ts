@@ -49,7 +49,7 @@ for (const release of RELEASES.slice(2, 4)) {
     ['a compacted log', SHORT_LOG],
     ['a log from the first entry', SNAPSHOTS],
   ] as const) {
-    test(`version ${release.version} loses nothing on root files with ${log}, and starts after convert`, async t => {
+    test(`version ${release.version} loses no data when started on root files with ${log}, and starts after convert`, async t => {
       const old = mainOf(releaseFolder(release));
       const where = await place(t);
       let written: Map<string, Content> | undefined;

@@ -6,7 +6,7 @@ import { accepts } from './acceptance.ts';
 /** Generous enough for a busy machine. */
 const LONG_MS = 30_000;
 
-test('the probe succeeds if a process listens without responding, and fails if nothing listens', async t => {
+test('the TCP probe succeeds if a process listens without responding, and fails if nothing listens', async t => {
   const accepted: net.Socket[] = [];
   const server = net.createServer(socket => accepted.push(socket.on('error', () => {})));
   await new Promise<void>(resolve => server.listen(0, '127.0.0.1', resolve));
@@ -18,6 +18,6 @@ test('the probe succeeds if a process listens without responding, and fails if n
   assert.equal(await accepts(address, LONG_MS), false);
 });
 
-test('the probe is inconclusive if the host name cannot be resolved', async () => {
+test('the TCP probe is inconclusive if the host name cannot be resolved', async () => {
   assert.equal(await accepts('there-is-no-such-host.invalid:9001', LONG_MS), true);
 });

@@ -18,7 +18,7 @@ async function outcome(platform: NodeJS.Platform, codes: readonly string[]): Pro
   return [attempts, code];
 }
 
-test('retries only on Windows, only for a busy file, and not forever', async () => {
+test('a file operation is retried only on Windows, only if the file is busy, and a limited number of times', async () => {
   assert.deepEqual(await outcome('win32', ['EPERM', 'EBUSY', 'EACCES']), [4, undefined]);
   assert.deepEqual(await outcome('win32', ['EBUSY', 'ENOENT']), [2, 'ENOENT']);
   assert.deepEqual(await outcome('win32', Array<string>(100).fill('EPERM')), [10, 'EPERM']);

@@ -70,7 +70,7 @@ test('destroy delivers what was sent before, then closes both ends once', async 
   assert.deepEqual([atOne, atOther], [['closed'], ['a', 'closed']]);
 });
 
-test('message exchanges do not yield to the event loop until the time slice ends', async t => {
+test('an in-process connection delivers messages without yielding to the event loop until its time slice ends', async t => {
   let nowMs = performance.now() + 1000;
   t.mock.method(performance, 'now', () => nowMs);
   const ends = PairedConnection.pair('peer', 'member');

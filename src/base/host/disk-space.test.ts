@@ -32,13 +32,13 @@ test('computes disk space from the fragment size if Node.js reports it', t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: MIB, frsize: 512 }), 512);
 });
 
-test('runs stat once per file system to get the block size if the transfer size is large', { skip }, t => {
+test('runs the stat command once per file system if the reported block size is suspiciously large', { skip }, t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 8192`), 8192);
   assert.equal(blockOf(t, { type: FUSE, bsize: 2 * MIB }, `${2 * MIB} 512`), 8192);
   assert.equal(blockOf(t, { type: FUSE, bsize: 4 * MIB }, `${4 * MIB} ${4 * MIB}`), 4 * MIB);
 });
 
-test('without stat, corrects the block size of virtiofs only', { skip }, t => {
+test('without the stat command, corrects the reported block size only for virtiofs', { skip }, t => {
   assert.equal(blockOf(t, { type: FUSE, bsize: MIB }), 4096);
   assert.equal(blockOf(t, { type: ZFS, bsize: MIB }), MIB);
   assert.equal(blockOf(t, { type: FUSE, bsize: 1024 }), 1024);

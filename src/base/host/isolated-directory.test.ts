@@ -46,7 +46,7 @@ test('errors from the helper process keep their class and code', LINUX, async t 
   await assert.rejects(open(t, hangingFolder(t)).write('a/b', Buffer.from('x')), FileError);
 });
 
-test('hung calls leave the thread pool free, and close rejects them and ends the helper', LINUX, async t => {
+test('hung calls do not occupy the thread pool, and close() rejects them and stops the helper', LINUX, async t => {
   const folder = hangingFolder(t);
   const objects = open(t, folder);
   await objects.read('a');
@@ -59,7 +59,7 @@ test('hung calls leave the thread pool free, and close rejects them and ends the
   while (children().length > 0) await new Promise(setImmediate);
 });
 
-test('hung calls time out, and a new helper serves the next ones', LINUX, async t => {
+test('hung calls time out, and a new helper process serves later calls', LINUX, async t => {
   const real = nodeHost().clock;
   let expire = (): void => {};
   const clock = Object.create(real) as Clock;
@@ -98,7 +98,7 @@ test('a process exits with its own exit code while a call hangs, and its helper 
   while ((await readFile(`/proc/${helper.trim()}/cmdline`, 'utf8').catch(() => '')) !== '');
 });
 
-test('without a helper, calls run in the process, and hung ones occupy one thread', LINUX, async t => {
+test('without a helper process, calls run in-process, and hung calls occupy only one thread', LINUX, async t => {
   const output = await runScript(
     hangingFolder(t),
     `const { open, readFile } = await import('node:fs/promises');

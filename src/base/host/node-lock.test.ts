@@ -327,10 +327,10 @@ describe('a directory that is deleted or replaced while it is in use', () => {
     error instanceof DqliteError && error.code === 'IO' && /was deleted or replaced/.test(error.message);
 
   for (const [what, change] of [
-    ['deleted', directory => rmSync(directory, { recursive: true })],
-    ['moved', directory => renameSync(directory, path.join(directory, '..', 'moved'))],
+    ['the lock detects a deleted directory', directory => rmSync(directory, { recursive: true })],
+    ['the lock detects a moved directory', directory => renameSync(directory, path.join(directory, '..', 'moved'))],
     [
-      'restored from a copy',
+      'the lock detects a directory that was restored from a copy',
       directory => {
         cpSync(directory, path.join(directory, '..', 'copy'), { recursive: true, preserveTimestamps: true });
         rmSync(directory, { recursive: true });
@@ -354,7 +354,7 @@ const noFlock = isLinux
   ? spawnSync('flock', ['--version']).error !== undefined && 'there is no program flock'
   : 'not Linux';
 
-test('a C dqlite node and this one detect each other by the flock', { skip: noFlock }, async context => {
+test("C dqlite and dqlite-node detect each other's flock on the data directory", { skip: noFlock }, async context => {
   const directory = folder(context);
   const target = path.join(directory, C_LOCK_NAME);
   writeFileSync(target, '');

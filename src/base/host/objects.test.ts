@@ -28,7 +28,7 @@ test('the simulated backend implements the object store interface', async t => {
   await checkObjectStore(t, await host.objectsAt('archive'), work => host.scheduler.run(work));
 });
 
-test('a directory creates an object only once, even on a nearly full disk, and leaves no temporary file', async t => {
+test("the directory backend's create-if-absent succeeds only once, even on a nearly full disk, and leaves no temporary file", async t => {
   const folder = temporaryDirectory(t);
   await checkCreate(storeIn(folder, { freeBytes: 1024 }), 2);
   assert.deepEqual(readdirSync(path.join(folder, 'race')).toSorted(), ['0.x', '1.x']);
@@ -37,18 +37,18 @@ test('a directory creates an object only once, even on a nearly full disk, and l
   await checkCreate(isolated);
 });
 
-test('concurrent creates make the missing directories once', async t => {
+test('concurrent object creations create each missing directory once', async t => {
   const objects = storeIn(path.join(temporaryDirectory(t), 'missing'));
   await Promise.all(['a', 'b', 'c', 'd'].map(name => objects.create(`x/y/${name}`, Buffer.from(name))));
   assert.equal((await objects.list('x/y/')).length, 4);
 });
 
-test('the simulator creates an object only once', async () => {
+test("the simulated backend's create-if-absent succeeds only once", async () => {
   const host = simulatedHost({ seed: 1 });
   await host.scheduler.run(checkCreate(await host.objectsAt('witness')));
 });
 
-test('the directory backend reserves free bytes and inodes, and half as many for writes that free space', async t => {
+test('the directory backend keeps a reserve of free bytes and inodes, and writes that free space may use half of it', async t => {
   const folder = temporaryDirectory(t);
   const write = (space: Partial<typeof ROOMY>, mayUseReserve = false): Promise<void> =>
     storeIn(folder, space).write('a/b.x', Buffer.from('x'), { mayUseReserve });

@@ -53,7 +53,7 @@ test('flush writes immediately without ending the turn', async () => {
   assert.deepEqual(log, ['a 1', 'a 2', 'a ended', 'a ended']);
 });
 
-test('memory that a connection still needs is not reused', async () => {
+test('the outbox does not reuse a buffer that a connection is still sending', async () => {
   const outbox = new Outbox();
   const slow = new Member('slow', []);
   slow.takes = false;

@@ -33,7 +33,7 @@ test('returns results and errors to blocking and asynchronous calls that overlap
   assert.equal(rpc.pendingCount, 0);
 });
 
-test('drops the late reply to a blocking call that gave up', t => {
+test('drops a reply that arrives after its blocking call has given up', t => {
   const rpc = start(t);
   // The thread is still starting, so it cannot have replied.
   assert.throws(() => rpc.callSync(() => assert.fail('gave up'), 'add', 1, 1), /gave up/);

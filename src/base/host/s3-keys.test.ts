@@ -123,7 +123,7 @@ test('calls the credentials callback once for concurrent requests, and again bef
   await assert.rejects(opened(s3, { keys: () => ({}) as never })(), /the credentials callback: expected an access key/);
 });
 
-test('exchanges a web identity token for credentials, and reads the rotated token for the next ones', async t => {
+test('exchanges a web identity token for credentials, and rereads the rotated token to renew them', async t => {
   const [s3, sts, clock, tokenFile] = [
     await FakeS3.start(t),
     await FakeS3.start(t),
@@ -157,7 +157,7 @@ test('exchanges a web identity token for credentials, and reads the rotated toke
   assert.equal(await keyId(), 'for-second.jwt');
 });
 
-test('chooses the source of credentials and the STS endpoint without contacting anything', () => {
+test('selects the credentials source and the STS endpoint without a network request', () => {
   const place = { url: 's3://bucket', region: 'eu-west-1' };
   assert.throws(() => s3LocationOf(place.url, {}, hastyClock()), /S3 credentials are missing/);
   process.env['AWS_WEB_IDENTITY_TOKEN_FILE'] = 'token';

@@ -202,7 +202,7 @@ test('concurrent requests share one DNS lookup', async t => {
   assert.equal(lookup.mock.callCount(), 1);
 });
 
-test('creates an object conditionally, and retries the responses that the loser of a race can get', async t => {
+test('a conditional create retries the error responses that S3 returns to the loser of a race', async t => {
   const taken = s3Error(412, 'PreconditionFailed');
   const [objects, s3] = await bucket(
     t,

@@ -44,7 +44,7 @@ test('a direct write does not overtake data queued in the stream', options, asyn
   assert.equal(write(BYTE), 1);
 });
 
-test('writes nothing to another socket that has reused the descriptor', options, async t => {
+test('the socket writer never writes to another socket that has reused its file descriptor', options, async t => {
   const { socket, write } = await socketPair(t);
   await once(socket.destroy(), 'close');
   await socketPair(t);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { AppliedIndex } from './applied-index.ts';
 
-test('a wait ends exactly once: when its entry is applied, on timeout, or on close', () => {
+test('a wait for a log index ends exactly once: when the entry is applied, on timeout, or on close', () => {
   const timers = new Map<number, () => void>();
   const setTimer = (delayMs: number, callback: () => void) => {
     timers.set(delayMs, callback);

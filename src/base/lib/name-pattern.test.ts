@@ -14,7 +14,7 @@ test('a name pattern matches the same names as the equivalent regular expression
   );
 });
 
-test('does not backtrack exponentially, and skips internal databases unless they are named', () => {
+test('name matching does not backtrack exponentially, and skips internal databases unless they are named explicitly', () => {
   assert.equal(nameMatcher(`${'*a'.repeat(200)}b`)('a'.repeat(500)), false);
   assert.equal(nameMatcher('*')('dqlite-node-rights'), false);
   assert.equal(nameMatcher('dqlite-node-*')('dqlite-node-rights'), true);

@@ -13,7 +13,7 @@ test('allocated buffers are zero-filled, have the requested size and do not over
   for (const [i, piece] of pieces.entries()) assert.ok(piece.every(byte => byte === i + 1));
 });
 
-test('a copy does not change with the original', () => {
+test('a copied buffer is unaffected by changes to the original', () => {
   for (const size of [10, 10_000]) {
     const original = new Uint8Array(size).fill(1);
     const copy = copyOf(original);

@@ -89,7 +89,7 @@ test('after a power failure, a truncation has happened completely or not at all'
   assert.deepEqual(sorted(outcomes(content)), ['ax']);
 });
 
-test('a sync covers the changes made before its call', () => {
+test('a sync persists the changes that were made before it was called', () => {
   const content = synced();
   content.write([filled(512, 'x')], 0);
   const called = content.lastChange;
@@ -109,7 +109,7 @@ test('a durable write persists its own bytes and the file size needed for them',
   assert.deepEqual(sorted(outcomes(content)), ['ay', 'xy']);
 });
 
-test('after a failed sync, another sync does not help, but writing again does', () => {
+test('after a failed sync, data becomes durable only if it is written again, not by a second sync', () => {
   const content = synced();
   content.write([filled(512, 'x')], 0);
   content.write([filled(512, 'd')], 1536);

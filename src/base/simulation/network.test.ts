@@ -147,7 +147,7 @@ test('if a killed process had unread bytes, its connection is reset', async () =
   assert.deepEqual(client.events, ['closed: read ECONNRESET (simulated)']);
 });
 
-test('a machine without power sends nothing until it is back', async () => {
+test('a powered-off machine sends nothing until it restarts', async () => {
   const { scheduler, network, serverNet, clientNet, client } = await pair();
   serverNet.powerOff();
   client.send('anybody there?');

@@ -24,7 +24,7 @@ test('statement summaries contain verbs and tables but no values', () => {
   assert.ok(long.length <= 255 && long.endsWith(' a_table'), long);
 });
 
-test('replaces literals regardless of their content', () => {
+test('a statement summary replaces literals regardless of their content', () => {
   const sql = `SELECT "name", t1.x, x'0f', -1.5e3 /* it's 5 */ FROM t1 WHERE a = 'it''s; 5' AND b IN (1,2) AND c = ?1`;
   const without = `SELECT "name", t1.x, ?, -? /* it's 5 */ FROM t1 WHERE a = ? AND b IN (?,?) AND c = ?1`;
   assert.equal(withoutLiterals(sql), without);

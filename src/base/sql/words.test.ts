@@ -57,7 +57,7 @@ const name = fc
   .constantFrom('a', 'über', 'ſ', 's', 'ı', 'i', '\u212a', 'k', 'a"b', "a'b", 'a;b', 'a`')
   .chain(anyQuotes);
 
-test('foreignKeysSetting agrees with SQLite on every spelling', t => {
+test('foreignKeysSetting parses every spelling of PRAGMA foreign_keys as SQLite does', t => {
   const { runs, value } = open(t);
   // EXPLAIN PRAGMA temp.name fails until the temporary database exists.
   runs('CREATE TEMP TABLE t (a)');
@@ -106,7 +106,7 @@ test('two names compare as equal exactly when SQLite resolves them to the same t
   );
 });
 
-test("fold agrees with SQLite's lower()", t => {
+test("fold() lowercases text like SQLite's lower()", t => {
   const { value } = open(t);
   const text = fc.string({ unit: fc.constantFrom(...Array.from('aZÜüİıſ\u212aΣ😀_')) });
   fc.assert(fc.property(text, one => assert.equal(fold(one), value(`SELECT lower(${quoteText(one)})`))));

@@ -47,7 +47,7 @@ test('closes a connection that no application accepts in time', async t => {
   assert.equal((await within(buffer(client), 'the end')).length, 0);
 });
 
-test('resets the connections to a lost machine', async t => {
+test('the forwarder resets its connections to a machine that is down', async t => {
   const { forwarder, client } = await forwarding(t);
   const endpoint = await local();
   application(t, endpoint, socket =>

@@ -64,7 +64,7 @@ const CASES: readonly [what: string, members: string, ...after: string[]][] = [
   ['the member with the lowest weight replaces a voter', 'V V! V S+ S', 'V V! V S+ V', 'V P! V S+ V'],
   ['a cluster of five voters keeps five', 'V V V V V S'],
   [
-    'handles two offline voters out of five',
+    'a cluster of five voters handles two offline voters',
     'V V V V! V! S S',
     'V V V V! V! V S',
     'V V V P! V! V S',
@@ -88,7 +88,7 @@ const CASES: readonly [what: string, members: string, ...after: string[]][] = [
 ];
 
 for (const [what, members, ...after] of CASES) {
-  test(`${what}: ${members}`, () => assert.deepEqual(changes(members), after));
+  test(`role assignment: ${what} (${members})`, () => assert.deepEqual(changes(members), after));
 }
 
 test('maintains exactly the configured numbers of voters and standbys', () => {

@@ -54,7 +54,7 @@ test('status reports how many more node failures the cluster tolerates', () => {
   for (const [voters, states, words] of cases) assert.equal(statusOf([leading(voters, states)]).writes, words);
 });
 
-test('a cluster is healthy only if every member responds and follows the leader, whatever the leader last recorded', () => {
+test("a cluster is healthy only if every member responds and follows the leader, regardless of the leader's records", () => {
   const leader = leading(3, { 2: 'upToDate', 3: 'upToDate' });
   assert.deepEqual(statusOf([leader, ours(2, {}), ours(3, {})]).problems, []);
   assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
@@ -197,7 +197,7 @@ test('a cluster with a failing archive is unhealthy', () => {
   assert.deepEqual(problemsWith({ ...whole, proof }), ['the databases cannot be restored: page 2 of app.db differs']);
 });
 
-test('merging is not reported as paused for a member that responds again', () => {
+test('status stops reporting that archive merging waits for a member once that member responds again', () => {
   const mergeWaitsFor = `${address(2)} is not responding`;
   const archive = {
     place: '/a',
@@ -234,12 +234,12 @@ test('the severity of a finding determines health and whether a restart is safe'
   );
 });
 
-test('status warns about a member whose version does not check that it could restart', () => {
+test('status warns about a member whose version cannot verify that a restart would succeed', () => {
   const { isHealthy, warnings } = statusOf([checkingLeader(), checking(2), ours(3, {})]);
   assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
 });
 
-test("a clock in the future does not hide another member's failed verification", () => {
+test("an archive verification with a future timestamp does not hide another member's failed verification", () => {
   const verified = (entry: number, at: string, defect?: string): Partial<NodeReport> => ({
     archive: { place: 'archive', entry: 9, lagMs: 0, proof: { entry, at, defect } },
   });

@@ -4,7 +4,7 @@ import { objectUses } from './object-use.ts';
 
 const usesT = (sql: string): boolean => objectUses(sql).some(({ tables }) => tables.includes('t'));
 
-test('finds a table wherever SQLite resolves its name', () => {
+test('finds a reference to a table in every position where SQLite resolves table names', () => {
   for (const sql of [
     'SELECT * FROM "T"',
     "SELECT * FROM a, 't'",
@@ -40,7 +40,7 @@ test('ignores columns, aliases, strings and tables of the main schema', () => {
   }
 });
 
-test('accepts incomplete SQL', () => {
+test('the search for table references accepts incomplete SQL', () => {
   for (const sql of ['DROP', 'DROP TABLE', 'DROP TABLE IF', 'CREATE TEMP TRIGGER r ON', ')) FROM a.', 'UPDATE OR']) {
     assert.equal(objectUses(sql).length, 1, sql);
   }

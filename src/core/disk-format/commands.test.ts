@@ -68,7 +68,7 @@ test('FRAMES commands round-trip at any buffer offset', () => {
   );
 });
 
-test('each part of a transaction records what preceded it and whether it is the last', () => {
+test('each part of a multi-part transaction encodes the number of preceding pages and whether it is the last part', () => {
   const name = encodeUtf8('demo');
   const pages = imagesOf([{ number: 7, fill: 7 }]);
   fc.assert(

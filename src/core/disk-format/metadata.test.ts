@@ -41,7 +41,7 @@ test('metadata round-trips', () => {
   fc.assert(fc.property(metadata, value => assert.deepEqual(decodeMetadata(encodeMetadata(value)), value)));
 });
 
-test('decoding arbitrary bytes returns metadata or throws a DecodeError, and any two files yield a decision', () => {
+test('decoding arbitrary bytes returns metadata or throws a DecodeError, and chooseMetadata never throws', () => {
   assertTotal(decodeMetadata, file(3));
   const content = fc.option(
     fc.oneof(
@@ -55,7 +55,7 @@ test('decoding arbitrary bytes returns metadata or throws a DecodeError, and any
   fc.assert(fc.property(content, content, (first, second) => void chooseMetadata(first, second)));
 });
 
-test('odd versions are in metadata1, even ones in metadata2, and there is no version 0', () => {
+test('odd versions are stored in metadata1, even versions in metadata2, and version 0 is invalid', () => {
   assert.deepEqual([1, 2, 3, 4].map(metadataFile), ['metadata1', 'metadata2', 'metadata1', 'metadata2']);
   assert.throws(() => file(0), AssertionError);
 });
@@ -76,7 +76,7 @@ test('a server without metadata files is treated as new', () => {
   assert.deepEqual(chooseMetadata(undefined, undefined), { kind: 'brandNew' });
 });
 
-test('a short metadata file is treated as an interrupted creation if plausible, otherwise as damage', () => {
+test('a short metadata file counts as an interrupted first write if the other file allows that, otherwise as damage', () => {
   const empty = new Uint8Array(0);
   const part = file(2).subarray(0, 31);
   assert.deepEqual(chooseMetadata(empty, undefined), { kind: 'short', file: 'metadata1' });

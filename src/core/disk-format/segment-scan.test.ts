@@ -63,7 +63,7 @@ test('a segment truncated at any offset scans up to its last complete batch', ()
   }
 });
 
-test('the scanner returns a distinct verdict for each way a segment can end', () => {
+test('the scanner returns a distinct result for each way in which a segment can end', () => {
   const data = new Uint8Array(24);
   const badType = encodeBatchHeader([{ term: 1, type: 'command', data }]);
   badType[24] = 7;
@@ -140,7 +140,7 @@ test('the scanner uses few reads and rarely reads a byte twice', () => {
   assert.ok(requestCount <= 12 && readSize < 1.5 * file.length, `${requestCount} requests, ${readSize} bytes`);
 });
 
-test('the batch search finds a batch after a damaged one, but none after a torn one', () => {
+test('the batch search finds a valid batch after a damaged batch, but nothing after a torn write', () => {
   const file = segmentOf([[command(24)], [command(4096), command(64)], [command(24)], [command(8)]], 65_536);
   const { batches } = scanFile(file);
   const [, second, third, fourth] = batches.map(batch => batch.offset);
@@ -163,7 +163,7 @@ test('the batch search finds a batch after a damaged one, but none after a torn 
   assert.equal(laterBatch(torn, 8), 8, 'from the start on, it finds the first batch');
 });
 
-test('a batch copy inside the data of a batch with an intact header is not mistaken for a later batch', () => {
+test('a batch embedded in the payload of another batch with an intact header is not mistaken for a later batch', () => {
   const inner = segmentOf([[command(24)]]).subarray(8);
   const file = segmentOf([[{ term: 1, type: 'command', data: Buffer.concat([Buffer.alloc(64), inner]) }]], 4096);
   const torn = patched(file, 48, 1);
@@ -216,7 +216,7 @@ test('the batch search accepts arbitrary bytes and finds only batches that the s
   fc.assert(fc.property(fc.uint8Array({ maxLength: 300 }), file => void [scanFile(file), laterBatch(file, 8)]));
 });
 
-test('reads the largest possible batch in chunks no larger than its header', () => {
+test('the scanner reads the largest possible batch in chunks no larger than the batch header', () => {
   const most = Array.from({ length: 262_144 }, () => command(8));
   const file = segmentOf([most]);
   const { batches, verdict } = scanFile(file);

@@ -5,7 +5,7 @@ import { PAGE_SIZE } from '../pages/index.ts';
 import type { MaintenanceEngine } from './interfaces.ts';
 import { OldReads } from './old-reads.ts';
 
-test('reports reads that hold disk space, and cancels the oldest only when the disk is nearly full', () => {
+test('reports long-running reads that pin disk space, and cancels the oldest only when the disk is nearly full', () => {
   const canceled: number[] = [];
   let freePages = 1000;
   const engine = {

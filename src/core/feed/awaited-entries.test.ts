@@ -18,7 +18,7 @@ async function isLost(answer: number | 'unsupported' | undefined): Promise<boole
   return awaited.isLost(20, 0);
 }
 
-test('an entry is lost only if the leader confirms a lower commit index that this node has applied', async () => {
+test('an awaited entry counts as lost only if the leader confirms a lower commit index, which this node has applied', async () => {
   assert.deepEqual(await Promise.all([10, 15, 20, undefined].map(isLost)), [true, false, false, false]);
   await assert.rejects(isLost('unsupported'), /cannot confirm/);
 });

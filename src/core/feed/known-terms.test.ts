@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { FeedNode } from './interfaces.ts';
 import { KnownTerms } from './known-terms.ts';
 
-test('remembers the end of a term that was applied together with later terms', () => {
+test('the last index of a term is remembered even if entries of several terms are applied at once', () => {
   const log = new Map([1, 1, 1, 2, 3].map((term, i) => [i + 1, term]));
   const terms = new KnownTerms({ termAt: index => log.get(index), oldestTerm: () => 3 } as FeedNode);
   terms.applied(1);

@@ -151,7 +151,7 @@ test('the log recovers from a crash while a snapshot removes all closed segments
   });
 });
 
-test('a vote that has been read once does not change after a crash during vote writes', async () => {
+test('a term and vote that were loaded after an interrupted write stay the same after another crash', async () => {
   const files = new SimulatedFiles();
   await (await newLog(files)).close();
   const work = async (running: SimulatedFiles): Promise<void> => {

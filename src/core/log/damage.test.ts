@@ -214,7 +214,7 @@ test('the undamaged test directory opens successfully', async () => {
   assert.equal((await fileNames(/^\d/)).length, 4);
 });
 
-test('damage to needed entries in a closed segment is rejected with the file, offset and entries', async () => {
+test('opening the log fails on damaged entries in a closed segment, and names the file, offset and entries', async () => {
   await forEachChange(/^\d/, 50, (name, outcome, unchanged, what) => {
     if (unchanged) return assertAllThere(outcome, what);
     if (outcome.kind === 'opened' && /zeros after the last entry/.test(outcome.lines.join())) {
@@ -459,7 +459,7 @@ test('a missing file is rejected unless the remaining files contain the full sta
   assert.match(lines.join(), /warn: an unfinished snapshot was removed: the one before it is used.*snapshot-1-8/);
 });
 
-test('the entries of an open segment are not numbered from an old snapshot if the newer one is missing', async () => {
+test('an open segment is reported as damaged if the snapshot that determines its first index is missing', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files);
   for (let i = 2; i < 10; i++) await log.append([entryOf(i, 8)]);
@@ -501,7 +501,7 @@ test('detects a missing segment before an open segment, regardless of its entry 
   }
 });
 
-test('rejects an open segment that was restored after it had been closed', async () => {
+test('rejects an open segment file that was restored from a copy after the segment had been closed', async () => {
   for (const laterSegments of [0, 1, 3]) {
     const files = new SimulatedFiles();
     let log = await newLog(files);
@@ -522,7 +522,7 @@ test('rejects an open segment that was restored after it had been closed', async
   }
 });
 
-test('a segment that was prepared before a truncation is not used after it', async () => {
+test('a segment file that was preallocated before a log truncation is not used afterwards', async () => {
   const files = new SimulatedFiles();
   const log = await newLog(files, { segmentSize: 512 });
   for (let i = 2; i <= 4; i++) await log.append([entryOf(i, 104)]);

@@ -111,7 +111,7 @@ test('a log without appends leaves no files behind', async () => {
   assert.deepEqual(await listDirectory(files), [closedName(1, 1), 'metadata1', 'metadata2']);
 });
 
-test('an append starts after its caller yields, and checks whether it may block just before writing', async () => {
+test('an append starts only after its caller yields, and checks once, just before writing, whether it may block', async () => {
   const log = await newLog(new SimulatedFiles());
   const { term, type, data } = entryOf(2, 8);
   const events: string[] = [];
@@ -196,7 +196,7 @@ test('segments are filled up to 8 MiB and closed at their last batch', async () 
   assertEntries(await readAll(await openLog(files)), entries);
 });
 
-test('a batch that is too large for a segment gets one of its own', async () => {
+test('a batch that is larger than the segment size is written to a separate segment', async () => {
   const files = new SimulatedFiles();
   const scheduler = new Scheduler();
   const log = await newLog(files, { clock: new SimulatedClock(scheduler) });

@@ -34,7 +34,7 @@ test('header integers are big-endian and unsigned', () => {
   );
 });
 
-test('the template is a valid page 1 with its size marked invalid, at any buffer offset', () => {
+test('the empty-database template is a valid page 1 at any buffer offset', () => {
   const page = template();
   assert.equal(headerError(page), undefined);
   assert.equal(statedSize(page), 1);
@@ -99,7 +99,7 @@ test('a partial read of page 1 matches a full read, with only the format, counte
   }
 });
 
-test('a writer reads back the header counters that it wrote', () => {
+test('a writer reads back the database header counters that it wrote', () => {
   const page = Uint8Array.from({ length: PAGE_SIZE }, (_, i) => i * 7);
   const read = page.slice();
   present(read, 0, 0, PAGE_SIZE, undefined, 99);

@@ -172,7 +172,7 @@ test('the page store matches a simple model for any sequence of transactions, pi
   );
 });
 
-test('version numbers are not reused after an undo', () => {
+test('version numbers are not reused after uncommitted versions are rolled back', () => {
   const model = new Model();
   model.transaction([[1, 0]]);
   const undone = model.store.newest;
@@ -182,14 +182,14 @@ test('version numbers are not reused after an undo', () => {
   assert.equal(model.store.newest, undone + 1);
 });
 
-test('an undo fails while an uncommitted version is pinned', () => {
+test('rolling back uncommitted versions fails while one of them is pinned', () => {
   const model = new Model();
   model.transaction([[1, 0]]);
   model.store.pin(model.store.newest);
   assert.throws(() => model.store.undo(), /is pinned and cannot be undone/);
 });
 
-test('a long-lived pin keeps one image per page, however often the page changes', () => {
+test('a long-lived pin retains one image per page, however often the page changes', () => {
   const model = new Model();
   model.transaction([[1, 1]]);
   const pin = model.store.pin(model.store.newest);
@@ -204,7 +204,7 @@ test('a long-lived pin keeps one image per page, however often the page changes'
   model.store.unpin(pin);
 });
 
-test('releasing a pin that protects many page images processes them incrementally', () => {
+test('releasing a pin that retains many page images frees them incrementally', () => {
   const slabs = new PageSlabs();
   const store = new PageStore(new PagePool(slabs));
   const fill = (): void => {

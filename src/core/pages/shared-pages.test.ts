@@ -179,13 +179,13 @@ function reordered(recording: Recording, order: (version: readonly Step[]) => St
   return recording;
 }
 
-test('a read that passes validation has seen only the newest version', () => {
+test('a read from the shared page table that passes validation has seen only the newest version', () => {
   const { right, repeated, wrong } = play(new Recording(), 3);
   assert.equal(wrong, 0);
   assert.ok(right > 1000 && repeated > 1000, `${right} reads were right, ${repeated} must be repeated`);
 });
 
-test('disabling any rule of the shared page table causes a detectable error', () => {
+test('disabling any synchronization rule of the shared page table causes an error that the test detects', () => {
   assert.ok(play(new Recording(), 2, false).wrong > 0, 'the reader does not look again at the end');
   assert.ok(play(new Recording(true), 2).wrong > 0, 'images are free before the table is changed');
   const first = (kind: Step['kind']) => (steps: readonly Step[]) => [

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Slots } from './slots.ts';
 
-test('an open claim protects the new slots of its own thread, and no others', () => {
+test('a sweep keeps the slots that a runner allocates under an open claim, and frees the garbage of the main thread', () => {
   const slots = new Slots(1);
   const runner = new Slots(slots.openClaim());
   const [claimed, reserved] = [runner.openReservation(), slots.openReservation()];

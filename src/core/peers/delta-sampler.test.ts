@@ -15,11 +15,11 @@ function deltasAmong(sampler: DeltaSampler, messages: number, share: number): nu
   return count;
 }
 
-test('keeps sending deltas while they save enough bytes', () => {
+test('the sampler keeps page deltas enabled while they save enough bytes', () => {
   assert.equal(deltasAmong(new DeltaSampler(), 500, 0.7), 500);
 });
 
-test('pauses deltas that save too little, and resumes when the workload changes', () => {
+test('the sampler pauses page deltas that save too little, and resumes them when the workload changes', () => {
   const sampler = new DeltaSampler();
   assert.equal(deltasAmong(sampler, 264, 0.9), 8);
   assert.equal(deltasAmong(sampler, 100, 0.1), 100);

@@ -110,7 +110,7 @@ class Pair {
   }
 }
 
-test('sends no deltas to C nodes and earlier versions', async () => {
+test('the leader sends no page deltas to C dqlite nodes or to older dqlite-node versions', async () => {
   for (const features of [undefined, 0n, 32n, FEATURES]) {
     const pair = await Pair.withDeltas();
     pair.leader.accept(IDLE, FOLLOWER, undefined).received(encodeMessage({ ...RESULT, features })[0]!);
@@ -118,7 +118,7 @@ test('sends no deltas to C nodes and earlier versions', async () => {
   }
 });
 
-test('renegotiates deltas on a new connection and starts with empty base pages', async () => {
+test('a new connection renegotiates page deltas and starts without base pages', async () => {
   const pair = await Pair.withDeltas();
   await pair.disconnect();
   assert.equal(await pair.write(), 'full');
@@ -134,7 +134,7 @@ test('a dropped message leaves the delta base pages unchanged', async () => {
   assert.deepEqual([await pair.write(), pair.warnings], ['delta', []]);
 });
 
-test('discards an entry with a wrong delta base, and requests full pages for 10 minutes', async () => {
+test('a follower discards an entry whose delta has the wrong base page, and requests full pages for 10 minutes', async () => {
   const pair = await Pair.withDeltas();
   pair.losesBytes = true;
   await pair.write();

@@ -78,7 +78,7 @@ test('connections from non-members do not displace connections from members', ()
   all.close();
 });
 
-test('closes the largest consumer when incomplete messages exceed the memory limit', () => {
+test('the connection that buffers the most is closed when incomplete messages exceed the memory limit', () => {
   const all = peers(10 * MIB);
   const connections = Array.from({ length: 4 }, () => new FakeConnection());
   const inbound = connections.map(connection => all.accept(connection, MEMBER, undefined));

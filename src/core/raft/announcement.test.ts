@@ -30,7 +30,7 @@ function write(single: Single): number {
   return index;
 }
 
-test('the leader announces a commit once to each follower that requests announcements', () => {
+test('the leader sends a new commit index once to each follower that has requested commit announcements', () => {
   const single = leader();
   const index = write(single);
   assert.equal(single.raft.hasUnannounced, true);
@@ -41,7 +41,7 @@ test('the leader announces a commit once to each follower that requests announce
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
-test('entries sent before the announcement is due carry the commit index instead', () => {
+test('the leader sends no commit announcement if new entries carry the commit index first', () => {
   const single = leader();
   const index = write(single);
   single.step({ kind: 'propose', entries: [COMMAND] });
@@ -49,7 +49,7 @@ test('entries sent before the announcement is due carry the commit index instead
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
-test('a due announcement is skipped if a later entry has already carried its commit index', () => {
+test('a scheduled commit announcement is skipped if a later entry has already carried that commit index', () => {
   const single = leader();
   const first = write(single);
   const second = write(single);

@@ -52,7 +52,7 @@ class Leader {
   }
 }
 
-test('the leader first probes all voters, then only the fastest ones needed for a quorum', () => {
+test('to confirm leadership, the leader first probes all voters, then only the fastest quorum', () => {
   const leader = new Leader(5);
   const all = leader.read();
   assert.deepEqual(asked(all), [2, 3, 4, 5]);

@@ -29,7 +29,7 @@ test("the leader ignores a C node's acknowledgement of entries that the node has
   assert.equal(single.raft.commitIndex, 0);
 });
 
-test('a membership change waits until an entry of the term is committed', () => {
+test('a membership change waits until an entry of the current term is committed', () => {
   const single = new Single();
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -69,7 +69,7 @@ test('a leader that removes itself does not count itself in quorums for reads, l
   assert.equal(single.raft.hasLease(single.nowMs), true);
 });
 
-test('a leader answers no read before the barrier is committed', () => {
+test('a leader answers no read before the barrier entry of its term is committed', () => {
   const single = new Single();
   single.lead();
   single.step({ kind: 'stored', index: 2 });
@@ -99,7 +99,7 @@ test('a leader that does not hear from a majority steps down', () => {
   assert.equal(single.raft.role, 'follower');
 });
 
-test('a snapshot whose data stops arriving does not block the next one', () => {
+test('a stalled snapshot transfer does not block the next snapshot', () => {
   const single = new Single({ term: 2 });
   assert.deepEqual(offerSnapshot(single), ['leaderChanged', 'receiveSnapshot']);
   assert.deepEqual(offerSnapshot(single), []);
@@ -217,7 +217,7 @@ test('a member that cannot apply multi-part transactions receives the preceding 
   assert.ok(kinds(single.tick()).includes('sendSnapshot'));
 });
 
-test('a member that cannot apply forks gets the entries before one, and then a snapshot', () => {
+test('a member that cannot apply a fork receives the entries before the fork, then a snapshot', () => {
   const single = new Single({ settings: { isPart: data => data[0] === 9, isFork: data => data[0] === 8 } });
   const earlier = OURS & ~8n;
   single.lead();
@@ -290,7 +290,7 @@ test('a damaged member gets entries again if the quorum is lost while its snapsh
   assert.deepEqual([member.state, member.repairIndex], ['probe', 0]);
 });
 
-test('keeps applied entries in memory only while a member is missing them, apart from the newest', () => {
+test('the leader keeps applied entries in memory only while a member still needs them, except for the newest entry', () => {
   const single = new Single();
   const { raft } = single;
   single.lead();

@@ -102,7 +102,7 @@ test('there is no lease while any voter is or may be a C node', () => {
   assert.equal(hasLease(leaderWith(others, { voters: 5 })), false, 'no reply yet');
 });
 
-test('a lease ends with the first reply of a C node that has replaced a member', () => {
+test('a leader lease ends at the first response from a C dqlite node that has replaced a member', () => {
   const single = leaderWith([DQLITE_NODE, DQLITE_NODE]);
   single.acknowledge(3, 2, undefined);
   assert.equal(hasLease(single), false);
@@ -110,7 +110,7 @@ test('a lease ends with the first reply of a C node that has replaced a member',
   assert.equal(hasLease(single), true);
 });
 
-test('a C voter counts until its removal is committed', () => {
+test('a C dqlite voter prevents leader leases until its removal is committed', () => {
   const single = leaderWith([DQLITE_NODE, undefined]);
   single.step({ kind: 'change', request: 9, change: { kind: 'remove', id: 3n } });
   assert.equal(single.raft.configuration.servers.length, 2);

@@ -68,7 +68,7 @@ test('the latest configuration stays in effect across commits and truncations', 
   );
 });
 
-test('an acknowledgement from a C node is matched to the pending message that proves the least progress', () => {
+test('an ambiguous acknowledgement from a C dqlite node is attributed to the pending message with the lowest last index', () => {
   const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
   const barrierIndex = 100;
   progress.sent(40, 10, 80, barrierIndex);

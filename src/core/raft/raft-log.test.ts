@@ -127,7 +127,7 @@ test('a log slice contains as many entries as fit, but at least one', () => {
   assert.deepEqual(sizes(9, 8), []);
 });
 
-test('after startup, the term before the first entry is unknown unless a snapshot ends there', () => {
+test('after startup, the term that precedes the first log entry is unknown unless a snapshot ends at that index', () => {
   assert.equal(new RaftLog(0, 0).termAt(0), 0);
   assert.equal(new RaftLog(7, 0).termAt(7), undefined);
   assert.equal(new RaftLog(7, 3).termAt(7), 3);

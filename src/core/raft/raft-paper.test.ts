@@ -299,7 +299,7 @@ test("a new leader's snapshot replaces an unfinished snapshot from an earlier le
   assert.ok(kinds(offered).includes('receiveSnapshot'), 'the new leader would wait for half a minute');
 });
 
-test('a delayed tick is not counted as silence from other nodes', () => {
+test('a delayed timer tick does not count as silence from other nodes', () => {
   const single = new Single();
   single.receive(2, append(1, 1, 1));
   single.nowMs += 60_000;
@@ -359,7 +359,7 @@ test('protocol violations of a peer are reported and ignored', () => {
   assert.equal(single.raft.log.lastIndex, 3);
 });
 
-test('a term that is far too high is not adopted', () => {
+test('a node does not adopt a term that is implausibly far ahead of its own', () => {
   const last = Number.MAX_SAFE_INTEGER;
   const messages = (term: number): Parameters<Single['receive']>[1][] => [
     append(term, 1, 1),

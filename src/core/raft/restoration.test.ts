@@ -36,11 +36,11 @@ function roleUnderNextLeader(isNoted: boolean, later: readonly RaftEntry[] = [])
   return single.raft.configuration.servers[2]!.role;
 }
 
-test('the next leader restores a temporarily demoted voter', () => {
+test('the next leader promotes a temporarily demoted voter again', () => {
   assert.equal(roleUnderNextLeader(true), 'voter');
 });
 
-test('a server that an operator demoted to spare stays a spare', () => {
+test('the next leader does not promote a server that an operator has demoted to spare', () => {
   assert.equal(roleUnderNextLeader(false), 'spare');
   const roles: readonly ServerRole[] = ['voter', 'voter', 'spare', 'spare'];
   const configuration = { servers: roles.map((role, i) => ({ ...peer(i + 1), role })) };

@@ -30,10 +30,10 @@ function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[]
   return waitsMs;
 }
 
-test('announces a commit immediately, unless the writes follow each other closely', () => {
+test('the leader announces a commit to followers immediately, unless writes arrive in quick succession', () => {
   assert.deepEqual(waitsAfter([100, 0.8, 0.2, 0.2, 5]), [0, 0, 1, 1, 0]);
 });
 
-test('delays the announcement while further entries are uncommitted', () => {
+test('the leader delays a commit announcement while later entries are uncommitted', () => {
   assert.deepEqual(waitsAfter([100, 100], true), [1, 1]);
 });

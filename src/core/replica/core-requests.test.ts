@@ -42,7 +42,7 @@ function setUp() {
   return { requests, events, read, turn, answer };
 }
 
-test('leadership confirmation is sent before a single read runs, but after a batch of reads', () => {
+test('the leader requests leadership confirmation before running a lone read, but after running a batch of reads', () => {
   const { events, read, turn, answer } = setUp();
   read('a');
   read('b');

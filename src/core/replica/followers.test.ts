@@ -75,7 +75,7 @@ test('time lag is the age of the oldest entry that a member is missing, even aft
   assert.ok(Math.abs(world.lagMs() - expected) < expected / 50, `${world.lagMs()} ms`);
 });
 
-test('follower monitoring restarts with each new leadership', () => {
+test('follower monitoring starts afresh each time a node becomes the leader', () => {
   const world = new World();
   world.run(60, { isHeard: false });
   const { progress } = world;

@@ -165,7 +165,7 @@ test('the row diff equals a comparison of all rows', t => {
   assert.ok(changes > SEEDS * STEPS * 10);
 });
 
-test('diffing malformed pages throws or returns a result after a bounded number of reads', () => {
+test('diffing malformed pages ends after a bounded number of reads, with a result or an error', () => {
   const random = new SeededRandom(1);
   const subject = new Subject(world);
   subject.run(SETUP);

@@ -87,7 +87,7 @@ test('reads only a few pages for one changed row of a large table', () => {
   }
 });
 
-test('finds a row whose overflow page is far from its leaf, and caches the location', () => {
+test('the row diff finds the row that owns a changed overflow page far from its leaf, and caches the location', () => {
   const subject = subjectWith(`CREATE TABLE t (id INTEGER PRIMARY KEY, v, n); INSERT INTO t VALUES (1, 1, 2);
     CREATE TABLE filler AS SELECT zeroblob(3000) FROM ${numbers(500)}; UPDATE t SET v = zeroblob(20000)`);
   const hints = new PageHints();
@@ -97,7 +97,7 @@ test('finds a row whose overflow page is far from its leaf, and caches the locat
   assert.ok(subject.reads < 30);
 });
 
-test('identifies rows by their primary key, and puts deletes first', () => {
+test('the row diff identifies rows by primary key and lists deletions first', () => {
   const subject = subjectWith(`CREATE TABLE t (name TEXT PRIMARY KEY, n); CREATE TABLE heap (n);
     INSERT INTO t VALUES ('a', 1), ('b', 2), ('c', 3), (NULL, 4), (NULL, 5)`);
   const sql = `REPLACE INTO t VALUES ('a', 1), ('b', 20); UPDATE t SET name = 'd' WHERE name = 'c';
@@ -108,7 +108,7 @@ test('identifies rows by their primary key, and puts deletes first', () => {
   );
 });
 
-test('classifies tables and compares only the requested ones', () => {
+test('the row diff classifies tables and compares only the requested tables', () => {
   const subject = subjectWith('CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE gone (a)');
   const before = subject.hold();
   const changed = subject.run(`CREATE VIRTUAL TABLE "S" USING fts5 (v); CREATE TABLE s_other (a); DROP TABLE gone;

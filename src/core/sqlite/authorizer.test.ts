@@ -346,7 +346,7 @@ describe('statement flags', () => {
     }
   });
 
-  test('any statement that uses a temporary object is flagged as sticky', () => {
+  test('any statement that uses a temporary object is flagged as sticky (bound to its connection)', () => {
     run(session, 'CREATE TEMP TABLE x(a); CREATE TEMP VIEW xv AS SELECT * FROM t; CREATE TEMP TABLE t2(a)');
     for (const sql of ['SELECT * FROM x', 'INSERT INTO x VALUES (1)', 'DROP TABLE x', 'CREATE INDEX temp.xi ON x(a)']) {
       const statement = prepare(session, sql);
@@ -358,7 +358,7 @@ describe('statement flags', () => {
     untouched.finalize();
   });
 
-  test('a read-only statement does not try to write unless it is flagged as a possible writer', () => {
+  test('a read-only statement never needs the write lock unless it is flagged with STMT_MAY_WRITE', () => {
     session.file.hasWritePermit = false;
     for (const [sql, sqlFlags] of table) {
       if (!/^(SELECT|PRAGMA|EXPLAIN)/.test(sql)) continue;

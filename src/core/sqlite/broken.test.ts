@@ -145,7 +145,7 @@ describe('a crashed SQLite instance', () => {
     );
   };
 
-  test('releases its resources when abandoned, and a new instance sees all published data', async () => {
+  test('abandoning a crashed instance releases its resources, and a new instance sees all published data', async () => {
     const world = await World.create();
     const { store } = world;
     const writer = world.connect({ cachePages: 5 });
@@ -186,7 +186,7 @@ describe('a crashed SQLite instance', () => {
     world.closeAndCheck();
   });
 
-  test('does not affect other instances, even those that share its page store', async () => {
+  test('a crash does not affect other instances, even those that share the page store', async () => {
     const world = await World.create();
     const other = await Sqlite.create(new TestEnvironment(), testLimits);
     const connection = new SqlConnection(other, world.store, 'session');
@@ -201,7 +201,7 @@ describe('a crashed SQLite instance', () => {
     connection.close();
   });
 
-  test('results from traps and stack overflows, but not from ordinary SQLite or application errors', async () => {
+  test('WebAssembly traps and stack overflows crash the instance, but SQLite and application errors do not', async () => {
     const { sqlite } = await World.create();
     const passing = new Error('of this program');
     assert.throws(() => sqlite.run(() => assert.fail(passing)), passing);

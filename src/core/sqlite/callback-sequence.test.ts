@@ -107,7 +107,7 @@ test('a failed INSERT and a ROLLBACK write no pages', () => {
   assert.deepEqual(callbacks('ROLLBACK'), ['unlock SHARED', 'unlock NONE']);
 });
 
-test('a write without the write permit stops at the RESERVED lock', () => {
+test('a write without the write permit fails when it requests the RESERVED lock', () => {
   connection.file.hasWritePermit = false;
   assert.deepEqual(callbacks('INSERT INTO t VALUES (9, 9)'), [
     'control PRAGMA',

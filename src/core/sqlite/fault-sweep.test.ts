@@ -48,13 +48,13 @@ const scripts: Readonly<Record<string, Script>> = {
     cachePages: 5,
     hasJournalFiles: true,
   },
-  'a statement that fails and is taken back alone': {
+  'a statement that fails and is rolled back alone': {
     base: `${BASE}; CREATE UNIQUE INDEX tu ON t(id % 100)`,
     sql: `BEGIN; UPDATE t SET v = zeroblob(900); INSERT OR IGNORE INTO t SELECT value, 'i', zeroblob(2000) FROM ${numbers(20, 130)};
       DELETE FROM t WHERE id = 3; COMMIT`,
     cachePages: 5,
   },
-  'a change of the schema': {
+  'a schema change': {
     base: BASE,
     sql: `BEGIN; CREATE TABLE u AS SELECT * FROM t; ALTER TABLE t ADD COLUMN n DEFAULT 5; DROP INDEX tk; CREATE VIEW w AS SELECT n FROM t; COMMIT`,
     cachePages: 5,

@@ -325,7 +325,7 @@ const scenarios: Readonly<Record<string, readonly string[]>> = {
 
 for (const [name, statements] of Object.entries(scenarios)) {
   for (const cachePages of [undefined, 5]) {
-    test(`${name}${cachePages === undefined ? '' : ', tiny cache'}`, () => {
+    test(`results match stock SQLite${cachePages === undefined ? '' : ' with a tiny cache'}: ${name}`, () => {
       const { store, pool } = world.renew();
       const connection = world.connect(cachePages === undefined ? {} : { cachePages });
       const stock = new StockDatabase(world.sqlite);

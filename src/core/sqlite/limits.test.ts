@@ -35,7 +35,7 @@ describe('temporary files', () => {
   const sort = (megabytes: number): string =>
     `SELECT count(*) FROM (SELECT value, zeroblob(1000) AS b FROM ${numbers(megabytes * 1000)} ORDER BY b, value DESC)`;
 
-  test('are limited per connection', async () => {
+  test('the size of temporary files is limited per connection', async () => {
     const world = await World.create({ tempBytesPerConnection: 4 * MIB });
     const [connection, other] = [world.connect(), world.connect()];
     for (let round = 0; round < 3; round++) {
@@ -55,7 +55,7 @@ describe('temporary files', () => {
     world.closeAndCheck();
   });
 
-  test('are limited across all connections', async () => {
+  test('the total size of temporary files is limited across all connections', async () => {
     const world = await World.create({ tempBytesPerConnection: 4 * MIB, tempBytes: 5 * MIB });
     const [connection, other] = [world.connect(), world.connect()];
     const stream = prepare(connection, sort(3).replace('count(*)', 'value'));
@@ -100,14 +100,14 @@ describe('transaction size', () => {
       `BEGIN; UPDATE t SET b = 1; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(600, 100)}; COMMIT`,
     ],
     [
-      'inside a savepoint',
+      'a statement inside a savepoint',
       10,
       `SAVEPOINT s; INSERT INTO t SELECT value, zeroblob(3000) FROM ${numbers(600, 100)}; RELEASE s`,
     ],
   ];
 
   for (const [what, cachePages, sql] of cases) {
-    test(what, async () => {
+    test(`the size limit rejects ${what}`, async () => {
       const world = await World.create({ maxTransactionBytes: MIB });
       const { store, pool } = world;
       const connection = world.connect({ cachePages });
@@ -500,7 +500,7 @@ describe('long SQL strings', () => {
 });
 
 describe('error causes', () => {
-  test('a recorded cause is reported only once, and only for VFS callback errors', async () => {
+  test('the cause of a VFS callback error is reported once, and is not attached to other errors', async () => {
     const world = await World.create();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a UNIQUE); INSERT INTO t VALUES (1)');

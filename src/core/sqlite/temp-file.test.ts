@@ -83,7 +83,7 @@ test('a temporary file spills to disk, falls back to memory on a full disk, and 
   assert.equal(budget.used, 0);
 });
 
-test('holes in a temporary file need no memory', () => {
+test('unwritten regions of a temporary file use no memory', () => {
   const budget = new Budget(Infinity);
   const file = new TempFile(budget);
   file.write(Buffer.alloc(10, 1), 0, 10, 1_000_000_000);
@@ -97,7 +97,7 @@ test('holes in a temporary file need no memory', () => {
   assert.equal(budget.used, 0);
 });
 
-test('a write over the budget keeps the existing data, and the file can still be freed', () => {
+test('a write that exceeds the memory budget keeps the existing data, and the file can still be freed', () => {
   const budget = new Budget(3 * CHUNK);
   const file = new TempFile(budget);
   assert.ok(file.write(Buffer.alloc(2 * CHUNK, 1), 0, 2 * CHUNK, 0));
@@ -112,7 +112,7 @@ test('a write over the budget keeps the existing data, and the file can still be
   assert.ok(file.write(Buffer.alloc(3 * CHUNK), 0, 3 * CHUNK, 0));
 });
 
-test('a budget and its parent are charged together, and neither is charged if one rejects the request', () => {
+test('a memory budget and its parent are charged together, and neither is charged if one rejects the request', () => {
   const node = new Budget(100);
   const [first, second] = [new Budget(80, node), new Budget(80, node)];
   assert.ok(first.take(60));
@@ -128,7 +128,7 @@ test('a budget and its parent are charged together, and neither is charged if on
   assert.ok(first.take(80), 'exactly the limit');
 });
 
-test("threads share a budget, and a thread's share is released when it ends", () => {
+test("threads share a memory budget, and a thread's share is released when it exits", () => {
   const used = new Int32Array(new SharedArrayBuffer(8));
   const first = new SharedBudget(4 * CHUNK, used, 0);
   const second = new SharedBudget(4 * CHUNK, used, 1);

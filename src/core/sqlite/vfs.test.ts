@@ -90,7 +90,7 @@ describe('open and close', () => {
     world.closeAndCheck();
   });
 
-  test('an abandoned connection holds nothing in the store', () => {
+  test('an abandoned connection leaves no pins or pages in the page store', () => {
     const { store } = fresh();
     const writer = world.connect();
     run(writer, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
@@ -362,7 +362,7 @@ describe('write', () => {
     });
   }
 
-  test('rejects shrinking, but not growth, while an older member could not replicate it', () => {
+  test("a write may grow but not shrink the database while a member's version cannot replicate shrinking", () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, `CREATE TABLE t(a, b); INSERT INTO t SELECT value, zeroblob(2000) FROM ${numbers(50)}`);
@@ -479,7 +479,7 @@ describe('lock and unlock', () => {
     assert.deepEqual(run(committed, 'SELECT * FROM t'), run(newest, 'SELECT * FROM t'));
   });
 
-  test('a connection that alternates between both views compiles and reads correctly in each', () => {
+  test('a connection that alternates between the committed and newest views compiles and reads correctly in each', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -499,7 +499,7 @@ describe('lock and unlock', () => {
     }
   });
 
-  test('a schema loaded from the other view during execution does not affect the next compilation', () => {
+  test('a schema that was loaded from the committed or newest view does not affect the next compilation in the other view', () => {
     const { store } = fresh();
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); INSERT INTO t VALUES (1)');
@@ -659,7 +659,7 @@ describe('page 1', () => {
     return [...batch.pages].sort((a, b) => a - b);
   };
 
-  test('is omitted from a batch if only its counters changed', () => {
+  test('page 1 is omitted from a batch if only its counters changed', () => {
     fresh();
     world.connect();
     assert.deepEqual(batchOf('CREATE TABLE t(a INTEGER PRIMARY KEY, b)'), [1, 2]);
@@ -747,7 +747,7 @@ describe('holes', () => {
     checkIntegrity(world);
   });
 
-  test('ROLLBACK TO after a spill leaves no page behind that was never part of the database', () => {
+  test('ROLLBACK TO after a cache spill discards the pages that were added after the savepoint', () => {
     const { store } = fresh();
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b); INSERT INTO t VALUES (1, 1)');
@@ -803,7 +803,7 @@ class ThinSlabs extends PageSlabs {
 }
 
 describe('the lock-byte page', () => {
-  test('is never written when a database grows or shrinks across it', () => {
+  test('the lock-byte page is never written when a database grows or shrinks across it', () => {
     fresh();
     const slabs = new ThinSlabs();
     const store = new PageStore(new PagePool(slabs));

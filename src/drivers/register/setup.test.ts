@@ -6,7 +6,7 @@ import { FileGlobs, parseGlobs } from './files/globs.ts';
 import { ReplicatedFiles } from './patterns.ts';
 import { Setup } from './setup.ts';
 
-test('compares the variables that point to replicated paths', async t => {
+test('environment variables that point to replicated paths are compared between the active machine and a standby', async t => {
   const directory = fs.realpathSync(temporaryDirectory(t));
   fs.symlinkSync(`${directory}/data`, `${directory}/link`);
   const files = new ReplicatedFiles([`${directory}/data/*.db`, 'db/app.sqlite'], process.cwd(), [
@@ -43,7 +43,7 @@ test('compares the variables that point to replicated paths', async t => {
     assert.equal(concerns[0]?.severity, expected, `${name}: ${active} and ${standby}`);
   }
 
-  await t.test('accepts a value with which the application has run, also after a restart', () => {
+  await t.test('a differing variable is accepted once the application has run with it, even after a restart', () => {
     const machines = machinesWith({ DB: database });
     const setup = setupOf({ DB: '/unused' });
     setup.setVerified(true);
@@ -52,22 +52,22 @@ test('compares the variables that point to replicated paths', async t => {
     assert.equal(setupOf({ DB: '/other' }).concerns(machines, false)[0]?.severity, 'problem');
   });
 
-  await t.test('only warns about a standby that version 0.8.0 has verified', () => {
+  await t.test('a differing variable is only a warning on a standby that version 0.8.0 has verified', () => {
     fs.rmSync(`${directory}/verified-setup-variables`);
     assert.equal(setupOf({ DB: '/other' }).concerns(machinesWith({ DB: database }), false)[0]?.severity, 'warning');
   });
 
-  await t.test('reports nothing on the machine that runs the application', () => {
+  await t.test('differing variables are not reported on the machine that runs the application', () => {
     assert.deepEqual(setupOf({ DB: '/other' }).concerns(machinesWith({ DB: database }), true), []);
   });
 
-  await t.test('publishes nothing that depends on a secret part of a value', () => {
+  await t.test('the setup report does not depend on the secret parts of environment variables', () => {
     const reportOf = (secret: string): unknown =>
       setupOf({ A: `file:${database}?key=${secret}`, B: `${directory}/data/${secret}.db`, C: secret }).report;
     assert.deepEqual(reportOf('one.secret'), reportOf('another.secret'));
   });
 
-  await t.test('ignores a machine of version 0.8.0, and one that has not run the application', () => {
+  await t.test('variables are not compared with a machine that runs 0.8.0 or has never run the application', () => {
     const { variables: _, ...older } = setupOf({ DB: database }).report;
     const setup = setupOf({ DB: '/other' });
     assert.deepEqual(setup.concerns([{ address: 'a:1', state: 'running', setup: older }], false), []);

@@ -27,13 +27,13 @@ async function moves(servers: RaftServer[]): Promise<boolean> {
   return host.scheduler.run(work());
 }
 
-test('a node can change its address if its log lists it or ends before it was added', async () => {
+test('a node can change its address if its log lists it as a member or ends before it was added', async () => {
   assert.equal(await moves([voter(1n), voter(2n), voter(3n)]), true);
   assert.equal(await moves([voter(1n)]), true);
   assert.equal(await moves([]), true);
 });
 
-test('a node cannot change its address if the others need its vote or know its ID at another address', async () => {
+test('a node cannot change its address if the cluster needs its vote or knows its ID at another address', async () => {
   assert.equal(await moves([voter(1n), voter(3n)]), false);
   assert.equal(await moves([voter(1n), voter(2n), voter(3n, 'other:1')]), false);
 });

@@ -14,7 +14,7 @@ function buffered(bytes: number): Buffered {
   return results;
 }
 
-test('buffered results count toward a per-result limit and a shared limit until they are released', () => {
+test('buffered results count toward a per-result limit and a node-wide limit until they are released', () => {
   const tooLarge = buffered(65 * MIB);
   assert.throws(() => tooLarge.flush(), /use a cursor/);
   tooLarge.release();

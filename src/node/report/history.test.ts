@@ -17,7 +17,7 @@ test('an estimated quantile lies within the histogram bucket that contains it', 
   assert.equal(quantile(histogram.counts, 1), 10_000);
 });
 
-test('the journal keeps the latest messages, each with a unique sequence number', () => {
+test('the log message history keeps the latest messages, each with a unique sequence number', () => {
   const clock = { wallMs: () => 1000 } as ConstructorParameters<typeof Journal>[1];
   const journal = new Journal(silentLogger, clock);
   journal.debug({}, 'not kept');

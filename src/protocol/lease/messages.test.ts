@@ -11,7 +11,7 @@ test('accepts a lease renewal and drops unknown fields', () => {
   assert.deepEqual(readLeaseRequest({ ...RENEWAL, later: 1 }), RENEWAL);
 });
 
-test('names the invalid field of a request', () => {
+test('the error for an invalid lease request names the invalid field', () => {
   for (const request of [null, 7, [], { kind: 'constructor' }])
     assert.throws(() => readLeaseRequest(request), /"kind"/);
   for (const name of Object.keys(RENEWAL)) {

@@ -148,7 +148,7 @@ test('a channel inherits the authenticated identity of its socket', () => {
   assert.deepEqual([peer, kind, client], ['peer:1', 'client', 'alice']);
 });
 
-test('a paused channel receives at most one window, and the others continue', () => {
+test('a paused channel receives at most one flow control window, and other channels continue', () => {
   const pair = new Pair();
   const [slow, other] = [pair.open(), pair.open()];
   pair.settle();
@@ -163,7 +163,7 @@ test('a paused channel receives at most one window, and the others continue', ()
   assert.deepEqual([pair.accepted[0]!.bytes.size, slow.drains], [3 * MIB, 1]);
 });
 
-test('a small message overtakes a large one', () => {
+test('a small message on one channel is not delayed by a large message on another', () => {
   const pair = new Pair();
   const [large, small] = [pair.open(), pair.open()];
   pair.settle();
@@ -212,7 +212,7 @@ test('end sends the remaining bytes, destroy drops them, and the last channel cl
   for (const { closes } of [ended, destroyed, last, ...pair.accepted]) assert.equal(closes, 1);
 });
 
-test('bytes that arrive in the middle of a write are read after it', () => {
+test('bytes that arrive during a write are processed after that write', () => {
   const pair = new Pair();
   const [first, second] = [pair.open(), pair.open()];
   pair.settle();

@@ -257,7 +257,7 @@ const examples: Readonly<Record<string, Example>> = {
 };
 
 for (const [name, { requests = [], responses = [] }] of Object.entries(examples)) {
-  test(name, () => {
+  test(`the codec matches the captured ${name} messages`, () => {
     const dumps = readDumps(name);
     for (const fromClient of [true, false]) {
       const frames = framesOf(dumps, fromClient);

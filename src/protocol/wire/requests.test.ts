@@ -69,7 +69,7 @@ function failureOf(type: number, schema: number): unknown {
   return undefined;
 }
 
-test('errors for unknown request types and schemas include the failure response to send', () => {
+test('errors for unknown request types and schemas carry the FAILURE response for the client', () => {
   const unknownType = { code: 1005, message: 'unrecognized request type' };
   for (const type of [requestType.heartbeat, 20, 255]) assert.deepEqual(failureOf(type, 0), unknownType);
 
@@ -83,7 +83,7 @@ test('errors for unknown request types and schemas include the failure response 
   }
 });
 
-test('invalid fixed fields are not reported as an unsupported request or a bad parameter header', () => {
+test('an invalid fixed-size field is not misreported as an unsupported request or a bad parameter header', () => {
   const isPlain = (error: unknown): boolean =>
     error instanceof DecodeError &&
     !(error instanceof UnsupportedRequestError) &&

@@ -79,7 +79,7 @@ test('only the STMT response supports schema 1', () => {
   assert.throws(() => decodeResponse(11, 0, body), DecodeError);
 });
 
-test('a FAILURE response decodes even if a variant of another response is expected', () => {
+test('a FAILURE response is decoded even if the caller expects a variant of another response type', () => {
   const failure: WireResponse = { kind: 'failure', code: 1, message: '' };
   assert.deepEqual(decodeResponse(responseType.failure, 0, encoded(failure).subarray(8), 'legacyServer'), failure);
 });

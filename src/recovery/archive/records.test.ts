@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Objects } from '../../base/host/types.ts';
 import { Records } from './records.ts';
 
-test('a record update builds on versions that the listing does not show yet', async () => {
+test('updating an archive record takes into account newer versions that the listing does not show yet', async () => {
   const stored = new Map<string, Uint8Array>();
   let listed: string[] = [];
   const objects: Objects = {

@@ -38,6 +38,6 @@ test('stops waiting for the archive after 5 s without progress', async () => {
   assert.equal(await secondsWaited('now', stuckAt(7)), 12);
 });
 
-test('waits only 5 s for an entry that a busy cluster has not written', async () => {
+test('the wait for the archive ends after 5 s if a busy cluster has not yet written the requested entry', async () => {
   assert.equal(await secondsWaited(1000, seconds => ({ entry: Math.floor(seconds), lagMs: 700 })), 5);
 });

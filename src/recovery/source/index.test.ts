@@ -5,7 +5,7 @@ import path from 'node:path';
 import { test } from 'node:test';
 import { openSource } from './index.ts';
 
-test('a file can be imported while a program appends to its write-ahead log, and not after a checkpoint', t => {
+test('a file can be imported while an application appends to its write-ahead log, but not if it checkpoints meanwhile', t => {
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-source-'));
   t.after(() => fs.rmSync(folder, { recursive: true }));
   const main = path.join(folder, 'app.db');

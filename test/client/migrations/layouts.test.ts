@@ -88,7 +88,7 @@ const ENCODINGS: Readonly<Record<string, (text: string) => string | Uint8Array>>
 };
 
 for (const [layout, files] of Object.entries(LAYOUTS)) {
-  test(`runs only the up direction of ${layout}, in order and once`, async () => {
+  test(`migrate runs only the up migrations, in order and once, for the layout: ${layout}`, async () => {
     for (const [encoding, encode] of Object.entries(ENCODINGS)) {
       const folder = directory(
         Object.fromEntries(Object.entries(files).map(([name, text]) => [name, encode(text as string)])),
@@ -158,7 +158,7 @@ test('rejects ambiguous migration files before applying anything', async () => {
   assert.deepEqual(await logOf(db), []);
 });
 
-test('also skips a down migration whose description contains a word like "undo"', async () => {
+test('migrate skips a down migration whose description contains a word like "undo"', async () => {
   const db = await database();
   const folder = directory({ '1_undo_log.sql': ONE, '1_undo_log_down.sql': DROP });
   assert.deepEqual(await db.migrate(folder), ['1_undo_log.sql']);
@@ -171,7 +171,7 @@ test('applies files whose names or comments only mention a rollback', async () =
   assert.deepEqual(await logOf(db), [1, 2, 3]);
 });
 
-test('accounts for every directory entry, and warns about those that may be intended as migrations', async () => {
+test('migrate reports a state for every directory entry, and warns about skipped entries that look like migrations', async () => {
   const folder = directory({
     '1_a.up.sql': ONE,
     '1_a.down.sql': DROP,
@@ -200,7 +200,7 @@ test('accounts for every directory entry, and warns about those that may be inte
   assert.deepEqual(await statesOf(await database(), unlisted), { a: 'pending', '0001_b.sql': 'skipped' });
 });
 
-test('follows symbolic links, and refuses a broken one', { skip: process.platform === 'win32' }, async () => {
+test('migrate follows symbolic links and rejects a broken link', { skip: process.platform === 'win32' }, async () => {
   const elsewhere = directory({ 'b/migration.sql': TWO, 'c.sql': THREE });
   const folder = directory({ '1_a/migration.sql': ONE });
   symlinkSync(path.join(elsewhere, 'b'), path.join(folder, '2_b'));
@@ -237,7 +237,7 @@ test('applies an out-of-order migration unless its tool forbids that', async () 
   }
 });
 
-test('warns when a possible down marker in a comment ends a migration, and never runs the rest', async () => {
+test('migrate warns if a comment that resembles a down marker ends a migration, and never runs the SQL after it', async () => {
   for (const sql of [
     `-- Up migration\n${ONE}\n-- Down votes are counted separately\n${TWO}`,
     `-- Up\n${ONE}\n-- Down: the votes against a post\n${TWO}`,
@@ -255,7 +255,7 @@ test('warns when a possible down marker in a comment ends a migration, and never
   }
 });
 
-test('warns about a comment, name or subdirectory that only resembles a down or foreign migration', async () => {
+test("migrate warns about a comment, name or subdirectory that resembles a down migration or another tool's migration", async () => {
   const revert = '\n-- Revert: the doubled numbers\nUPDATE log SET n = n / 2;';
   for (const [files, warning] of [
     [{ '1.sql': log(2), '2.sql': `CREATE TABLE audit (note);${revert}` }, /2.sql continues after "-- Revert/],
@@ -271,7 +271,7 @@ test('warns about a comment, name or subdirectory that only resembles a down or 
   }
 });
 
-test('rejects a labeled section that reverses the rest of the file, until the file is renamed', async () => {
+test('migrate rejects a labeled section that reverses the rest of its file, until the file is renamed', async () => {
   const db = await database();
   for (const [up, down] of [
     ['UPDATE log SET n = n * 2', 'UPDATE OR IGNORE main."LOG" SET n = n / 2'],

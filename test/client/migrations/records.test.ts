@@ -121,7 +121,7 @@ test('a baseline marks migrations as applied without running them, including tho
   );
 });
 
-test('a baseline refuses two files with one name', async () => {
+test('a baseline rejects two migration files with the same name', async () => {
   const db = await database();
   const folder = directory({ 'a/V1__a.sql': log(1), 'b/V1__a.sql': log(2), 'V2__b.sql': log(3) });
   await assert.rejects(db.migrate(folder, { baseline: true, signal: AbortSignal.timeout(20_000) }), {

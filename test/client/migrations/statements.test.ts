@@ -42,7 +42,7 @@ test('rejects a truncated file or one with unbalanced transactions', async () =>
   assert.deepEqual(await logOf(db), []);
 });
 
-test('statements that return rows run to their end', async () => {
+test('migration statements that return rows run to completion', async () => {
   const db = await database();
   const check = `WITH q AS (SELECT n FROM log) SELECT CASE WHEN n > 1 THEN json('too large') END FROM q -- why\n;`;
   const sql = `INSERT INTO log VALUES (1) RETURNING n; ${check} VALUES (1); EXPLAIN ${TWO} PRAGMA table_info(log); PRAGMA quick_check; PRAGMA user_version; PRAGMA optimize`;
@@ -62,7 +62,7 @@ test('runs VACUUM after the commit and skips file-level PRAGMAs', async () => {
   assert.deepEqual(state, [{ freelist_count: 0, user_version: 7, n: 1 }]);
 });
 
-test('a string in double quotes is accepted where the tool accepts it, with a warning', async () => {
+test('a migration may use double-quoted strings, with a warning, if its original tool allows them', async () => {
   const sql = `${ONE} INSERT INTO log VALUES (length("ab"));`;
   const db = await database();
   for (const files of [{ '1.sql': sql }, { ...journal({ a: 1 }), 'a.sql': sql }]) {
@@ -127,7 +127,7 @@ test('pre-existing orphan rows do not fail a migration', async () => {
   );
 });
 
-test('a plain file runs with foreign keys on, but DROP TABLE must not cascade', async () => {
+test('a plain SQL migration runs with foreign keys enabled, but its DROP TABLE may not cascade', async () => {
   const db = await database(FAMILY);
   await assert.rejects(db.migrate(directory({ '1.sql': `-- PRAGMA foreign_keys=OFF\n${rebuild()}` })), {
     message: 'the migration 1.sql failed: DROP TABLE would delete or change rows in tables that reference this one',
@@ -152,7 +152,7 @@ test('migrations from tools that disable foreign keys keep child rows without a 
   }
 });
 
-test('a deletion that would leave orphans cascades with a warning, or is refused', async () => {
+test('a migration whose DELETE would leave orphan rows either cascades with a warning or is rejected', async () => {
   const sql = 'DELETE FROM user WHERE id = 2';
   const db = await database(FAMILY);
   await assert.rejects(db.migrate(directory({ '1_a/up.sql': sql })), /rows have lost the rows/);
@@ -205,7 +205,7 @@ const reseed = (values: string): string => `DELETE FROM role; INSERT INTO role (
 const rolesOf = async (db: Client): Promise<unknown[]> =>
   (await db.query('SELECT name FROM member LEFT JOIN role ON id = role')).map(({ name }) => name);
 
-test('child rows never move silently to a new row that reuses the key of their parent', async () => {
+test("a migration never silently attaches child rows to a new row that reuses their parent's key", async () => {
   const [cascaded, kept] = [/foreign keys on, .* new rows of role$/, /foreign keys off and reused keys of role/];
   for (const [sql, roles, warning] of [
     [reseed("('admin', 9)"), [], cascaded],
@@ -235,7 +235,7 @@ test('child rows never move silently to a new row that reuses the key of their p
   }
 });
 
-test('rejects a reused id if the new row may be an edited copy, or if the tool never cascades', async () => {
+test('a migration that reuses a parent ID is rejected if the new row may be an edited copy, or if its tool never cascades', async () => {
   const db = await database(ROLES);
   for (const files of [{ '1_a.up.sql': reseed("('admin', 0)") }, { '1_a/up.sql': reseed("('admin', 9)") }]) {
     const message = /failed: new rows of role would get the ids and the children of deleted rows/;
@@ -248,7 +248,7 @@ const rebuildRoles = (definition: string, fill: string): string =>
   `CREATE TABLE next ${definition}; INSERT INTO next ${fill}; DROP TABLE role; ALTER TABLE next RENAME TO "Role";`;
 const ROLE = '(id INTEGER PRIMARY KEY, name, level)';
 
-test('rejects a reused id in a parent table that the file also rebuilds', async () => {
+test('a migration that reuses an ID in a parent table that it also rebuilds is rejected', async () => {
   const db = await database(ROLES);
   for (const sql of [
     rebuildRoles(ROLE, 'SELECT id, name, level FROM role') + reseed("('admin', 9)"),

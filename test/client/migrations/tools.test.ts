@@ -81,7 +81,7 @@ const TOOLS: Readonly<Record<string, Tool>> = {
     stable: 'version, description, success, checksum',
     fail: 'success = false WHERE version = 2',
   },
-  'sql-migrate, with a table name of its own': {
+  'sql-migrate with a custom table name': {
     files: three(n => `${n}_m.sql`, '-- +migrate Up\n'),
     table: 'migrations',
     columns: 'id varchar(255) NOT NULL PRIMARY KEY, applied_at datetime',
@@ -137,7 +137,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
   const { files, table, stable, fail } = tool;
   const read = `SELECT ${stable} FROM ${table} ORDER BY rowid`;
 
-  test(`continues where ${name} stopped and records migrations in its format`, async () => {
+  test(`migrate continues from the history table of ${name} and records new migrations in the same format`, async () => {
     const folder = directory(files);
     const db = await database(history(tool, 1, 2));
     await db.migrate(folder, { warning: assert.fail });
@@ -145,7 +145,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
     assert.deepEqual(await db.query(read), await (await database(history(tool, 1, 2, 3))).query(read));
   });
 
-  test(`does not repeat a migration that ${name} applies concurrently`, async () => {
+  test(`migrate does not repeat a migration that ${name} applies concurrently`, async () => {
     const db = await database(history(tool, 1));
     const other = await another();
     await overtaken(db, () => other.exec(rows(tool, 2))).migrate(directory(files));
@@ -153,7 +153,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
   });
 
   if (fail === undefined) continue;
-  test(`refuses to run after a failed ${name} migration until a baseline resolves it`, async () => {
+  test(`migrate refuses to run after a failed ${name} migration until a baseline resolves it`, async () => {
     const folder = directory(files);
     const db = await database(`${history(tool, 1, 2)} UPDATE ${table} SET ${fail}`);
     await assert.rejects(db.migrate(folder), {
@@ -169,7 +169,7 @@ for (const [name, tool] of Object.entries(TOOLS)) {
 
 const { Prisma: prisma, 'Drizzle 0.x': drizzle, goose, sqlx, Flyway: flyway, 'golang-migrate': golang } = TOOLS;
 
-test('reruns a migration that its tool has rolled back', async () => {
+test('migrate reruns a migration that the original tool has rolled back', async () => {
   for (const [tool, rollBack] of [
     [prisma!, "UPDATE _prisma_migrations SET finished_at = NULL, rolled_back_at = 1 WHERE id = '2'"],
     [goose!, 'INSERT INTO goose_db_version (version_id, is_applied) VALUES (2, 0), (0, 1)'],
@@ -201,7 +201,7 @@ test('rejects a file changed since a checksumming tool applied it, unless only i
   assert.deepEqual(await db.migrate(directory({ ...sqlx!.files, '1_add_it.sql': `${log(1)}\r\n` })), ['3_add_it.sql']);
 });
 
-test('skips with a warning the files that the original tool would never run, even after taking over', async () => {
+test('migrate skips, with a warning, files that the original tool would never run, even after replacing that tool', async () => {
   for (const tool of [drizzle!, TOOLS['Postgrator']!]) {
     const db = await database(history(tool, 2));
     const warnings: string[] = [];
@@ -212,7 +212,7 @@ test('skips with a warning the files that the original tool would never run, eve
   }
 });
 
-test('applies an out-of-order migration that is older than one it applied itself', async () => {
+test('migrate applies a new migration that sorts before a migration that it has already applied', async () => {
   const db = await database(history(golang!, 1));
   await db.migrate(directory({ '1_m.up.sql': log(1), '3_m.up.sql': log(3) }));
   await db.migrate(directory(three(n => `${n}_m.up.sql`)));
@@ -220,7 +220,7 @@ test('applies an out-of-order migration that is older than one it applied itself
   assert.deepEqual(await db.query('SELECT version FROM schema_migrations'), [{ version: 3 }]);
 });
 
-test('after taking over, the table of the other tool can be dropped, even by a migration', async () => {
+test("once migrate has replaced another tool, that tool's history table can be dropped, even by a migration", async () => {
   const db = await database(history(goose!, 1, 2));
   const folder = directory({
     '1_code.go': '',
@@ -233,7 +233,7 @@ test('after taking over, the table of the other tool can be dropped, even by a m
   assert.deepEqual(await logOf(db), [4]);
 });
 
-test('recognizes migrations that drizzle-kit up has renamed, whichever tool applied them', async () => {
+test('migrate recognizes migrations that `drizzle-kit up` has renamed, whichever tool applied them', async () => {
   const renamed = directory({
     ...three(n => `1970010100000${n}_m/migration.sql`),
     '19700101000001_m/snapshot.json': '{}',
@@ -247,7 +247,7 @@ test('recognizes migrations that drizzle-kit up has renamed, whichever tool appl
   assert.deepEqual(await logOf(byThis), [1, 2, 3]);
 });
 
-test('creates the Prisma and Drizzle migration tables with all applied migrations', async () => {
+test('migrate creates a missing Prisma or Drizzle history table and lists all applied migrations in it', async () => {
   for (const tool of [prisma!, drizzle!, TOOLS['Drizzle 1.0']!]) {
     const db = await database();
     const extra = tool === prisma || tool === drizzle ? {} : { '19700102000000_m/snapshot.json': '{}' };
@@ -261,7 +261,7 @@ test('creates the Prisma and Drizzle migration tables with all applied migration
   }
 });
 
-test('refuses a file that may be a recorded migration under another name', async () => {
+test('migrate rejects a file that may be an applied migration under another name', async () => {
   const db = await database(history(prisma!, 1, 2));
   const folder = directory({
     'migration_lock.toml': '',

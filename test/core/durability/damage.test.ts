@@ -58,7 +58,7 @@ test('a node recovers from a damaged snapshot using the older one and the log, a
   assert.ok(readdirSync(directory).includes(older!));
 });
 
-test('a failed snapshot is not retried and logged on every write', async t => {
+test('a failed snapshot is not retried or logged again on every write', async t => {
   const node = await TestNode.start({ snapshotThreshold: 5, expectErrors: true });
   const failures = (): number => node.log.filter(({ message }) => message === 'a snapshot could not be written').length;
   const client = await node.connect('a');

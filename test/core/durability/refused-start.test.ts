@@ -83,8 +83,8 @@ const REFUSALS: Readonly<Record<string, Refusal>> = {
   'the info.yaml of another node': { message: /info\.yaml/, change: put('info.yaml', 'Address: other.invalid:1\n') },
   'another id': { message: /belongs to node 1/, options: () => ({ id: 7n }) },
   'another address': { message: /belongs to node 1/, options: () => ({ address: 'other.invalid:1' }) },
-  'the option new': { message: /already belongs/, options: () => ({ id: 7n, new: true }) },
-  'a forgotten secret': { message: /was encrypted/, options: () => ({ secret: undefined }) },
+  'the `new` option': { message: /already belongs/, options: () => ({ id: 7n, new: true }) },
+  'a missing secret': { message: /was encrypted/, options: () => ({ secret: undefined }) },
   'an invalid certificate': {
     message: /certificate/,
     options: () => ({ secret: undefined, tls: { cert: 'x', key: 'x', ca: 'x' } }),

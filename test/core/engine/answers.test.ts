@@ -28,7 +28,7 @@ test('a write is acknowledged on commit, because its own log entry confirms lead
   world.close();
 });
 
-test('a statement that changes nothing waits for both earlier commits and leadership confirmation', async () => {
+test('a statement that changes nothing is answered only after earlier commits and a leadership confirmation', async () => {
   const texts = [
     'UPDATE t SET a = 1 WHERE 0',
     'INSERT INTO t VALUES (7)',
@@ -57,7 +57,7 @@ test('a statement that changes nothing waits for both earlier commits and leader
   }
 });
 
-test("the last statement of a script needs its own leadership confirmation if it runs after the script's entry was proposed", async () => {
+test("a script's last statement needs a separate leadership confirmation if it runs after the script's writes were proposed", async () => {
   for (const sql of ['SELECT 1 WHERE 0', 'UPDATE t SET a = 1 WHERE 0', 'DROP TABLE IF EXISTS absent']) {
     const [world, one] = await withoutLease();
     world.clock.tickMs = 20;
@@ -88,7 +88,7 @@ test("a deposed leader returns a not-leader error, whatever the statement's resu
   world.close();
 });
 
-test('a proposal indicates whether all active clients are waiting for it', async () => {
+test('a proposed log entry indicates whether all active clients are waiting for its commit', async () => {
   const world = await EngineWorld.create();
   const [one, two, three] = world.connectMany('x', 3) as [EngineClient, EngineClient, EngineClient];
   world.exec(one, 'CREATE TABLE t (a)');

@@ -29,7 +29,7 @@ class Copy {
   }
 }
 
-test('a listener on the leader sees each change, with the previous pages', async () => {
+test('a change listener on the leader receives each change together with the previous pages', async () => {
   const world = await EngineWorld.withWriters();
   const client = world.connect('first');
   const copy = new Copy(world.database('first'));
@@ -49,7 +49,7 @@ test('a listener on the leader sees each change, with the previous pages', async
   world.close();
 });
 
-test('a listener on a follower sees each change', async () => {
+test('a change listener on a follower receives each change', async () => {
   const leader = await EngineWorld.create();
   const follower = await EngineWorld.following();
   const client = leader.connect('first');

@@ -104,7 +104,7 @@ const CASES: Record<string, { write: string; early: string[]; waits: string; set
 };
 
 for (const [what, { write, early, waits, setup }] of Object.entries(CASES)) {
-  test(`responds early only with results that cannot be rolled back: ${what}`, async t => {
+  test(`a response precedes an earlier write's commit only if it cannot depend on that write: ${what}`, async t => {
     const world = await start(t);
     const holder = holderAfter(world, write, setup);
     for (const sql of early) {
@@ -131,7 +131,7 @@ test('a page cached by an earlier transaction is not mistaken for a committed pa
   assert.deepEqual(holder.answers, []);
 });
 
-test('the first write of a deferred transaction is answered early, and raises the lock barrier', async t => {
+test("a deferred transaction's first write is answered before earlier writes commit, and later reads wait for them", async t => {
   const world = await start(t);
   const [holder, reader] = [world.connect(NAME), world.connect(NAME)];
   world.connect(NAME).exec(UPDATE);
@@ -143,7 +143,7 @@ test('the first write of a deferred transaction is answered early, and raises th
   assert.deepEqual(reader.answers, []);
 });
 
-test('PREPARE is answered early unless the schema has changed', async t => {
+test('PREPARE is answered before earlier writes commit, unless they changed the schema', async t => {
   for (const [write, answers] of [
     [UPDATE, 1],
     ['CREATE TABLE u (n)', 0],
@@ -154,7 +154,7 @@ test('PREPARE is answered early unless the schema has changed', async t => {
   }
 });
 
-test('an early response waits for leadership confirmation', async t => {
+test('a response that does not wait for earlier commits still waits for leadership confirmation', async t => {
   const world = await start(t);
   world.lease = false;
   const holder = holderAfter(world, UPDATE);
@@ -164,7 +164,7 @@ test('an early response waits for leadership confirmation', async t => {
   assert.equal(holder.take().kind, 'rows');
 });
 
-test('a long read after an early response still moves to a runner thread', async t => {
+test('a long read moves to a runner thread even if its transaction was answered before earlier writes committed', async t => {
   const world = await EngineWorld.withRunners({ maxFastMs: 10, maxStepMs: 50 });
   t.after(() => world.close());
   world.exec(world.connect(NAME), SCHEMA);
@@ -179,11 +179,11 @@ test('a long read after an early response still moves to a runner thread', async
 });
 
 for (const [what, before] of [
-  ['at the lock barrier', undefined],
+  ['while it is checked against an uncommitted write', undefined],
   ['after a write', 'UPDATE other SET n = 1'],
-  ['on a shadow connection', 'UPDATE t SET n = 21 WHERE id = 2'],
+  ['on the shadow connection that reads committed data', 'UPDATE t SET n = 21 WHERE id = 2'],
 ] as const) {
-  test(`a scan of slow pages ${what} does not block the main thread`, async t => {
+  test(`a scan whose page reads are slow does not block the main thread ${what}`, async t => {
     const pages = 2000;
     const world = await EngineWorld.withWriters({ maxFastWriteMs: 20 });
     t.after(() => world.close());
@@ -246,7 +246,7 @@ async function withHeldAppend(t: TestContext): Promise<{ world: EngineWorld; cli
   return { world, clients };
 }
 
-test('consecutive lock holders share one entry', async t => {
+test('transactions that hold the write lock one after another share one log entry', async t => {
   const { world, clients } = await withHeldAppend(t);
   for (const client of clients.slice(3, 8)) runTurn(world, client);
   assert.equal(world.proposed.length, 1);
@@ -255,14 +255,14 @@ test('consecutive lock holders share one entry', async t => {
 });
 
 const ENDS_OF_HOLD: Record<string, (world: EngineWorld, holder: EngineClient) => void> = {
-  'its time is up': world => world.clock.pass(HOLD_MS),
-  'the holder waits for it': (_, holder) => holder.query('SELECT count(*) FROM source'),
+  'its delay expires': world => world.clock.pass(HOLD_MS),
+  'the lock holder waits for it': (_, holder) => holder.query('SELECT count(*) FROM source'),
   'a read waits for it': world => world.connect(NAME).query('SELECT count(*) FROM source'),
   'another database has a write': world => world.connect('y').exec('CREATE TABLE t (n)'),
 };
 
 for (const [what, act] of Object.entries(ENDS_OF_HOLD)) {
-  test(`a deferred log entry is proposed when ${what}`, async t => {
+  test(`a postponed log entry is proposed when ${what}`, async t => {
     const { world, clients } = await withHeldAppend(t);
     act(world, clients[3]!);
     world.turn();
@@ -271,7 +271,7 @@ for (const [what, act] of Object.entries(ENDS_OF_HOLD)) {
   });
 }
 
-test('a leader change fails every uncommitted lock holder and discards their rows', async t => {
+test('a leader change fails all transactions whose writes are uncommitted, and discards their rows', async t => {
   const world = await start(t);
   const clients = queue(world, 3);
   for (const client of clients) runTurn(world, client);

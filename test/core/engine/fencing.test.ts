@@ -27,7 +27,7 @@ import {
 const EPOCHS = 'dqlite-node-run';
 
 for (const [path, begin] of Object.entries(PATHS)) {
-  test(`a new epoch fences ${path}`, async () => {
+  test(`a new epoch fences writes of the old epoch: ${path}`, async () => {
     for (const isFenced of [false, true]) {
       const world = await prepared(EngineWorld.create());
       const complete = await begin(world);
@@ -43,7 +43,7 @@ for (const [path, begin] of Object.entries(PATHS)) {
   });
 }
 
-test('a new epoch fences a fork that waits for the lock', async () => {
+test('a new epoch fences a database fork that is waiting for the write lock', async () => {
   const world = await prepared(EngineWorld.create());
   const [client, owner] = [clientOf(world, 'app:1'), world.connect('copy')];
   await run(world, owner, 'BEGIN IMMEDIATE');
@@ -68,7 +68,7 @@ test('a new epoch cancels a long write', async () => {
   world.close();
 });
 
-test('a new epoch is logged after the executed writes of all databases, even grouped or multi-part ones', async () => {
+test('a new epoch enters the log after the already executed writes of all databases, even grouped or multi-part writes', async () => {
   const world = await prepared(EngineWorld.create({ divideBytes: 16_384 }));
   const [grouped, divided] = [open(world, 'app:1').client, open(world, 'app:1', 'model').client];
   divided.exec('BEGIN; INSERT INTO t VALUES (randomblob(200000)); COMMIT');

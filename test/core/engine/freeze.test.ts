@@ -23,7 +23,7 @@ async function change(world: EngineWorld, kind: string, frozen = 'x'): Promise<n
 const rowsOf = (world: EngineWorld): unknown[] => world.query(world.connect('x'), 'SELECT v FROM t').flat();
 
 for (const [path, begin] of Object.entries(PATHS)) {
-  test(`a freeze stops ${path}`, async () => {
+  test(`freezing a database stops writes: ${path}`, async () => {
     for (const frozen of ['model', 'x']) {
       const world = await prepared(EngineWorld.create());
       const complete = await begin(world);
@@ -38,7 +38,7 @@ for (const [path, begin] of Object.entries(PATHS)) {
   });
 }
 
-test('a freeze returns after the commit of a write that was already executed', async () => {
+test('freezing a database returns only after an already executed write has committed', async () => {
   const world = await prepared(EngineWorld.create({ divideBytes: 16_384 }));
   const writer = world.connect('x');
   writer.exec('BEGIN; INSERT INTO t VALUES (randomblob(2000000)); COMMIT');

@@ -116,7 +116,7 @@ test('a page that is overwritten while it is copied is read again', async t => {
   world.close();
 });
 
-test('in-process reads see a deletion, a VACUUM, and a snapshot with a different schema but the same cookie', async () => {
+test('in-process reads see a database deletion, a VACUUM, and a snapshot with a new schema but the same schema cookie', async () => {
   const [leader, other, follower] = [
     await EngineWorld.create(),
     await EngineWorld.create(),
@@ -182,7 +182,7 @@ test('in-process reads continue when the node restarts its SQL engine, adds slab
   world.close();
 });
 
-test('a closed reader leaks nothing, and reads from a closed node fail', async () => {
+test('closing an in-process reader leaks nothing, and reads from a closed node fail', async () => {
   const world = await EngineWorld.create();
   const copy = open(world, 'new');
   assert.deepEqual(values(copy, 'SELECT 1'), ['1']);
@@ -255,7 +255,7 @@ test("in-process transactions never write to the node's memory", async () => {
   world.close();
 });
 
-test('a transaction notices the loss of its lock when the node replaces the shared table between two statements', async () => {
+test('an in-process transaction detects a lost write lock if the shared page table is replaced between two statements', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
@@ -274,7 +274,7 @@ test('a transaction notices the loss of its lock when the node replaces the shar
   world.close();
 });
 
-test('a transaction that has lost the lock reports it instead of reading newer data', async () => {
+test('an in-process transaction that has lost the write lock fails instead of reading newer data', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');

@@ -88,13 +88,13 @@ for (const request of REQUESTS) {
   });
 }
 
-test('a read of other rows in the same page does not wait', async t => {
+test('a read does not wait for an uncommitted write to other rows in the same page', async t => {
   const { reader } = await afterUncommitted(t, INCREMENT);
   reader.query('SELECT n FROM t WHERE id = ?', 2);
   assert.deepEqual(rowsOf(reader), [[0]]);
 });
 
-test('a read is compared with the locked version, not with a later one', async t => {
+test("a read waits for the previous lock holder's write even if a later write has restored the old value", async t => {
   const { world, holder, reader } = await afterUncommitted(t, INCREMENT);
   holder.exec('UPDATE t SET n = 0; COMMIT');
   reader.query(READ);
@@ -103,7 +103,7 @@ test('a read is compared with the locked version, not with a later one', async t
   assert.deepEqual(rowsOf(reader), [[1]]);
 });
 
-test('a read does not wait for lock holders that come after it', async t => {
+test('a read does not wait for writes of transactions that take the write lock after it arrives', async t => {
   const { world, holder, reader } = await afterUncommitted(t, INCREMENT);
   reader.query(READ);
   holder.exec(`${INCREMENT}; COMMIT`);
@@ -112,7 +112,7 @@ test('a read does not wait for lock holders that come after it', async t => {
   assert.deepEqual(rowsOf(reader), [[1]]);
 });
 
-test('a waiting read returns the committed rows if the write fails', async t => {
+test('a read that waits for an uncommitted write returns the committed rows if that write fails', async t => {
   const { world, reader } = await afterUncommitted(t, INCREMENT);
   reader.query(READ);
   world.engine.writeFailed(() => new SqlError(SQLITE_FULL, 'database or disk is full'));
@@ -120,7 +120,7 @@ test('a waiting read returns the committed rows if the write fails', async t => 
   assert.equal(world.engine.lockBarriers.size, 0);
 });
 
-test('a waiting read is rejected if leadership is lost', async t => {
+test('a read that waits for an uncommitted write is rejected if leadership is lost', async t => {
   const { world, reader } = await afterUncommitted(t, INCREMENT);
   reader.query(READ);
   world.loseLeadership();
@@ -128,7 +128,7 @@ test('a waiting read is rejected if leadership is lost', async t => {
   assert.equal(answer.kind === 'failure' && answer.code, SQLITE_IOERR_NOT_LEADER);
 });
 
-test('after a large write, the next lock holder waits instead of the readers', async t => {
+test('after a large write, the next transaction waits for its commit so that readers do not have to', async t => {
   const large = `${INCREMENT}; INSERT INTO t VALUES (3, zeroblob(5e6))`;
   const { world, holder, reader } = await afterUncommitted(t, `BEGIN; ${large}; COMMIT`);
   assert.deepEqual(holder.answers, []);

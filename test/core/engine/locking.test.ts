@@ -51,7 +51,7 @@ test('a lock timeout error names the lock holder, but C dqlite clients get the s
   world.close();
 });
 
-test('a lock timeout behind many short transactions names the queue, and not the last holder', async () => {
+test('a lock timeout behind many short transactions blames the queue instead of the last lock holder', async () => {
   const world = await EngineWorld.create();
   const holders = world.connectMany('x', 9);
   for (const holder of holders) holder.exec('BEGIN IMMEDIATE');

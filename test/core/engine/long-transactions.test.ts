@@ -131,7 +131,7 @@ test('a transaction moved to a runner keeps its timestamps, random values, savep
   db.close();
 });
 
-test('a slow read after a write moves the transaction, and large results are streamed', async () => {
+test('a slow read after a write moves the transaction to a runner thread, and large results are streamed', async () => {
   const db = await Caller.create({ maxSpoolBytes: 100_000 });
   db.run('BEGIN');
   db.run('INSERT INTO t VALUES (1, 1)');
@@ -168,7 +168,7 @@ test('a runner compiles a very long INSERT', async () => {
   db.close();
 });
 
-test('an optimistic transaction moves after it has taken the lock', async () => {
+test('an optimistic transaction moves to a runner after it has taken the write lock', async () => {
   const db = await Caller.create();
   db.run('BEGIN CONCURRENT');
   db.run('INSERT INTO t VALUES (1, random())');
@@ -195,7 +195,7 @@ test('a transaction that has read an old version is not restarted on the newest 
 });
 
 for (const change of ['', 'CREATE TABLE IF NOT EXISTS more (x)']) {
-  test(`a replay that diverges because of stale statistics moves the transaction back, ${change ? 'with' : 'without'} a schema change`, async () => {
+  test(`a transaction returns to the main thread if stale statistics make its replay diverge, ${change ? 'with' : 'without'} a schema change`, async () => {
     const db = await Caller.create();
     const other = new Caller(db.world);
     const FIRST = 'SELECT id FROM pairs WHERE a = 0 AND b = 0 LIMIT 1';
@@ -237,7 +237,7 @@ test('a connection setting persists after its transaction moves to a runner', as
   db.close();
 });
 
-test('a transaction returns to the main thread for a temporary table', async () => {
+test('a transaction returns from a runner to the main thread to use a temporary table', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.run('INSERT INTO t VALUES (1, random())');
@@ -277,9 +277,9 @@ test('a transaction too slow to move back to the main thread can use temporary t
 
 for (const [obstacle, sql, ...values] of [
   ['a temporary table', 'CREATE TEMP TABLE scratch (x)'],
-  ['a record that is too large', 'INSERT INTO t VALUES (1, length(?))', new Uint8Array(MAX_RECORD_BYTES)],
+  ['an oversized replay record', 'INSERT INTO t VALUES (1, length(?))', new Uint8Array(MAX_RECORD_BYTES)],
 ] as const) {
-  test(`with ${obstacle}, maxStepMs limits each statement`, async () => {
+  test(`maxStepMs limits each statement if ${obstacle} keeps the transaction on the main thread`, async () => {
     const db = await Caller.create({ maxStepMs: 200 });
     db.run('BEGIN');
     db.run(sql, ...values);
@@ -290,7 +290,7 @@ for (const [obstacle, sql, ...values] of [
   });
 }
 
-test('a schema change lifts the time limit for the rest of its transaction', async () => {
+test('a schema change exempts the rest of its transaction from maxStatementMs', async () => {
   const db = await Caller.create();
   for (const first of ['INSERT INTO t VALUES (1, 1)', 'CREATE TABLE new (x)']) {
     db.run('BEGIN');
@@ -323,7 +323,7 @@ test('idle transactions do not occupy the runners', async () => {
   db.close();
 });
 
-test('an interrupted read leaves a moved transaction open', async () => {
+test('interrupting a read leaves a transaction on a runner open', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
@@ -337,7 +337,7 @@ test('an interrupted read leaves a moved transaction open', async () => {
   db.close();
 });
 
-test('an interrupted write finishes, as on the main thread, unless it exceeds maxStepMs', async () => {
+test('an interrupted write on a runner finishes, as it would on the main thread, unless it exceeds maxStepMs', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
   for (const isSlow of [false, true]) {
     db.run('BEGIN');
@@ -371,7 +371,7 @@ test('a transaction returns to the main thread if the runner has too little memo
   db.close();
 });
 
-test('a transaction returns to the main thread before its replay record overflows', async () => {
+test('a transaction returns to the main thread before the statements recorded for its replay exceed the size limit', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
@@ -387,7 +387,7 @@ const TOO_BIG = 'INSERT INTO log SELECT 1 UNION ALL SELECT zeroblob(2000000000)'
 /** Reading its rows takes longer than `maxStepMs`, although each of them is quick. */
 const SLOW_ROWS = `${series(40_000)} SELECT i, zeroblob(100) FROM s`;
 const RETURNS_AFTER: Readonly<Record<string, (db: Caller) => void>> = {
-  'a write that failed for its size': db => assertFails(db.exec(TOO_BIG), 18),
+  'an oversized write that failed': db => assertFails(db.exec(TOO_BIG), 18),
   'a large result': db => db.rows(`${series(2000)} SELECT i, zeroblob(1000) FROM s`),
   'a large random result': db => db.rows(`${series(2000)} SELECT random(), zeroblob(1000) FROM s`),
   'a result that failed halfway': db => {
@@ -444,7 +444,7 @@ test('a transaction does not return to the main thread if its replay differs fro
   db.close();
 });
 
-test('a transaction can return to the main thread after a statement larger than the replay record moved it', async () => {
+test('a transaction that moved to a runner for a statement too large to record can still return to the main thread', async () => {
   const db = await Caller.create();
   db.run('BEGIN IMMEDIATE');
   db.run(`INSERT INTO log VALUES (length('${'x'.repeat(MAX_RECORD_BYTES)}'))`);
@@ -455,7 +455,7 @@ test('a transaction can return to the main thread after a statement larger than 
   db.close();
 });
 
-test('large results and random column names neither move a transaction nor prevent its move', async () => {
+test("large results and random column names neither cause nor prevent a transaction's move to a runner", async () => {
   const db = await Caller.create();
   db.run('PRAGMA cache_size = -3000; BEGIN');
   db.run('INSERT INTO t VALUES (1, 1)');
@@ -471,24 +471,24 @@ test('large results and random column names neither move a transaction nor preve
 });
 
 const ENDS: Readonly<Record<string, (db: Caller) => void>> = {
-  'an INTERRUPT and a thread that is too slow': ({ client, world }) => {
+  'an INTERRUPT that the runner does not answer in time': ({ client, world }) => {
     client.send(requests.interrupt);
     world.clock.pass(defaultEngineOptions.maxStepMs);
   },
-  'a client that has gone': ({ client }) => client.close(),
-  'a disk that fails': ({ world }) => world.engine.writeFailed(() => new SqlError(13, 'database or disk is full')),
-  'a lost permission': ({ world: { engine } }) => {
+  'a client disconnect': ({ client }) => client.close(),
+  'a disk failure': ({ world }) => world.engine.writeFailed(() => new SqlError(13, 'database or disk is full')),
+  'a revoked permission': ({ world: { engine } }) => {
     engine.permissions.levelOf = () => 1;
     for (const { sessions } of engine.databases.values()) for (const session of sessions) session.permissionsChanged();
     Reflect.deleteProperty(engine.permissions, 'levelOf');
   },
-  'a lost leadership': ({ world }) => world.loseLeadership(),
-  'a thread that hangs': ({ world }) => (world.threads.hangs = () => true),
+  'a loss of leadership': ({ world }) => world.loseLeadership(),
+  'a hung runner thread': ({ world }) => (world.threads.hangs = () => true),
 };
 
 for (const [name, end] of Object.entries(ENDS)) {
   for (const moment of ['the replay', 'a write', 'COMMIT'] as const) {
-    test(`${name} during ${moment} leaves no trace of the transaction`, async () => {
+    test(`${name} during ${moment} rolls the transaction back completely`, async () => {
       const db = await Caller.create({ transactionIdleTimeoutMs: 1000 });
       const { world, client } = db;
       db.run('BEGIN');

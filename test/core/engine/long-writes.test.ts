@@ -71,11 +71,11 @@ const ENDS: Readonly<
   Record<string, readonly [end: (world: EngineWorld, client: EngineClient) => void, code?: number]>
 > = {
   'an INTERRUPT': [(_, client) => client.send(requests.interrupt)],
-  'a client that sends no more': [(_, client) => client.end(), 9],
-  'a client that has gone': [(_, client) => client.close()],
-  'its time limit': [world => (world.threads.lookMs = () => 20_000), 9],
-  'a disk that fails': [world => world.engine.writeFailed(() => DISK_FULL), 13],
-  'a right that is taken back': [
+  'a half-closed connection': [(_, client) => client.end(), 9],
+  'a client disconnect': [(_, client) => client.close()],
+  'an expired time limit': [world => (world.threads.lookMs = () => 20_000), 9],
+  'a disk failure': [world => world.engine.writeFailed(() => DISK_FULL), 13],
+  'a revoked permission': [
     ({ engine: { permissions: rights, databases } }) => {
       rights.levelOf = () => 1;
       for (const { sessions } of databases.values()) for (const session of sessions) session.permissionsChanged();
@@ -121,7 +121,7 @@ for (const [name, [end, code]] of Object.entries(ENDS)) {
   });
 }
 
-test('a moved transaction fails cleanly if leadership is lost while it waits for an earlier commit', async () => {
+test('a transaction on a runner fails cleanly if leadership is lost while it waits for an earlier commit', async () => {
   const { world, client, other } = await worldWithRows();
   other.exec('PRAGMA user_version = 1');
   world.turn();
@@ -301,7 +301,7 @@ test('a slow write in a commit group reruns alone, and the other writes complete
   world.close();
 });
 
-test('a late read does not keep the open group from being committed', async () => {
+test('a slow read does not make the writes of the open commit group run again', async () => {
   const { world, client, other } = await worldWithRows();
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
   world.connect('x').exec('INSERT INTO t (id) VALUES (1001)');
@@ -364,7 +364,7 @@ test('PRAGMA defer_foreign_keys lasts for one transaction, even on a runner thre
   world.close();
 });
 
-test('the first write of a transaction moves to a runner as quickly as any other write', async () => {
+test('a slow first write in a transaction moves to a runner as quickly as a slow autocommit write', async () => {
   const { world, other } = await worldWithRows();
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
   world.clock.tickMs = 10;
@@ -486,7 +486,7 @@ test('a transaction sent as one script restarts from BEGIN on a runner if a stat
   world.close();
 });
 
-test("a transaction stays on its client's connection if it leaves state there or remains open", async () => {
+test("a script's transaction is not moved to a runner if it leaves connection state behind or remains open", async () => {
   const { world, client, other } = await worldWithRows();
   const { started } = world.threads;
   for (const [text, after] of [

@@ -8,7 +8,7 @@ import { EngineWorld } from '../../support/engine/engine-world.ts';
 
 const MIB = 2 ** 20;
 
-test('only as many unused databases keep their connections as the memory budget allows', async () => {
+test('unused databases keep their SQLite connections only as far as the memory budget allows', async () => {
   const world = await EngineWorld.create({ maxMemoryBytes: 16 * MIB });
   const visit = (name: string): number => {
     const client = world.connect(name);
@@ -29,7 +29,7 @@ test('only as many unused databases keep their connections as the memory budget 
   world.close();
 });
 
-test('databases that clients keep open also close their idle SQLite connections, except under the write lock', async () => {
+test('idle SQLite connections are closed even if clients keep the database open, unless they hold the write lock', async () => {
   const world = await EngineWorld.create({ maxOpenDatabases: 2 });
   const clients = Array.from({ length: 8 }, (_, i) => world.connect(`tenant-${i}`));
   for (const client of clients) world.exec(client, 'CREATE TABLE t (x)');
@@ -63,7 +63,7 @@ test('among many small databases, a connection takes less than 40 KiB of the hea
   world.close();
 });
 
-test('idle runners stop after a minute', async () => {
+test('idle runner threads stop after a minute', async () => {
   const world = await EngineWorld.withWriters();
   world.clock.pass(50_000);
   assert.equal(world.threads.stopped, 0);
@@ -87,7 +87,7 @@ test('a runner stops immediately after a large, slow write', () =>
     { engine: { maxFastWriteMs: 0 } },
   ));
 
-test('the cache of log entries keeps its limit when large entries follow small ones', t => {
+test('the log entry cache stays within its size limit when large entries follow small entries', t => {
   const logCacheBytes = 256 * 1024;
   const { mock } = t.mock.method(RaftLog.prototype, 'append');
   return PagedWorld.run(

@@ -44,7 +44,7 @@ test('SQLite uses a client-created sqlite_sequence table for later AUTOINCREMENT
   world.close();
 });
 
-test("all other changes to SQLite's internal tables are rejected", async () => {
+test("changes to SQLite's internal tables are rejected, except for creating sqlite_sequence", async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'PRAGMA writable_schema=ON; CREATE VIRTUAL TABLE f USING fts5(a)');

@@ -41,7 +41,7 @@ function commitParts(world: EngineWorld, count: number): void {
   world.turn();
 }
 
-test('a large transaction takes effect with its last part, and other databases write between the parts', async () => {
+test('a multi-part transaction takes effect with its last part, and other databases can write between its parts', async () => {
   const { world, client } = await prepared();
   const other = world.connect('other');
   client.exec(LARGE);
@@ -75,7 +75,7 @@ test('a large transaction takes effect with its last part, and other databases w
   follower.close();
 });
 
-test('after each part of a large transaction, other writers get as much time as that part took', async () => {
+test('after each part of a multi-part transaction, other writers get as much time as that part took to commit', async () => {
   const { world, client } = await prepared();
   const other = world.connect('other');
   client.exec(LARGE);
@@ -138,7 +138,7 @@ test('the first entry of a new term aborts an incomplete multi-part transaction'
   world.close();
 });
 
-test('after a failed write of a part, the next transaction of the same term replaces the parts', async () => {
+test('if writing a transaction part fails, the next transaction of the same term discards the earlier parts', async () => {
   const { world, client } = await prepared();
   client.exec(LARGE);
   commitParts(world, 3);

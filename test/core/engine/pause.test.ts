@@ -12,7 +12,7 @@ for (const [what, sql] of [
   ['temporary tables', `CREATE TEMP TABLE x AS ${ENDLESS}`],
   ['reads on connections with settings', ENDLESS],
 ] as const) {
-  test(`other clients are served between long steps of several clients: ${what}`, async () => {
+  test(`other clients are served between the slow statements of several clients: ${what}`, async () => {
     const world = await EngineWorld.create();
     const writer = world.connect('other');
     world.exec(writer, 'CREATE TABLE t (x)');
@@ -65,7 +65,7 @@ for (const place of ['shared connections', 'transactions']) {
   });
 }
 
-test('long writes queued for the same lock run with a pause after each', async () => {
+test('slow writes that queue for the same lock are each followed by a pause in which other clients are served', async () => {
   const world = await EngineWorld.create();
   const [owner, other, ...writers] = world.connectMany('x', 5);
   world.exec(owner!, 'CREATE TABLE t (n)');
@@ -89,7 +89,7 @@ test('long writes queued for the same lock run with a pause after each', async (
   world.close();
 });
 
-test('a statement waiting for a pause to end can be interrupted, and fails if leadership is lost', async () => {
+test('a statement delayed by the pause after a slow statement can be interrupted, and fails if leadership is lost', async () => {
   const world = await EngineWorld.create();
   const [first, second, third] = world.connectMany('x', 3);
   world.clock.tickMs = 1;
@@ -103,7 +103,7 @@ test('a statement waiting for a pause to end can be interrupted, and fails if le
   world.close();
 });
 
-test('a statement that waits for the end of a pause keeps the process alive', () => {
+test('a statement delayed by the pause after a slow statement keeps the process alive', () => {
   const url = (path: string): string => JSON.stringify(new URL(`../../../src/${path}.js`, import.meta.url));
   const program = `import { Pause } from ${url('core/engine/database/pause')};
     import { nodeHost } from ${url('base/host/index')};

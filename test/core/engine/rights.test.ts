@@ -98,7 +98,7 @@ test('each statement requires its permission, and each permission includes the l
   }
 });
 
-test('a client without permissions cannot open, dump or administer, and wildcard grants apply', async () => {
+test('a client without permissions cannot open, dump or administer a database, and wildcard grants are honored', async () => {
   const world = await limited();
   const requestsOfAll: WireRequest[] = [
     requests.open('x'),
@@ -147,7 +147,7 @@ test('only administrators can read the permissions database, and no client can w
   world.close();
 });
 
-test('a statement that was prepared before a revocation is refused after it, and an open transaction is rolled back', async () => {
+test('a revocation rejects statements that were prepared earlier, and rolls back an open transaction', async () => {
   const world = await limited();
   await grant(world, ANN, 'write', 'x');
   const [prepared, inTransaction, other] = [world.connect('x', ANN), world.connect('x', ANN), world.connect('x')];
@@ -261,7 +261,7 @@ test('an administrator cannot revoke its own admin permission, and invalid chang
   world.close();
 });
 
-test('followers load permissions from the log and snapshots, and admit only members if they are unreadable', async () => {
+test('followers load permissions from the log and snapshots, and admit only members if the permissions are unreadable', async () => {
   const [leader, follower] = [await limited(), await EngineWorld.following()];
   await grant(leader, ANN, 'read', 'x');
   follower.follow(leader);

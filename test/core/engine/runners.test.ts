@@ -81,7 +81,7 @@ test('a runner returns a large result exactly once, from the version at which th
   world.close();
 });
 
-test('an INTERRUPT cancels a query on a runner and releases its version', async () => {
+test('an INTERRUPT cancels a query on a runner and releases its read snapshot', async () => {
   const { world, client } = await worldWithRows();
   client.query(LARGE);
   client.send(requests.interrupt);
@@ -209,7 +209,7 @@ test('large count(*) queries and reads sent as EXEC also run on runners', async 
   world.close();
 });
 
-test('a long read leaves its transaction open, at the version that it read', async () => {
+test('a long read on a runner leaves its transaction open on the same read snapshot', async () => {
   const { world, client } = await worldWithRows();
   const other = world.connect('x');
   client.exec('BEGIN');
@@ -290,7 +290,7 @@ test('closing the engine stops its runners and starts none for waiting reads', a
   assert.deepEqual([world.threads.started, world.threads.stopped], [started, started]);
 });
 
-test('the random interleaving test detects a runner that reads a version too new', async () => {
+test('the random interleaving test detects a runner that reads a newer version than it should', async () => {
   for (let seed = 1; seed <= MAX_SEEDS; seed++) {
     const found = await Interleaving.play(seed, 800, 'too new').catch((error: unknown) => error);
     if (!(found instanceof Error)) continue;

@@ -68,7 +68,7 @@ test('followers drop a deleted database and can create it again', async () => {
   for (const world of [leader, follower]) world.close();
 });
 
-test('a database is not deleted while a member cannot replicate the deletion, whenever that is detected', async () => {
+test("a database is not deleted while a member's version cannot replicate deletions, however late that is detected", async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');

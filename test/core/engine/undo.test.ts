@@ -49,7 +49,7 @@ test('a client waiting for the lock during a rollback of uncommitted writes sees
   world.close();
 });
 
-test('transactions of other databases cannot commit while the disk is full, and can afterwards', async () => {
+test('a full disk also blocks commits in other databases until space is available', async () => {
   const world = await EngineWorld.create();
   const [one, two] = [world.connect('one'), world.connect('two')];
   for (const client of [one, two]) world.exec(client, 'CREATE TABLE t (a)');
@@ -69,7 +69,7 @@ test('transactions of other databases cannot commit while the disk is full, and 
   world.close();
 });
 
-test('a client that gets the lock of another database while the disk is full is rejected', async () => {
+test('while the disk is full, a client that acquires the write lock of another database is rejected', async () => {
   const world = await EngineWorld.create();
   const [one, two, waiter] = [world.connect('one'), world.connect('two'), world.connect('two')];
   for (const client of [one, two]) world.exec(client, 'CREATE TABLE t (a)');
@@ -87,7 +87,7 @@ test('a client that gets the lock of another database while the disk is full is 
   world.close();
 });
 
-test('writes executed while proposals were blocked are written as soon as possible', async () => {
+test('writes executed while log proposals were blocked are proposed as soon as the block ends', async () => {
   const world = await EngineWorld.create();
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a)');

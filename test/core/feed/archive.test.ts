@@ -10,7 +10,7 @@ import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { within } from '../../support/wait.ts';
 
-test('resumes from the archive with the same events, also inside a large commit', async t => {
+test('a change feed resumes from the archive with the same events, even in the middle of a large commit', async t => {
   const [directory, archive] = [temporaryDirectory(t), temporaryDirectory(t)];
   const address = `127.0.0.1:${await freePort()}`;
   const node = await Node.start({ address, directory, archive, thread: false, engine: { changeHistoryBytes: 4096 } });
@@ -50,7 +50,7 @@ test('resumes from the archive with the same events, also inside a large commit'
   }
 });
 
-test('resets a feed whose replay from the archive has stalled', async t => {
+test('a change feed is reset if its replay from the archive stalls', async t => {
   const [directory, archive] = [temporaryDirectory(t), temporaryDirectory(t)];
   const address = `127.0.0.1:${await freePort()}`;
   const node = await Node.start({ address, directory, archive, thread: false, engine: { changeHistoryBytes: 4096 } });

@@ -39,7 +39,7 @@ async function started(db: Client, options?: ChangesOptions): Promise<Feed> {
 const brief = ({ changes }: ChangeEvent): string[] =>
   changes.map(({ kind, table, key }) => `${kind} ${table} ${JSON.stringify(key).replaceAll(/[[\]"]/g, '')}`);
 
-test('delivers inserts, updates and deletes with the values that a query returns', async t => {
+test('a change feed delivers inserts, updates and deletes with the same values as a query', async t => {
   const { db } = await start(t);
   const feed = await started(db, { dates: 'date', integers: 'bigint' });
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, r REAL, s, b, yes BOOLEAN, at DATETIME)');
@@ -60,7 +60,7 @@ test('delivers inserts, updates and deletes with the values that a query returns
   assert.deepEqual((await next(feed)).changes, [{ ...common, kind: 'delete', before: updated, after: undefined }]);
 });
 
-test('gives each listener its own tables, and hides internal tables unless they are named', async t => {
+test('each listener receives only the tables that it requested, and internal tables only if it names them', async t => {
   const { db } = await start(t);
   await db.exec(
     'CREATE TABLE a (x); CREATE TABLE B (x); CREATE TABLE dqlite_own (x); CREATE VIRTUAL TABLE f USING fts5(x)',
@@ -77,7 +77,7 @@ test('gives each listener its own tables, and hides internal tables unless they 
   assert.deepEqual(events.map(brief), [['insert a 2', 'insert B 1'], ['insert B 1'], ['insert dqlite_own 1']]);
 });
 
-test('resumes after a position, and resets for one that is too old or from another cluster', async t => {
+test('a change feed resumes after a position, and resets if the position is too old or from another cluster', async t => {
   const { db } = await start(t, { engine: { changeHistoryBytes: 10 * 4096 } });
   await db.exec('CREATE TABLE t (x)');
   const { position: after } = await next(db.changes());
@@ -99,7 +99,7 @@ test('resumes after a position, and resets for one that is too old or from anoth
   }
 });
 
-test('sends large commits and the initial rows in parts, and resumes after any part', async t => {
+test('a change feed sends large commits and the initial rows in parts, and can resume after any part', async t => {
   const { db } = await start(t);
   await db.exec(`${FEED_SCHEMA} ${bulkWrite(1)}`);
   const copy = new FeedCopy();
@@ -125,7 +125,7 @@ test('sends large commits and the initial rows in parts, and resumes after any p
   );
 });
 
-test('follows schema changes, VACUUM, and the deletion and replacement of the database', async t => {
+test('a change feed continues across schema changes, VACUUM, and the deletion and replacement of the database', async t => {
   const { node, db } = await start(t);
   await db.exec("CREATE TABLE t (k TEXT PRIMARY KEY, v); INSERT INTO t VALUES ('a', 1), ('b', 2)");
   const feed = await started(db);
@@ -147,7 +147,7 @@ test('follows schema changes, VACUUM, and the deletion and replacement of the da
   assert.deepEqual((await next(feed)).changes[0]?.after, { other: 1 });
 });
 
-test('ends a waiting iterator on return, abort and close, and then releases all versions', async t => {
+test('return(), abort and close end a waiting change feed iterator and release its pinned versions', async t => {
   const { node, db } = await start(t, { engine: { changeHistoryMs: 1 } });
   await db.exec('CREATE TABLE t (x)');
   const aborter = new AbortController();
@@ -166,7 +166,7 @@ test('ends a waiting iterator on return, abort and close, and then releases all 
   await until(() => database.isIdle && database.store.retainedImages === 0, 'the versions are released');
 });
 
-test('rejects invalid options immediately', async t => {
+test('changes() rejects invalid options immediately', async t => {
   const { db } = await start(t);
   for (const [options, message] of [
     [['t'], /must be an options object/],
@@ -182,7 +182,7 @@ test('rejects invalid options immediately', async t => {
   }
 });
 
-test('a listener that stops reading gets merged events, then a reset, and does not delay the others', async t => {
+test('a listener that stops reading gets merged events, then a reset, and does not delay other listeners', async t => {
   const budget = 2 ** 20;
   const { node, db } = await start(t, { engine: { changeHistoryBytes: budget } });
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, body)');
@@ -212,7 +212,7 @@ test('a listener that stops reading gets merged events, then a reset, and does n
   assert.deepEqual([slowCopy.counts.resets, copy.counts.resets, copy.counts.merged], [2, 1, 0]);
 });
 
-test('listeners that read a large step at different speeds all get every row', async t => {
+test('listeners that read large initial rows at different speeds each receive every row', async t => {
   const { db } = await start(t);
   await db.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, body);
     WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 250) INSERT INTO t SELECT i, printf('%.70000c', 'x') FROM n`);
@@ -227,7 +227,7 @@ test('listeners that read a large step at different speeds all get every row', a
   }
 });
 
-test('a change feed resumes on a database that has become dormant', async t => {
+test('a change feed resumes on a database that was unloaded for inactivity', async t => {
   const { node, db } = await start(t, { snapshotThreshold: 1, engine: { flushBytes: 4096 } });
   await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
   const after = await db.token();
@@ -247,7 +247,7 @@ test('a change feed resumes on a database that has become dormant', async t => {
   assert.deepEqual(brief(await next(feed)), ['update t 1']);
 });
 
-test('resends all rows when a rebuilt table has the same records but a different primary key', async t => {
+test('a change feed resends all rows if a table is rebuilt with the same records but a different primary key', async t => {
   const { db } = await start(t);
   await db.exec("CREATE TABLE t (k TEXT, v); INSERT INTO t VALUES ('a', 1), ('b', 2)");
   const feed = await started(db);
@@ -258,7 +258,7 @@ test('resends all rows when a rebuilt table has the same records but a different
   assert.deepEqual(brief(await next(feed)), []);
 });
 
-test('resets for a position in entries that the log has discarded, and resumes from a valid position', async t => {
+test('a change feed resets if the log has discarded the entry at its position, and resumes from a valid position', async t => {
   const { node, db } = await start(t, { snapshotThreshold: 4, snapshotTrailing: 4 });
   await db.exec('CREATE TABLE t (x)');
   const { position } = await next(db.changes());
@@ -272,7 +272,7 @@ test('resets for a position in entries that the log has discarded, and resumes f
   assert.equal((await next(db.changes({ after: position.replace(/_\d+$/, '_77') }))).reset, true);
 });
 
-test('supplies signed defaults of added columns as SQL does', async t => {
+test('a change feed reports signed default values of added columns as a query does', async t => {
   const { db } = await start(t);
   await db.exec('CREATE TABLE t (x); INSERT INTO t VALUES (1)');
   for (const [i, value] of ['-(1.0)', '-((1.50))', '-+1.0', '-(+(1e2))', '-(-1.0)', '+(-1.0)'].entries())
@@ -281,7 +281,7 @@ test('supplies signed defaults of added columns as SQL does', async t => {
   assert.deepEqual([changes[0]!.after], await db.query('SELECT * FROM t'));
 });
 
-test('a listener that stops reading does not keep a deleted database', async t => {
+test('a listener that stops reading does not keep a deleted database in memory', async t => {
   const cluster = await TestCluster.start(t, 1, { engine: { changeHistoryBytes: 100 * 4096 } });
   const [{ node }, db] = [await cluster.leader(), await cluster.client('app')];
   await db.exec('CREATE TABLE t (x)');

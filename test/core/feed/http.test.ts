@@ -37,7 +37,7 @@ async function listen(address: string, path: string, headers = {}): Promise<() =
 
 const http = { address: '127.0.0.1:0' };
 
-test('streams events from any member, and resumes at Last-Event-ID on another one', async t => {
+test('any member streams change events over HTTP, and another member can resume at Last-Event-ID', async t => {
   const cluster = await TestCluster.start(t, 3, { http });
   const spare = await cluster.join('spare');
   const db = await cluster.client('app');
@@ -94,7 +94,7 @@ test('streams events from any member, and resumes at Last-Event-ID on another on
   }
 });
 
-test('a listener needs the read permission, and is disconnected when it or its token is withdrawn', async t => {
+test('a listener needs the read permission, and is disconnected when the permission or its token is revoked', async t => {
   const tokens = ['the-token-of-the-reader', 'the-token-of-the-leaver', 'the-token-of-a-stranger'];
   const [reader, leaver] = tokens.map(token => `token:${createHash('sha256').update(token).digest('hex')}`);
   const headers = tokens.map(token => ({ authorization: `Bearer ${token}` }));

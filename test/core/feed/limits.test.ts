@@ -60,7 +60,7 @@ function listener({ node, feeds }: { node: TestNode; feeds: Feeds }, options: Pa
   return { events, errors, read };
 }
 
-test('buffers only a few event parts when rows are large', async t => {
+test('a change feed buffers only a few parts of an event when rows are large', async t => {
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE t (body)');
   for (let i = 0; i < 7; i++) await db.exec('INSERT INTO t VALUES (zeroblob(?))', [4 * MIB]);
@@ -69,7 +69,7 @@ test('buffers only a few event parts when rows are large', async t => {
   assert.ok((part.mock.calls.at(-1)!.this as StepComparison).hasDropped(1));
 });
 
-test('sends large values in slices, at every alignment and across several tables', async t => {
+test('a change feed sends large values in slices, at every alignment and across several tables', async t => {
   const { db } = await start(t, {});
   await db.exec('CREATE TABLE a (id INTEGER PRIMARY KEY, x, y, z); CREATE TABLE b (id INTEGER PRIMARY KEY, x, y, z)');
   const send = t.mock.method(FeedSender.prototype, 'send');
@@ -92,7 +92,7 @@ test('sends large values in slices, at every alignment and across several tables
   assert.ok(Math.max(...copied) < 4096, 'no large value is copied into a message');
 });
 
-test('streams large rows from their pages, even after later commits', async t => {
+test('a change feed streams large rows directly from their pages, even after later commits', async t => {
   const setup = await start(t, { engine: { flushBytes: 4096 } });
   const { db } = setup;
   await db.exec('CREATE TABLE t (n, text, blob, last)');
@@ -169,7 +169,7 @@ test('large events wait while unread responses are at their limit, but small eve
   }, 'all listeners have their rows');
 });
 
-test('initial rows do not wait for the diff of a large commit', async t => {
+test("a new listener's initial rows are not delayed by the row diff of a large commit", async t => {
   const setup = await start(t, {});
   const { db } = setup;
   await db.exec('CREATE TABLE t (body)');
@@ -189,7 +189,7 @@ test('initial rows do not wait for the diff of a large commit', async t => {
   await until(() => events.length === 1, 'the initial rows arrive');
 });
 
-test('a stalled listener loses its pin on an old version in the page file', async t => {
+test('a stalled listener stops pinning an old version in the page file', async t => {
   const setup = await start(t, { engine: { changeHistoryBytes: MIB / 4, changeHistoryMs: 2000, flushBytes: 4096 } });
   const { db, feeds, node } = setup;
   // One commit, because a commit that arrives during a flush stays in memory.

@@ -12,7 +12,7 @@ import { MAIN, ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
-test('the synchronous driver emits every change after changes() has returned, and exits once it is closed', async t => {
+test('the synchronous driver emits every change made after changes() returns, and the process exits once the feed is closed', async t => {
   const options = JSON.stringify({ address: `127.0.0.1:${await freePort()}`, directory: temporaryDirectory(t) });
   const source = `import Database, { DatabaseSync } from '${pathToFileURL(path.join(ROOT, 'dist/src/drivers/sync/index.js')).href}';
     const [db, other] = [new Database('app.db', ${options}), new DatabaseSync('app.db')];

@@ -221,7 +221,7 @@ test('a live query updates only after a snapshot is completely installed', async
 });
 
 for (const [where, create] of Object.entries(WORLDS).slice(1)) {
-  test(`rejects statements whose rows can change without a commit, ${where}`, async t => {
+  test(`a live query is rejected if its rows can change without a commit, ${where}`, async t => {
     const setup = `CREATE TABLE t (a); CREATE TABLE empty (a); INSERT INTO t VALUES ('now');
       CREATE VIEW dice AS SELECT random(); CREATE VIEW today AS SELECT current_date`;
     const [world] = await start(t, setup, create());
@@ -256,7 +256,7 @@ for (const [where, create] of Object.entries(WORLDS).slice(1)) {
   });
 }
 
-test('bounds the memory of results and of subscriptions, and stays correct', async t => {
+test('live queries stay correct while the memory for results and subscriptions is limited', async t => {
   const [world, client] = await start(t, 'CREATE TABLE t (a); INSERT INTO t VALUES (0)');
   const { live } = world.engine;
   const large = Array.from({ length: 80 }, (_, i) => new Watcher(world, 'SELECT a + ?, zeroblob(500000) FROM t', i));

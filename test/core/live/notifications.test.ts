@@ -54,7 +54,7 @@ test('a notification is delivered if and only if its transaction commits', async
   assert.deepEqual([await take(late, 1), await take(news, 1)], [['new'], ['new']]);
 });
 
-test('notify causes no conflict in an optimistic transaction, and leaves last_insert_rowid() alone', async t => {
+test('notify() causes no conflict in an optimistic transaction and does not change last_insert_rowid()', async t => {
   const db = await start(t);
   await db.exec('CREATE TABLE t (id INTEGER PRIMARY KEY)');
   for (let i = 0; i < 2; i++) await db.notify('news', 'old');
@@ -72,7 +72,7 @@ test('notify causes no conflict in an optimistic transaction, and leaves last_in
   assert.deepEqual(await take(news, 2), ['first', 'second']);
 });
 
-test('replays from a position, and reports pruned messages as a gap', async t => {
+test('listen() replays notifications from a position and reports pruned notifications as a gap', async t => {
   const db = await start(t);
   const first = await listening(db, 'news');
   const before = first.position;
@@ -112,7 +112,7 @@ test('the position of a quiet channel advances past the messages of other channe
   assert.deepEqual(await take(db.listen('quiet', { after: position }), 1), ['news']);
 });
 
-test('keeps at most 100,000 messages', async t => {
+test('at most 100,000 notifications are retained', async t => {
   const db = await start(t);
   await db.notify('news', 1);
   await db.exec("INSERT INTO dqlite_message (id, channel, message) VALUES (2, 'news', '2'), (100000, 'news', '3')");
@@ -120,7 +120,7 @@ test('keeps at most 100,000 messages', async t => {
   assert.deepEqual((await db.query('SELECT id FROM dqlite_message', [], { rows: 'array' })).flat(), [2, 1e5, 1e5 + 1]);
 });
 
-test('a listener that stops reading loses nothing, and does not delay the others', async t => {
+test('a listener that stops reading loses no notification and does not delay other listeners', async t => {
   const db = await start(t);
   const [slow, fast, idle] = [await listening(db, 'news'), await listening(db, 'news'), await listening(db, 'idle')];
   await db.notify('news', 'first');
@@ -137,7 +137,7 @@ test('a listener that stops reading loses nothing, and does not delay the others
   assert.deepEqual(await idling, ['at last']);
 });
 
-test('reports a gap when the table is emptied or dropped, and continues', async t => {
+test('a listener reports a gap and continues when the notification table is emptied or dropped', async t => {
   const db = await start(t);
   const news = await listening(db, 'news');
   for (const sql of ['DELETE FROM dqlite_message', 'DROP TABLE dqlite_message']) {
@@ -151,7 +151,7 @@ test('reports a gap when the table is emptied or dropped, and continues', async 
   assert.deepEqual(await take(db.listen('news', { after: '1.1' }), 1), [GAP], 'the id 1 is another message now');
 });
 
-test('reports a gap when the table is emptied and its ids are used again within a second', async t => {
+test('a listener reports a gap when the notification table is emptied and its IDs are reused within a second', async t => {
   const db = await start(t);
   const news = await listening(db, 'news');
   await db.notify('news', 'old');
@@ -167,7 +167,7 @@ test('reports a gap when the table is emptied and its ids are used again within 
   }
 });
 
-test('an exported database keeps its messages, and replacing a database with an older copy reports a gap', async t => {
+test("an export keeps a database's notifications, and listeners report a gap if an older copy replaces the database", async t => {
   const cluster = await TestCluster.start(t, 1);
   const cwd = temporaryDirectory(t);
   const command = async (name: string, ...args: string[]): Promise<void> => {
@@ -187,7 +187,7 @@ test('an exported database keeps its messages, and replacing a database with an 
   assert.deepEqual([await take(news, 1), await take(db.listen('news', { after }), 2)], [[3], [1, 3]]);
 });
 
-test('an undo of the whole database reports a gap', async t => {
+test('listeners report a gap after an undo of the whole database', async t => {
   const cluster = await TestCluster.start(t, 1, { engine: { sqlite: { maxTransactionBytes: 2 ** 20 } } });
   // With the ballast, the database is too large to be replaced as a file, and is restored by SQL.
   for (const ballast of ['', 'INSERT INTO t VALUES (zeroblob(600000));'.repeat(2)]) {
@@ -230,7 +230,7 @@ test('listen rejects invalid arguments, and stops when its signal aborts, its lo
   assert.throws(() => db.listen('a'), { code: 'CLOSED' });
 });
 
-test('a local read on a follower sees the data of a message', async t => {
+test('after a notification arrives, a local read on a follower sees the writes of its transaction', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (n); INSERT INTO t VALUES (0)');
@@ -246,7 +246,7 @@ test('a local read on a follower sees the data of a message', async t => {
   }
 });
 
-test('publishing one message prunes many expired ones, and large messages have a byte limit', async t => {
+test('publishing one notification prunes many expired ones, and large notifications are limited by total size', async t => {
   const db = await start(t);
   const add = (count: number, message: string): Promise<unknown> =>
     db.exec(`WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < ${count})
@@ -262,7 +262,7 @@ test('publishing one message prunes many expired ones, and large messages have a
   assert.equal(await value('sum(length(message))'), 13 * 4_000_002);
 });
 
-test('listen accepts the options of other calls, and rejects unknown ones', async t => {
+test('listen() ignores options that belong to other methods, and rejects unknown options', async t => {
   const db = await start(t);
   await using news = db.listen('news', { timeoutMs: 60_000, retries: 3 } as object);
   await news.ready;
@@ -270,7 +270,7 @@ test('listen accepts the options of other calls, and rejects unknown ones', asyn
     assert.throws(() => db.listen('news', options as object), { code: 'USAGE', message: /unknown option/ });
 });
 
-test('a listener outlasts a pool that is busy for longer than acquireTimeoutMs', async t => {
+test('a listener keeps working while the connection pool is busy for longer than acquireTimeoutMs', async t => {
   const cluster = await TestCluster.start(t, 1);
   const sender = await cluster.client('app');
   await sender.notify('other', 0);

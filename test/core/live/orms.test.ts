@@ -73,7 +73,7 @@ test('a Drizzle live query honors the casing option and bypasses the cache', asy
   await loop.return();
 });
 
-test('return() and a signal end a loop that is waiting for a commit', async () => {
+test('return() and an abort signal end a live query loop that is waiting for a commit', async () => {
   const openers = [
     (signal?: AbortSignal) => liveKysely(kysely.selectFrom('task').select('id'), { signal }),
     (signal?: AbortSignal) => liveDrizzle(drizzle(client).select({ id: task.id }).from(task), { signal }),
@@ -95,7 +95,7 @@ test('return() and a signal end a loop that is waiting for a commit', async () =
   }
 });
 
-test('rejects Kysely writes, transactions and other dialects', async () => {
+test('a Kysely live query rejects writes, transactions and other dialects', async () => {
   // @ts-expect-error not a select
   await assert.rejects(liveKysely(kysely.deleteFrom('task').returningAll()).next(), { code: 'USAGE' });
   assert.notDeepEqual(await client.query('SELECT id FROM task'), []);

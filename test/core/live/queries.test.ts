@@ -62,7 +62,7 @@ test('a live query delivers rows, changes and errors, and stops when its signal 
   await assert.rejects(db.sql`SELECT 1`.live().next(), { code: 'CLOSED' });
 });
 
-test('serves many large results on one connection, from runners', async t => {
+test('many live queries with large results run on runner threads and share one connection', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('app');
   await db.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, text);
@@ -128,7 +128,7 @@ test('live queries and notifications need permissions, and end when those are re
   await assert.rejects(reader.sql`SELECT a FROM t`.live().next(), { sqliteName: 'SQLITE_PERM' });
 });
 
-test('continues when the cluster has lost entries that the client has seen', async t => {
+test('a live query continues after the cluster has lost log entries that the client has seen', async t => {
   const [directory, copy] = [temporaryDirectory(t), temporaryDirectory(t)];
   const address = `127.0.0.1:${await freePort()}`;
   let node = await Node.start({ address, directory, thread: false });

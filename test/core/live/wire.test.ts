@@ -30,7 +30,7 @@ async function untilFailure(connection: Connection): Promise<never> {
   for (;;) await connection.response();
 }
 
-test('an invalid request ends the connection and frees its queries', async t => {
+test('an invalid request closes the connection and frees its live queries', async t => {
   const [{ engine }, connect] = await start(t);
   await fails((await connect(false)).call(live(liveAction.next, 1)), SQLITE_MISUSE, /must open a database/);
   const cases = [

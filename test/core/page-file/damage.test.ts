@@ -84,7 +84,7 @@ test('a single node starts although the last page table in the file is damaged',
     assert.equal(await world.query(last[1]!, 'PRAGMA integrity_check'), 'ok');
   }));
 
-test('the scrub detects damage to an unread page within a day', () =>
+test('the background scrub detects damage to an unread page within a day', () =>
   PagedWorld.run(1, async (world, node) => {
     const passDay = async (): Promise<void> => {
       for (let hours = 0; hours < 24; hours++) {
@@ -183,7 +183,7 @@ test('live queries and change feeds fail over from a member whose repair is slow
     assert.deepEqual([event.value!.reset, event.value!.changes.length], [false, 1]);
   }));
 
-test('the only voter of two members restarts with a damaged page, and is repaired as a standby', () =>
+test('in a two-member cluster, the only voter restarts with a damaged page and is repaired as a standby', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.leader!;
@@ -219,7 +219,7 @@ test('two damaged members of three are repaired one after the other', () =>
     await world.converged('a');
   }));
 
-test('a member that starts with suspect pages rejoins with new data', () =>
+test('a member whose directory is marked as having suspect pages rejoins with fresh data', () =>
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
@@ -287,7 +287,7 @@ for (const [what, damage] of Object.entries(FIRST_PAGE_DAMAGE)) {
     }));
 }
 
-test('a log entry that writes a damaged page 1 makes its database readable again', () =>
+test('a log entry that overwrites a damaged page 1 makes the database readable again', () =>
   PagedWorld.run(1, async (world, node) => {
     await prepare(world);
     await keepLog(world, node);
@@ -300,7 +300,7 @@ test('a log entry that writes a damaged page 1 makes its database readable again
     assert.deepEqual(await world.dump(node, 'a'), before);
   }));
 
-test('a damaged database of one page does not block the start', () =>
+test('a damaged single-page database does not prevent startup', () =>
   PagedWorld.run(1, async (world, node) => {
     await world.exec('tiny', 'PRAGMA user_version = 1');
     await prepare(world);
@@ -355,7 +355,7 @@ test('a damaged page is not sent in a snapshot', () =>
     await world.converged('a', [healthy, behind]);
   }));
 
-test('a page that is damaged after it has spilled is not replicated', () =>
+test('a page that is damaged after it was spilled to the page file is not replicated', () =>
   PagedWorld.run(3, async world => {
     await world.fill('a', 1);
     const damaged = world.leader!;
@@ -379,7 +379,7 @@ const ACCIDENTS: Readonly<Record<string, readonly [cause: (node: PagedNode) => u
 };
 
 for (const [what, [cause, message]] of Object.entries(ACCIDENTS)) {
-  test(`a start changes nothing and reports damage if the page file ${what}`, () =>
+  test(`startup reports damage and changes nothing if the page file ${what}`, () =>
     PagedWorld.run(1, async (world, node) => {
       await world.fill('early', 10);
       await world.replaceSnapshots();
@@ -392,7 +392,7 @@ for (const [what, [cause, message]] of Object.entries(ACCIDENTS)) {
     }));
 }
 
-test('a damaged root file is replaced by the older one and the log', () =>
+test('startup falls back to the older root file and the log if the newer root file is damaged', () =>
   PagedWorld.run(
     1,
     async (world, node) => {
@@ -427,7 +427,7 @@ test('the pages converted from a damaged snapshot do not stay in the page file',
     { snapshotTrailing: 1000, engine: { flushBytes: 2 ** 26 } },
   ));
 
-test('clears a damage report once the damage is gone, but only if all pages are intact', () =>
+test('a node clears its damage report only after all of its pages are intact again', () =>
   PagedWorld.run(1, async (world, node) => {
     const isHealthy = async (): Promise<boolean> =>
       (await world.answered(node.node!.status(), 'the status')).problems.length === 0;
@@ -444,7 +444,7 @@ test('clears a damage report once the damage is gone, but only if all pages are 
     await world.until(isHealthy, 'the node is healthy', 15_000);
   }));
 
-test('starts with a warning if a segment that the snapshot covers is damaged, or has zeros at its end', () => {
+test('a node starts with a warning if a segment that the snapshot covers is damaged or ends in zeros', () => {
   const options = { snapshotTrailing: 1000 };
   const work = async (world: PagedWorld, node: PagedNode): Promise<void> => {
     const findings = async (): Promise<string> => {

@@ -65,7 +65,7 @@ test('the page file is closed only after the write runners have ended', t =>
     ON_RUNNERS,
   ));
 
-test('a conversion without enough disk space is refused and changes nothing', () =>
+test('converting a snapshot to a page file fails without enough disk space, and changes nothing', () =>
   PagedWorld.run(
     1,
     async (world, node) => {
@@ -119,7 +119,7 @@ for (const [where, options] of [
   }
 }
 
-test('a slow disk moves a read to a runner', () =>
+test('a read moves to a runner thread if it waits for a slow disk', () =>
   PagedWorld.run(1, async (world, node) => {
     const READ_MS = 2;
     await world.fill('a', ROWS);
@@ -169,7 +169,7 @@ for (const [where, options] of [
     ));
 }
 
-test('the file does not grow while runners rewrite the same rows, fail, or lose their clients', () =>
+test('the page file does not grow while runners rewrite the same rows, fail, or lose their clients', () =>
   PagedWorld.run(
     1,
     async (world, node) => {

@@ -23,7 +23,7 @@ async function prepare(t: TestContext, world: PagedWorld, rows: number): Promise
 const listed = async ({ cluster }: PagedWorld): Promise<string[]> =>
   (await cluster.databases()).map(({ name }) => name);
 
-test('dormant databases are listed, dumped and kept in snapshots', t =>
+test('dormant (unloaded) databases are listed, dumped and kept in snapshots', t =>
   PagedWorld.run(1, async (world, node) => {
     await prepare(t, world, 10);
     assert.deepEqual(await listed(world), [...NAMES, 'filler']);
@@ -40,7 +40,7 @@ test('dormant databases are listed, dumped and kept in snapshots', t =>
     for (const name of NAMES) assert.equal(await world.query(name, COUNT), 10n);
   }));
 
-test('dormant databases are included in a full snapshot once the data is small again', t =>
+test('dormant (unloaded) databases are included in a full snapshot once the data no longer needs a page file', t =>
   PagedWorld.run(1, async (world, node) => {
     await prepare(t, world, 10);
     await node.stop();
@@ -52,7 +52,7 @@ test('dormant databases are included in a full snapshot once the data is small a
     for (const name of NAMES) assert.equal(await world.query(name, COUNT), 10n);
   }));
 
-test('a log entry activates a dormant database on a follower', t =>
+test('a follower loads a dormant database when a log entry writes to it', t =>
   PagedWorld.run(3, async world => {
     await prepare(t, world, 10);
     await world.exec('a', insertRows(11, 11));
@@ -67,7 +67,7 @@ test('a log entry activates a dormant database on a follower', t =>
 
 for (const [format, flushBytes] of [
   ['a root file', 2 ** 15],
-  ['a whole snapshot', 2 ** 26],
+  ['a full snapshot', 2 ** 26],
 ] as const) {
   test(`a snapshot that is installed as ${format} replaces and deletes dormant databases`, t =>
     PagedWorld.run(3, async world => {

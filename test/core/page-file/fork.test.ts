@@ -41,7 +41,7 @@ test('a fork shares the pages of its source, and both then change independently'
     await world.converged('b');
   }));
 
-test('a member that was down applies a fork of a dormant database, and the writes to it', () =>
+test('a member that was down catches up on a fork of a dormant database and on later writes to the fork', () =>
   PagedWorld.run(
     3,
     async world => {
@@ -102,7 +102,7 @@ test('a fork replaces a larger database whose tables were dropped', () =>
     await world.converged('b');
   }));
 
-test('forks neither delay the reuse of free slots, nor multiply the reads of the scrub', () =>
+test('forks do not delay the reuse of free slots or make the scrub read shared pages repeatedly', () =>
   PagedWorld.run(1, async (world, node) => {
     const FORKS = 30;
     await world.fill('a', 2100);

@@ -47,7 +47,7 @@ async function fill(world: PagedWorld, node: PagedNode): Promise<void> {
 
 for (const [what, nameOf] of Object.entries(FILES)) {
   for (const how of ['removed', 'replaced']) {
-    test(`reports ${what} that was ${how} until the node has repaired it`, () =>
+    test(`if ${what} is ${how}, the node reports it until the file is repaired`, () =>
       PagedWorld.run(1, async (world, node) => {
         await fill(world, node);
         const name = nameOf(node);
@@ -61,7 +61,7 @@ for (const [what, nameOf] of Object.entries(FILES)) {
       }));
   }
 
-  test(`repairs ${what} that was removed just before a stop`, () =>
+  test(`a node repairs ${what} if it is removed just before the node stops`, () =>
     PagedWorld.run(1, async (world, node) => {
       await fill(world, node);
       node.put(nameOf(node), undefined);
@@ -82,7 +82,7 @@ test('a node is healthy again without a repair when a missing file is put back',
     await untilHealthy(world, node);
   }));
 
-test('keeps all rows when random files are moved aside and put back during writes', async () => {
+test('a node keeps all rows when random files are moved away and restored during writes', async () => {
   for (let seed = 1; seed <= 12; seed++) {
     const random = new SeededRandom(seed);
     const engine = seed % 2 === 0 ? { flushBytes: 1 << 24 } : {};
@@ -109,7 +109,7 @@ test('keeps all rows when random files are moved aside and put back during write
   }
 });
 
-test('repairs an open segment that was overwritten with an older copy while writes continued', () =>
+test('a node repairs an open segment that was overwritten with an older copy while writes continued', () =>
   PagedWorld.run(1, async (world, node) => {
     await fill(world, node);
     const name = FILES['the open segment']!(node);
@@ -123,7 +123,7 @@ test('repairs an open segment that was overwritten with an older copy while writ
     await restartsWith(world, node, ROWS + 2);
   }));
 
-test('reports a page file that was truncated', () =>
+test('a node reports that its page file was truncated', () =>
   PagedWorld.run(1, async (world, node) => {
     await fill(world, node);
     await world.sleep(NOTICED_MS);
@@ -133,7 +133,7 @@ test('reports a page file that was truncated', () =>
   }));
 
 for (const isDamaged of [false, true]) {
-  test(`${isDamaged ? 'repairs a' : 'keeps an intact'} closed segment with a new modification time`, () =>
+  test(`a node ${isDamaged ? 'repairs a damaged' : 'keeps an intact'} closed segment whose modification time has changed`, () =>
     PagedWorld.run(1, async (world, node) => {
       await fill(world, node);
       const name = FILES['a closed segment']!(node);

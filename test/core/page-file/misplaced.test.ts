@@ -20,7 +20,7 @@ async function restartsWithAllRows(world: PagedWorld, node: PagedNode): Promise<
   assert.equal(await world.query('a', 'PRAGMA integrity_check'), 'ok');
 }
 
-test('keeps all data if the page file is removed while it is empty', () =>
+test('a node keeps all data if its page file is removed while empty', () =>
   PagedWorld.run(1, async (world, node) => {
     node.put(PAGES, undefined);
     await fill(world);
@@ -28,7 +28,7 @@ test('keeps all data if the page file is removed while it is empty', () =>
   }));
 
 for (const how of ['removed', 'replaced']) {
-  test(`reports a page file that was ${how} until a full snapshot makes a restart safe`, () =>
+  test(`a node reports that its page file was ${how} until a full snapshot makes a restart safe`, () =>
     PagedWorld.run(1, async (world, node) => {
       const problems = async (): Promise<string> =>
         (await world.answered(node.node!.status(), 'the status')).problems.join();

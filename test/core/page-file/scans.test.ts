@@ -102,7 +102,7 @@ test('a scan of a fragmented file reads at most twice its size', async () => {
   }
 });
 
-test('only the second scan fills the cache', async () => {
+test('a scan fills the page cache only when it reads the pages for the second time', async () => {
   const file = await Scanned.open(2 * SIZE);
   const version = file.write();
   file.read(version);

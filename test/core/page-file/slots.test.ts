@@ -71,7 +71,7 @@ test('the cache reuses the memory of replaced pages before it grows', async () =
   }
 });
 
-test('a bulk load takes at most 64 MiB of the cache, and pages that are read stay cached through updates', async () => {
+test('a bulk load uses at most 64 MiB of the page cache, and pages that were read stay cached when updated', async () => {
   const options = { ...OPTIONS, cacheBytes: 128 * MIB };
   const { file } = await PageStorage.open(new SimulatedFiles(), '/', 'missing', options);
   const pages = Int32Array.from({ length: (66 * MIB) / PAGE_SIZE }, (_, i) => i + 1);
@@ -98,7 +98,7 @@ test('the cache reuses the memory of slots that a sweep has freed', async () => 
   assert.equal(pages.file.heldCacheBytes, heldCacheBytes);
 });
 
-test('a finished page version stays intact if its writer continues', async () => {
+test('a finished database version stays intact if its writer continues to write pages', async () => {
   const { file } = await open();
   const writer = new VersionWriter(file);
   writer.resize(PAGES.length);
@@ -110,7 +110,7 @@ test('a finished page version stays intact if its writer continues', async () =>
   assert.deepEqual(found, pageOf(1));
 });
 
-test('a stalled writer does not make the file grow', async () => {
+test('a stalled writer does not make the page file grow', async () => {
   const pages = await open();
   const stalled = new VersionWriter(pages.file);
   stalled.resize(PAGES.length);
@@ -130,7 +130,7 @@ test('a stalled writer does not make the file grow', async () => {
   }
 });
 
-test('another sweep is scheduled if a claim hid free slots from the previous one', async () => {
+test("a sweep is repeated if a runner's open claim kept it from freeing unused slots", async () => {
   const pages = await open();
   const { slots } = pages.file;
   write(pages, pageOf(1));
@@ -162,7 +162,7 @@ test('a sweep keeps the slots that an unreadable table of the page file may use,
   assert.equal(slots.freeCount, 2 * (PAGES.length + 1));
 });
 
-test('no sync succeeds after one has failed', async () => {
+test('no sync succeeds on the page file after an earlier sync has failed', async () => {
   const files = new SimulatedFiles();
   const pages = await open(files);
   files.inject({ code: 'EIO', at: 1, kinds: ['sync'] });
@@ -194,7 +194,7 @@ async function openSnapshots(files: SimulatedFiles): Promise<[PageStorage, (inde
   return [pages, take];
 }
 
-test('a root file that could be neither published nor removed does not keep its slots', async () => {
+test('the slots of a root file are freed if the file could be neither published nor removed', async () => {
   const files = new SimulatedFiles();
   const [pages, take] = await openSnapshots(files);
   files.inject({ code: 'EIO', at: 1, kinds: ['rename', 'remove'], repeat: true });

@@ -10,7 +10,7 @@ import { Scenario } from './scenario.ts';
 const FOLDER = 'test/core/raft/scenarios';
 
 for (const file of readdirSync(path.join(ROOT, FOLDER)).sort()) {
-  test(file, async () => {
+  test(`the Raft core produces the transcript in ${file}`, async () => {
     const scenario = new Scenario();
     await playTranscript(`${FOLDER}/${file}`, input => Promise.resolve(scenario.run(input)));
   });

@@ -10,7 +10,7 @@ const isLarge = process.env['LARGE_SEARCH'] !== undefined;
 const search = await loadSearch({ after });
 
 for (const [name, scenario] of Object.entries(SCENARIOS)) {
-  test(`every reachable state is safe: ${name}`, t => {
+  test(`the exhaustive state search finds no safety violation: ${name}`, t => {
     const budget = { ...scenario.budget, ...(isLarge && scenario.large) };
     const { violation, ...counts } = search({ ...scenario, budget });
     t.diagnostic(JSON.stringify({ name, ...counts, budget }));
@@ -28,7 +28,7 @@ interface Mutant extends Patch {
 const SPLIT_BRAIN = /^(?:election safety|state machine safety|leader completeness|linearizable reads)/;
 
 const MUTANTS: Record<string, Mutant> = {
-  'a voter claims a configuration that is not armed': {
+  'a voter claims the witness for a configuration that is not armed': {
     file: 'core/raft/witness',
     find: 'this.isArmed && this.isInStep',
     replace: 'this.isInStep',
@@ -63,7 +63,7 @@ const MUTANTS: Record<string, Mutant> = {
     scenario: 'witness: leases',
     property: /^linearizable reads/,
   },
-  'an old copy of a directory claims': {
+  'a node restored from an old directory copy claims the witness': {
     file: 'core/raft/witness',
     find: 'this.isArmed && this.isInStep',
     replace: 'this.isArmed',

@@ -60,7 +60,7 @@ const mutations: readonly [Mutation, string, typeof chaos][] = [
 ];
 
 for (const [mutation, what, play] of mutations) {
-  test(`the simulation detects a host that breaks a rule: ${what}`, () => {
+  test(`the Raft simulation detects a host that violates its contract with the Raft core: ${what}`, () => {
     for (let seed = 1; seed <= MUTATION_SEEDS; seed++) {
       try {
         play({ seed, mutation });

@@ -50,7 +50,7 @@ function replaceMember(seed: number): Scene {
   return { cluster, away, heir };
 }
 
-test('a follower that lags far behind follows a leader that its log does not name yet', () => {
+test('a lagging follower accepts a leader that is not yet in its configuration', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { cluster, away, heir } = replaceMember(seed);
     cluster.start(away);
@@ -60,7 +60,7 @@ test('a follower that lags far behind follows a leader that its log does not nam
   }
 });
 
-test('a voter that lags far behind votes for a candidate that its log does not name yet', () => {
+test('a lagging voter votes for a candidate that is not yet in its configuration', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const { cluster, away, heir } = replaceMember(seed);
     cluster.crash(cluster.nodes[1]!);

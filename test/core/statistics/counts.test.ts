@@ -142,7 +142,7 @@ for (const [name, engine] of [
   ['on runners', { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0 }],
   ['when statements move to runners', { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 }],
 ] as const) {
-  test(`the counts match the workload ${name} (SEED=${SEED})`, async t => {
+  test(`statement statistics match the workload ${name} (SEED=${SEED})`, async t => {
     const cluster = await TestCluster.start(t, 1, {
       engine: { ...engine, busyTimeoutMs: 120_000 },
       http: { address: '127.0.0.1:0' },

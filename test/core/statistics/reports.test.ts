@@ -55,7 +55,7 @@ const ADVICE: readonly (readonly [sql: string, ...indexes: string[]])[] = [
   [`SELECT * FROM "order" WHERE note = 'open'`],
 ];
 
-test('suggests useful indexes without creating them', async t => {
+test('the statistics report suggests useful indexes without creating them', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('shop');
   await db.exec(SCHEMA);
@@ -81,7 +81,7 @@ test('suggests useful indexes without creating them', async t => {
   await assert.rejects(db.cluster.statementStatistics({ explain: true, limit: 51 }), { code: 'USAGE' });
 });
 
-test('top names the slow statement, its database and an index, until the index exists', async t => {
+test('the top command shows a slow statement and its database, and suggests an index until that index exists', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('shop');
   await db.exec(SCHEMA);

@@ -21,7 +21,7 @@ const START_MS = 180_000;
 const contentsOf = (machine: Machine, directory = 'data'): Record<string, string> =>
   Object.fromEntries(fs.readdirSync(machine.at(directory)).map(name => [name, machine.read(`${directory}/${name}`)]));
 
-test('changing the replicated file options on one machine is safe', async t => {
+test('file replication options can be changed on a single machine without losing files', async t => {
   const machine = await Machine.create(t);
   const runOnce = async (options: readonly string[], script = ''): Promise<void> => {
     await machine.run(script, options);
@@ -30,13 +30,13 @@ test('changing the replicated file options on one machine is safe', async t => {
   for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
   await runOnce(ALL);
 
-  await t.test('a file deleted while it was excluded stays deleted', async () => {
+  await t.test('a file that was deleted while excluded from replication stays deleted', async () => {
     await runOnce([...ALL, '--local', 'data/a'], "fs.unlinkSync('data/a')");
     await runOnce(ALL);
     assert.deepEqual(contentsOf(machine), { b: 'b', c: 'c', d: 'd' });
   });
 
-  await t.test('imports changes made during a run without the option', async () => {
+  await t.test('file changes made while replication was disabled are imported when it is enabled again', async () => {
     await runOnce([], "fs.renameSync('data/b', 'data/e'); fs.writeFileSync('data/c', 'changed')");
     await runOnce(ALL);
     assert.deepEqual(contentsOf(machine), { c: 'changed', d: 'd', e: 'b' });
@@ -44,7 +44,7 @@ test('changing the replicated file options on one machine is safe', async t => {
   });
 
   await t.test(
-    "a lost directory deletes nothing, and a file that replaces a missing one requires an operator's decision",
+    "losing a local directory deletes no replicated file, and a regenerated file requires an operator's decision",
     async () => {
       fs.rmSync(machine.at('data/d'));
       await runOnce([], "fs.renameSync('data', 'lost'); fs.mkdirSync('data'); fs.writeFileSync('data/d', 'generated')");
@@ -77,7 +77,7 @@ test('removing one of two overlapping globs keeps the files', async t => {
   assert.deepEqual(contentsOf(machine, 'data/keys'), { b: 'changed', c: 'a' });
 });
 
-test('starts after a path that cannot be read is no longer replicated', async t => {
+test('the application starts once an unreadable path is excluded from replication', async t => {
   const machine = await Machine.create(t);
   machine.write('data/uploads/a', 'a');
   await machine.run('', ALL);
@@ -94,7 +94,7 @@ test("a file changed on one machine and deleted on another requires an operator'
   assert.match(offers.choice ?? '', /key exists on a, but may have been deleted on b/);
 });
 
-test('an import waits for a serve node, unless it was in the minority at the bootstrap', async t => {
+test('an import waits for a node that runs `serve`, unless that node was in the minority at bootstrap', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const [a, b, c] = machines;
   const join = ['--join', machines.map(({ address }) => address).join()];
@@ -116,7 +116,7 @@ test('an import waits for a serve node, unless it was in the minority at the boo
   await until(() => `${a.supervisor.stdout}${b.supervisor.stdout}` !== '', 'the start', START_MS);
 });
 
-test('changing the replicated file options on three machines is safe', async t => {
+test('file replication options can be changed on three machines without losing files', async t => {
   const machines = [await Machine.create(t), await Machine.create(t), await Machine.create(t)] as const;
   const servers = machines.map(({ address }) => address);
   const join = ['--join', servers.join()];
@@ -145,7 +145,7 @@ test('changing the replicated file options on three machines is safe', async t =
   for (const machine of machines) for (const name of ['a', 'b', 'c', 'd']) machine.write(`data/${name}`, name);
   start(ALL);
 
-  await t.test('renaming a glob or the application, and back, imports no outdated copy', async () => {
+  await t.test('renaming a glob or the application and then renaming it back imports no outdated file', async () => {
     await change("fs.unlinkSync('data/a'); fs.writeFileSync('data/d', 'second')");
     await restart(['--replicate-files', 'state=data/**', '--name', 'other']);
     assert.deepEqual(contentsOf(await healthy()), { b: 'b', c: 'c', d: 'second' });
@@ -174,7 +174,7 @@ test('changing the replicated file options on three machines is safe', async t =
   );
 
   await t.test(
-    'status does not report a standby with different flags as ready until the application has used them',
+    'status reports a standby with different options as ready only after the application has run with them',
     async () => {
       const options = [...ALL, '--replicate', 'app.db'];
       await restart(options);

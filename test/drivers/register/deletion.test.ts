@@ -14,7 +14,7 @@ const HELPERS = `
   fs.mkdirSync('data/ada', { recursive: true });`;
 
 for (const age of ['60', 'off']) {
-  test(`deleting a file fails, or with the option deletes the database (DQLITE_FILE_AGE=${age})`, async t => {
+  test(`deleting a replicated database file fails, unless the option to delete the database is set (DQLITE_FILE_AGE=${age})`, async t => {
     const env = { DQLITE_REPLICATE: 'data/*/own.db,plain/app.db', DQLITE_FILE_AGE: age };
     const machine = new Machine(t, `127.0.0.1:${await freePort()}`, env);
     const ways = `${HELPERS}

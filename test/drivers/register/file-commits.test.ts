@@ -58,7 +58,7 @@ async function stored(client: Client, label = 'x', column = 'CAST(data AS TEXT)'
   return Object.fromEntries(rows.map(({ name, value }) => [name.slice(`${label}=/`.length), value]));
 }
 
-test('replicated files', async suite => {
+test('replicated files are committed consistently across renames, scans and imports', async suite => {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(suite, { address, directory: `${temporaryDirectory(suite)}/node` });
   const open = (database: string): Promise<Client> => connect({ servers: [address], database });
@@ -91,7 +91,7 @@ test('replicated files', async suite => {
     return { disk, client, store, uploader, states, hooks };
   }
 
-  await suite.test('a commit that overlaps a rename stores both of its sides', async t => {
+  await suite.test('a commit that overlaps a rename removes the old name and stores the new name together', async t => {
     const { disk, uploader, states } = await uploading(t, { a: 'a', 'd/e': 'e' });
     const touch = (name: string): Promise<void> => uploader.commit({ kind: 'entry', paths: [disk.at(name)] });
     const holds = [uploader.hold(disk.rename('a', 'b')), uploader.hold(disk.rename('b', 'c'))];
@@ -104,7 +104,7 @@ test('replicated files', async suite => {
     assert.deepEqual(states[0], { c: 'a', 'f/e': 'e' });
   });
 
-  await suite.test('the scan keeps a file that another program has moved until it stores the new name', async t => {
+  await suite.test('the scan keeps a moved file under its old name until the new name is stored', async t => {
     for (const scansBefore of [0, 1, 2]) {
       const { disk, uploader, states } = await uploading(t, { a: 'a' });
       const scanWhileWriting = async (name: string, scans: number): Promise<void> => {
@@ -121,7 +121,7 @@ test('replicated files', async suite => {
     }
   });
 
-  await suite.test('the scan keeps a file that is moved after it was listed', async t => {
+  await suite.test('the scan does not lose a file that is moved after its directory was listed', async t => {
     const { disk, uploader, states, hooks } = await uploading(t, { a: 'a' });
     fs.writeFileSync(disk.at('a'), 'new');
     await uploader.scan(false);
@@ -131,7 +131,7 @@ test('replicated files', async suite => {
     assert.deepEqual(states.at(-1), { b: 'new' });
   });
 
-  await suite.test('renaming a file over the limit keeps the last version that fit', async t => {
+  await suite.test('renaming a file that exceeds the size limit keeps its last replicated version', async t => {
     const { disk, client, uploader } = await uploading(t, { 'd/a': 'fits', old: 'old', part: 'part' });
     for (const name of ['d/a', 'part']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);
     await uploader.commit(disk.rename('d/a', 'd/b'));
@@ -142,7 +142,7 @@ test('replicated files', async suite => {
     assert.deepEqual([...uploader.flaws.keys()], [disk.at('e/b'), disk.at('old')]);
   });
 
-  await suite.test('sends a content only if the cluster does not have it', async t => {
+  await suite.test('file content is uploaded only if the cluster does not already have it', async t => {
     const { disk, client, uploader } = await uploading(t, { a: 'content' });
     await client.batch([
       'CREATE TABLE sent (hash)',
@@ -179,7 +179,7 @@ test('replicated files', async suite => {
     return { disks, client, step, importAs, startWithoutFiles };
   }
 
-  await suite.test('renaming a glob and back keeps added permissions', async t => {
+  await suite.test('file mode bits that were added under a renamed glob survive renaming the glob back', async t => {
     const { client, importAs } = await importing(t, { a: 'a' });
     await importAs('y');
     await client.exec("UPDATE file SET mode = ? WHERE name = 'y=/a'", [0o755]);
@@ -187,7 +187,7 @@ test('replicated files', async suite => {
     assert.deepEqual(await stored(client, 'x', 'mode'), { a: 0o755 });
   });
 
-  await suite.test('imports a chmod that was made while the path was not replicated', async t => {
+  await suite.test('a file mode change made while the path was not replicated is imported', async t => {
     for (const label of ['x', 'y']) {
       const files = { script: '1', key: '2', both: '3', edited: '4', same: '5' };
       const { disks, client, importAs, startWithoutFiles } = await importing(t, files);
@@ -205,7 +205,7 @@ test('replicated files', async suite => {
     }
   });
 
-  await suite.test('a machine that fails at the end of its import keeps its changes', async t => {
+  await suite.test('a machine whose import fails at the last step keeps its local changes', async t => {
     const { disks, client, step, importAs, startWithoutFiles } = await importing(t, { a: 'old', b: 'b' });
     const [a, b] = disks;
     await startWithoutFiles(a);

@@ -20,7 +20,7 @@ const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`
 const SHOW = `console.log('rows', new Database('data/app.db').prepare('SELECT a FROM t').pluck().all().join());`;
 const STAY = 'process.stdin.resume();';
 
-test('the first start waits for every machine, refuses different files, and imports once', async t => {
+test('the first start waits for every machine, rejects database files that differ, and imports once', async t => {
   const firstPort = await freePorts(3);
   const addresses = [0, 1, 2].map(i => `127.0.0.1:${firstPort + i}`);
   const machines = addresses.map(address => new Machine(t, address, { DQLITE_JOIN: addresses.join() }));
@@ -46,7 +46,7 @@ test('the first start waits for every machine, refuses different files, and impo
   assert.equal(fs.statSync(third.file).mode & 0o777, 0o600);
 });
 
-test('imports a template, keeps the file current for the application, and stops after an external change', async t => {
+test('run imports a template database, keeps the local file up to date, and stops if another program changes it', async t => {
   const machine = new Machine(t, await freeAddress());
   fs.writeFileSync(machine.at('template.db'), fileWith('template'));
   const source = `
@@ -140,7 +140,7 @@ test('cp -r under load yields an intact database that includes the commits of a 
   }
 });
 
-test('a copy fails instead of hanging when the leader freezes', async t => {
+test('copying a replicated database file fails instead of hanging when the leader is unresponsive', async t => {
   const [address, directory] = [await freeAddress(), temporaryDirectory(t)];
   const { child } = await serve(t, { address, directory: `${directory}/node` });
   await using client = await connect({ servers: [address], database: 'app.db' });
@@ -151,7 +151,7 @@ test('a copy fails instead of hanging when the leader freezes', async t => {
   assert.deepEqual(fs.readdirSync(directory), ['node']);
 });
 
-test('replacing or verifying a copy tolerates a concurrent touch, and keeps a concurrent write', async t => {
+test('replacing or verifying the local file tolerates a concurrent touch and preserves a concurrent write', async t => {
   const [address, directory] = [await freeAddress(), fs.realpathSync(temporaryDirectory(t))];
   const [node, file] = [{ address, directory: `${directory}/node` }, `${directory}/app.db`];
   await serve(t, node);

@@ -48,7 +48,7 @@ async function start(t: TestContext) {
   return { at, machine, run, publish, failImport, reports, [Symbol.asyncDispose]: () => node.close() };
 }
 
-test('repeats an import that has left only sqlite_sequence behind', async t => {
+test('an import is repeated if the previous attempt left only sqlite_sequence behind', async t => {
   await using cluster = await start(t);
   // A file with another page size is imported with SQL, which takes many transactions if it is large.
   const source = new Database(':memory:').exec("PRAGMA page_size = 1024; CREATE TABLE t AS SELECT 'kept' AS a");
@@ -60,7 +60,7 @@ test('repeats an import that has left only sqlite_sequence behind', async t => {
   assert.deepEqual(valuesIn(cluster.at('0/app.db')), ['kept']);
 });
 
-test('does not set a file aside if its import failed and the database has other data', async t => {
+test("a database file is not moved aside if its import failed and the cluster's database has other data", async t => {
   await using cluster = await start(t);
   fs.writeFileSync(cluster.at('0/app.db'), fileWith('kept'));
   await cluster.failImport();
@@ -69,7 +69,7 @@ test('does not set a file aside if its import failed and the database has other 
   assert.deepEqual(valuesIn(cluster.at('0/app.db')), ['kept']);
 });
 
-test('waits for all machines again when an entry is added to the list', async t => {
+test('startup waits for all machines again when a database is added to the replication list', async t => {
   await using cluster = await start(t);
   const both = (patterns: string[]): FilesOptions[] => [0, 1].map(i => cluster.machine(patterns, i, 2));
   await Promise.all(both(['app.db']).map(importFiles));
@@ -86,10 +86,10 @@ test('waits for all machines again when an entry is added to the list', async t 
 });
 
 for (const [change, before, after] of [
-  ['the directory of an entry is corrected', 'wrong/jobs.db', 'jobs.db'],
+  ['the directory of a listed database is corrected', 'wrong/jobs.db', 'jobs.db'],
   ['a glob replaces the path of a database that the application has created', 'app.db', '*.db'],
 ] as const) {
-  test(`compares the files of all machines when ${change}`, async t => {
+  test(`startup compares the database files of all machines when ${change}`, async t => {
     await using cluster = await start(t);
     const both = (pattern: string): FilesOptions[] => [0, 1].map(i => cluster.machine([pattern], i, 2));
     await Promise.all(both(before).map(importFiles));
@@ -106,7 +106,7 @@ for (const [change, before, after] of [
   });
 }
 
-test('does not wait again when a replicated file moves to another directory', async t => {
+test('startup does not wait for all machines again when a replicated file moves to another directory', async t => {
   await using cluster = await start(t);
   fs.writeFileSync(cluster.at('0/app.db'), fileWith('kept'));
   await Promise.all([0, 1].map(i => importFiles(cluster.machine(['app.db'], i, 2))));
@@ -116,7 +116,7 @@ test('does not wait again when a replicated file moves to another directory', as
   assert.equal((await catalog.reports().finally(() => catalog.close())).size, 2);
 });
 
-test('starts after a crash between the renames of the original and its write-ahead log', async t => {
+test('startup succeeds after a crash between renaming the original database file and renaming its write-ahead log', async t => {
   await using cluster = await start(t);
   const file = cluster.at('0/app.db');
   fs.writeFileSync(file, fileWith('kept'));
@@ -130,7 +130,7 @@ test('starts after a crash between the renames of the original and its write-ahe
   await assert.rejects(importFiles(cluster.machine()), { name: 'FileChanged' });
 });
 
-test('keeps a symbolic link to the file, and publishes at its target', async t => {
+test("a symbolic link to the database file is kept, and the local copy is written to the link's target", async t => {
   await using cluster = await start(t);
   fs.writeFileSync(cluster.at('1/real.db'), fileWith('kept'));
   fs.symlinkSync('../1/real.db', cluster.at('0/app.db'));
@@ -139,7 +139,7 @@ test('keeps a symbolic link to the file, and publishes at its target', async t =
   assert.deepEqual(valuesIn(cluster.at('1/real.db')), ['kept']);
 });
 
-test('imports a file with its auto_vacuum setting', async t => {
+test('an imported database keeps its auto_vacuum setting', async t => {
   await using cluster = await start(t);
   const source = new Database(':memory:');
   source.exec('PRAGMA auto_vacuum = FULL; CREATE TABLE t (a); INSERT INTO t VALUES (1), (zeroblob(5e6))');
@@ -154,7 +154,7 @@ test('imports a file with its auto_vacuum setting', async t => {
   );
 });
 
-test('warns that the file may be an old copy after the loss of a data directory', async t => {
+test('after the data directory is lost, startup warns that the database file may be outdated', async t => {
   await using cluster = await start(t);
   fs.writeFileSync(cluster.at('0/app.db'), fileWith('old'));
   await importFiles(cluster.machine());
@@ -165,7 +165,7 @@ test('warns that the file may be an old copy after the loss of a data directory'
   await assert.rejects(importFiles(cluster.machine()), /may be an old copy.*To keep the database.*--replace/s);
 });
 
-test('notices writes without a supported driver within seconds, whatever the maximum age', async t => {
+test('writes that bypass the supported drivers are detected within seconds, regardless of the maximum file age', async t => {
   await using cluster = await start(t);
   const changed: string[] = [];
   const onChanged = ({ message }: Error): void => void changed.push(message);
@@ -181,7 +181,7 @@ test('notices writes without a supported driver within seconds, whatever the max
   assert.match(changed.toSorted().join(), /created\.db .*differs.*unopened\.db is being written without replication/s);
 });
 
-test('reports every repeated deletion of a database to the other machines', async t => {
+test('each deletion of a database is reported to the other machines, even if it is deleted repeatedly', async t => {
   await using cluster = await start(t);
   const [active, standby] = [await Catalog.open(cluster.machine()), await Catalog.open(cluster.machine())];
   try {
@@ -197,7 +197,7 @@ test('reports every repeated deletion of a database to the other machines', asyn
   }
 });
 
-test('notices a changed file after a deletion of its database has failed', async t => {
+test('a changed database file is detected even after an attempt to delete its database has failed', async t => {
   await using cluster = await start(t);
   await cluster.run('app.db', 'CREATE TABLE t (a)');
   const publisher = await publishFiles({ ...cluster.machine(), maxAgeMs: WEEK_MS, onChanged: () => {} });
@@ -210,7 +210,7 @@ test('notices a changed file after a deletion of its database has failed', async
   }
 });
 
-test('a copy on another machine does not resurrect a deleted database', async t => {
+test('a database file on another machine does not bring back a deleted database', async t => {
   await using cluster = await start(t);
   const names = ['running', 'stopped', 'unrecorded'];
   fs.mkdirSync(cluster.at('2'));

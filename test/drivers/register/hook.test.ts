@@ -8,7 +8,7 @@ import { fileWith, Machine, outputOf, valuesIn } from './machine.ts';
 
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
 
-test('opens replicated paths in the cluster and all others with the real driver', async t => {
+test('the driver hook opens replicated paths in the cluster and all other paths with the original driver', async t => {
   const machine = new Machine(t, await freeAddress(), { DQLITE_REPLICATE: 'data/app.db,data/users/*/own.db' });
   const writer = (name: string): string =>
     `const db = new (require('better-sqlite3'))(${JSON.stringify(machine.file)}); db.exec("INSERT INTO t VALUES ('${name}')");`;
@@ -41,7 +41,7 @@ test('opens replicated paths in the cluster and all others with the real driver'
   assert.deepEqual(valuesIn(machine.at('data/users/bob/own.db')), ['bob']);
 });
 
-test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VACUUM INTO', async t => {
+test('the driver hook redirects sqlite3 and its forks, and supports auto_vacuum, writable_schema and VACUUM INTO', async t => {
   const env = { DQLITE_SQLITE3_PACKAGES: 'fork', DQLITE_WRITABLE_SCHEMA: '1' };
   const machine = new Machine(t, await freeAddress(), env);
   const real = `exports.Database = class extends require('events') { run() { return 'real'; } backup() {} };
@@ -72,7 +72,7 @@ test('redirects sqlite3 and its forks, with auto_vacuum, writable_schema and VAC
   assert.deepEqual([valuesIn(machine.at('copy.db')), valuesIn(machine.file)], [[5], [5, 6]]);
 });
 
-test('recognizes a driver by its package, and keeps the hook in a child with other NODE_OPTIONS', async t => {
+test('the driver hook recognizes a driver by its package, and stays active in a child process with other NODE_OPTIONS', async t => {
   const machine = new Machine(t, await freeAddress());
   fs.mkdirSync(machine.at('node_modules/alias/lib'), { recursive: true });
   fs.writeFileSync(machine.at('node_modules/alias/package.json'), '{"name":"better-sqlite3","main":"lib/index.js"}');
@@ -107,7 +107,7 @@ test('a worker sees every row that its parent has committed', async t => {
   await outputOf(machine.start(source));
 });
 
-test('reports once which variable enables writable_schema', async t => {
+test('the driver hook reports once which environment variable enables writable_schema', async t => {
   const application = new Machine(t, await freeAddress()).start(`
     const db = new Database('data/app.db').exec('CREATE TABLE t (a)');
     db.pragma('writable_schema = ON');
@@ -116,7 +116,7 @@ test('reports once which variable enables writable_schema', async t => {
   assert.equal((await outputOf(application)).match(/set DQLITE_WRITABLE_SCHEMA=1/g)?.length, 1);
 });
 
-test('rejects a replicated path in a bundled native driver, without starting a node', async t => {
+test('the driver hook rejects a replicated path in a bundled native driver, without starting a node', async t => {
   const machine = new Machine(t, await freeAddress());
   const addon = 'process.dlopen = addon => { addon.exports = { Database: class {}, Statement: class {} }; };';
   fs.writeFileSync(machine.at('addon.cjs'), addon);
@@ -130,7 +130,7 @@ test('rejects a replicated path in a bundled native driver, without starting a n
   assert.ok(!fs.existsSync(machine.at('dqlite-data')));
 });
 
-test("rejects a replicated path in Prisma's native engine, unless it has an adapter", async t => {
+test("the driver hook rejects a replicated path in Prisma's native engine, unless Prisma uses a driver adapter", async t => {
   const machine = new Machine(t, await freeAddress());
   fs.writeFileSync(
     machine.at('addon.cjs'),
@@ -149,7 +149,7 @@ test("rejects a replicated path in Prisma's native engine, unless it has an adap
   await outputOf(machine.start(source, {}, ['--require', './addon.cjs']));
 });
 
-test('stops before the application learns that a child process has replaced the file', async t => {
+test('if a child process replaces the database file, the application is stopped before it can act on that', async t => {
   const machine = new Machine(t, await freeAddress());
   fs.writeFileSync(machine.at('backup.db'), fileWith('backup'));
   for (const exec of ['execSync', "exec[require('util').promisify.custom]"]) {
@@ -161,7 +161,7 @@ test('stops before the application learns that a child process has replaced the 
   }
 });
 
-test('rejects the outdated copy that a mistyped path leaves behind', async t => {
+test('the driver hook rejects the outdated local file that is left behind if the replicated path is mistyped', async t => {
   const machine = new Machine(t, await freeAddress());
   await outputOf(machine.start(`new Database('data/app.db');`));
   const source = `fs.statSync('dat/app.db'); assert.throws(() => new Database('data/app.db'), /outdated copy.*dat.app\\.db/);`;
@@ -170,7 +170,7 @@ test('rejects the outdated copy that a mistyped path leaves behind', async t => 
   assert.equal(await outputOf(machine.start(`new Database('data/app.db');`, declared)), '');
 });
 
-test('recognizes its outdated copy after a mistyped path is corrected', async t => {
+test('the driver hook recognizes its own outdated local file after a mistyped replicated path is corrected', async t => {
   const machine = new Machine(t, await freeAddress());
   const run = (directory: string, sql: string): Promise<string> =>
     outputOf(
@@ -183,13 +183,13 @@ test('recognizes its outdated copy after a mistyped path is corrected', async t 
   await outputOf(machine.start(`assert.throws(() => new Database('dat/app.db'), /outdated copy/);`));
 });
 
-test('warns if an unsupported driver writes to a replicated path', async t => {
+test('the driver hook warns if an unsupported driver writes to a replicated path', async t => {
   const machine = new Machine(t, await freeAddress());
   const source = `require('child_process').execSync('echo data > data/app.db', { env: {} });`;
   assert.match(await outputOf(machine.start(source)), /app\.db was written without a supported driver.*NOT replicated/);
 });
 
-test('stops when a process without the hook opens the published file for writing', async t => {
+test('the application is stopped if a process without the driver hook opens the local database file for writing', async t => {
   const machine = new Machine(t, await freeAddress());
   const application = machine.start(`new Database('data/app.db'); console.log('open'); process.stdin.resume();`);
   await application.line(/^open/);
@@ -203,12 +203,12 @@ test('stops when a process without the hook opens the published file for writing
   );
 });
 
-test('refuses to start on a Node.js that cannot require ES modules', async t => {
+test('the driver hook fails to start on a Node.js version that cannot require ES modules', async t => {
   const application = new Machine(t, await freeAddress()).start('', {}, ['--no-experimental-require-module']);
   assert.match(await outputOf(application, 1), /use 20\.19, or 22\.12 or newer/);
 });
 
-test('refuses to start without a file to replicate', async t => {
+test('the driver hook fails to start if no file is configured for replication', async t => {
   const machine = new Machine(t, await freeAddress(), { DQLITE_REPLICATE: '' });
   assert.match(await outputOf(machine.start(''), 1), /no file to replicate: set DQLITE_REPLICATE/);
 });

@@ -16,7 +16,7 @@ import { IDLE, Machine } from './files-machine.ts';
 
 const LIMIT = 16 * 2 ** 20;
 
-test('random calls behave as with plain node:fs, and each is committed when it returns', async t => {
+test('random file operations behave as in plain node:fs, and each is committed before it returns', async t => {
   const seed = Number(process.env['SEED'] ?? freshSeed());
   t.diagnostic(`SEED=${seed}`);
   const program = [
@@ -51,7 +51,7 @@ test('file replication works on one machine', async t => {
     new worker_threads.Worker("require('fs').writeFileSync('data/thread', 'from a thread')", { eval: true });
     child_process.execSync("NODE_OPTIONS= node -e \\"fs.writeSync(fs.openSync('data/child', 'w'), 'never closed')\\"")`);
 
-  await t.test('commits existing files, and the writes of children, threads and exec', async () => {
+  await t.test('existing files and files written by child processes, threads and exec are replicated', async () => {
     assert.equal(await machine.stored('data/child'), 'never closed');
     assert.equal(await machine.stored('data/keys/first'), 'imported');
     assert.equal((await machine.exec("fs.writeFileSync('data/tool', 'from a tool')")).code, 0);
@@ -59,14 +59,14 @@ test('file replication works on one machine', async t => {
     await until(async () => (await machine.stored('data/thread')) === 'from a thread', 'the write of the thread');
   });
 
-  await t.test('scans for the changes of other programs', async () => {
+  await t.test('a scan replicates changes that other programs have made to files', async () => {
     machine.write('data/native', 'native');
     fs.rmSync(machine.at('data/tool'));
     await until(async () => (await machine.stored('data/native')) === 'native', 'the scan finds the new file');
     await until(async () => (await machine.stored('data/tool')) === undefined, 'the scan finds the deletion');
   });
 
-  await t.test('reports an oversized file and a symbolic link until they are removed', async () => {
+  await t.test('an oversized file and a symbolic link are reported until they are removed', async () => {
     const script = `fs.writeFileSync('data/fits', Buffer.alloc(${LIMIT}, 'x')); fs.writeFileSync('data/big', Buffer.alloc(${LIMIT + 1}))`;
     assert.equal((await machine.exec(script)).code, 0);
     assert.equal((await machine.stored('data/fits'))?.length, LIMIT);
@@ -78,7 +78,7 @@ test('file replication works on one machine', async t => {
   });
 
   await t.test(
-    "restores the cluster's files, keeps differing local files, and touches nothing outside the globs",
+    "startup restores the cluster's files, keeps local files that differ, and touches nothing outside the globs",
     async () => {
       const files = localFiles(machine.directory);
       await using client = await machine.connect();
@@ -101,21 +101,21 @@ test('file replication works on one machine', async t => {
     },
   );
 
-  await t.test('restarts the application when the database is restored', async () => {
+  await t.test('the application is restarted when the database is restored', async () => {
     await using client = await machine.connect();
     await client.batch(["DELETE FROM file WHERE name = 'data/native'", 'UPDATE writer SET version = 1']);
     await until(() => machine.supervisor.stdout === 'ready\nready\n', 'the restart');
     assert.ok(!fs.existsSync(machine.at('data/native')));
   });
 
-  await t.test('restarts the application with its files when another program removes their directory', async () => {
+  await t.test('the application restarts with restored files if another program removes their directory', async () => {
     const files = localFiles(machine.directory);
     fs.renameSync(machine.at('data'), machine.at('gone'));
     await until(() => machine.supervisor.stdout === 'ready\n'.repeat(3), 'the restart');
     assert.deepEqual(localFiles(machine.directory), files);
   });
 
-  await t.test('keeps the last complete version if the application dies during an overwrite', async () => {
+  await t.test('the last complete version of a file is kept if the application dies while overwriting it', async () => {
     await machine.kill();
     const exit = `if (!fs.existsSync('exited')) {
       fs.writeFileSync('exited', '');
@@ -126,7 +126,7 @@ test('file replication works on one machine', async t => {
   });
 
   await t.test(
-    'replaces an outdated file without keeping it, even if it was committed just before a crash',
+    'an outdated local file is replaced without a backup, even if its content was committed just before a crash',
     async () => {
       await machine.kill();
       const script = "fs.writeFileSync('data/a', 'outdated'); process.kill(process.ppid, 'SIGKILL')";
@@ -139,7 +139,7 @@ test('file replication works on one machine', async t => {
   );
 
   await t.test(
-    'imports files that changed while they were excluded, and follows a link that a glob names',
+    'files that changed while excluded are imported, and a symbolic link that a glob names is followed',
     async () => {
       await machine.kill();
       await machine.run("fs.writeFileSync('data/keys/first', 'changed')", [...GLOBS, '--local', 'data/keys/**']);

@@ -52,7 +52,7 @@ const reports = (files: SupervisedFiles, pattern: RegExp): Promise<unknown> =>
     WAIT_MS,
   );
 
-test('a suspension survives a supervisor restart and does not affect another application', async t => {
+test('a suspended application stays suspended after a supervisor restart, and other applications are unaffected', async t => {
   await using cluster = await start(t);
   const active = cluster.supervise(0);
   await reports(active, /^$/);
@@ -92,7 +92,7 @@ test('the first import waits while another process has the file open', { skip },
 });
 
 test(
-  'forwards to a non-Node.js proxy, but not if a Node.js process without the hook is behind it',
+  'run forwards connections to a non-Node.js proxy, unless a Node.js process without the driver hook is behind it',
   { skip },
   async t => {
     const [directory, port] = [temporaryDirectory(t), await freePort()];

@@ -23,7 +23,7 @@ test('the driver matches better-sqlite3 in a cluster', async t => {
   const outcomes = expected('better-sqlite3');
   for (const [i, { name, onlyInMemory, run }] of BETTER_SQLITE3.entries()) {
     if (onlyInMemory === true) continue;
-    await t.test(name, async () => {
+    await t.test(`matches the original driver: ${name}`, async () => {
       const db = new Database(`better-${i}.db`, options);
       assert.deepEqual(await outcomeOf(note => run(db, note, Database)), outcomes[name]);
     });
@@ -34,7 +34,7 @@ test('the driver matches node:sqlite in a cluster', async t => {
   const outcomes = expected('node-sqlite');
   for (const [i, { name, onlyInMemory, run }] of NODE_SQLITE.entries()) {
     if (onlyInMemory === true) continue;
-    await t.test(name, async () => {
+    await t.test(`matches the original driver: ${name}`, async () => {
       const db = new sync.DatabaseSync(`node-${i}.db`, options);
       assert.deepEqual(await outcomeOf(note => run(db, note, sync)), outcomes[name]);
     });
@@ -131,7 +131,7 @@ test('reads run in-process with user-defined functions, even with concurrent wri
   assert.equal(Buffer.from(db.serialize().subarray(0, 15)).toString(), 'SQLite format 3');
 });
 
-test('an application can opt out of waiting for locks', () => {
+test('a database opened with timeout: 0 can still write and read', () => {
   const db = new Database('now.db', { ...options, timeout: 0 });
   db.exec('CREATE TABLE a (b); INSERT INTO a VALUES (1)');
   assert.deepEqual(db.prepare('SELECT * FROM a').all(), [{ b: 1 }]);
@@ -154,7 +154,7 @@ test('a transaction covers only its own database', () => {
   new Database('orders.db', options).exec('INSERT INTO entry VALUES (3)');
 });
 
-test('a transaction can delete its database, if it does nothing else', () => {
+test('a transaction can delete its database only if it contains no other statement', () => {
   const db = new Database('deleted.db', options).exec('CREATE TABLE a (b)');
   const remove = (): unknown => db.pragma('delete_database');
   assert.throws(
@@ -176,7 +176,7 @@ test('busy_timeout sets how long a statement waits for locks', () => {
   db.exec('INSERT INTO a VALUES (1)');
 });
 
-test('file-level PRAGMAs are emulated as if they had taken effect', () => {
+test('PRAGMAs that configure the database file are emulated and read back the value that was set', () => {
   const db = new Database('settings.db', options);
   assert.deepEqual(db.pragma('journal_mode = WAL'), [{ journal_mode: 'wal' }]);
   assert.equal(db.pragma('journal_mode = OFF', { simple: true }), 'wal');

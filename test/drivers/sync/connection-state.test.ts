@@ -134,7 +134,7 @@ test('a transaction on the leader does not confuse a table with the temporary ta
   assert.equal(db.prepare('SELECT count(*) FROM main.child').pluck().get(), 1);
 });
 
-test('the foreign key guard recognizes every spelling of the PRAGMA', () => {
+test('the guard against cascades under PRAGMA foreign_keys=OFF recognizes every spelling of the PRAGMA', () => {
   const db = new Database('spellings.db', options).exec(SCHEMA);
   for (const off of KEYS_OFF) {
     db.exec(`BEGIN; ${off}`);
@@ -143,7 +143,7 @@ test('the foreign key guard recognizes every spelling of the PRAGMA', () => {
   }
 });
 
-test('the foreign key guard ignores the writes of a full-text table', () => {
+test('the guard against cascades under PRAGMA foreign_keys=OFF ignores writes to a full-text table', () => {
   const db = new Database('guard.db', options).exec(SCHEMA).exec('CREATE VIRTUAL TABLE note USING fts5(text)');
   db.exec("BEGIN; PRAGMA foreign_keys = OFF; INSERT INTO note VALUES ('tea')");
   assert.equal(db.prepare('DELETE FROM parent WHERE id = 2').run().changes, 1);
@@ -186,7 +186,7 @@ const NESTED: Readonly<Record<string, readonly [string, string]>> = {
 
 for (const [caller, [setup, query]] of Object.entries(CALLERS)) {
   for (const [name, statements] of Object.entries(NESTED)) {
-    test(`a function that ${caller} calls outside of a transaction ${name}`, () => {
+    test(`a user function behaves as in SQLite when ${caller} calls it outside a transaction and it ${name}`, () => {
       const outcomeOn = (db: DatabaseSync): unknown[] => {
         let isActive = false;
         db.function('act', { deterministic: true }, (id: number) => {
@@ -220,7 +220,7 @@ test('a transaction at the leader ends when a repeated savepoint name is release
   assert.equal(db.exec('RELEASE a').inTransaction, false);
 });
 
-test('an iterator survives the error that ends its transaction, and a new run frees its table', () => {
+test('an iterator survives an error that ends its transaction, and rerunning its statement releases its table', () => {
   const db = new DatabaseSync('iterator.db', options);
   db.exec(`${SCHEMA}; BEGIN`);
   const select = db.prepare('SELECT id FROM parent', { returnArrays: true });
@@ -250,7 +250,7 @@ test('a user function called by an iterator can use savepoints, and ending the t
   assert.equal(db.prepare(LOG).all().length, 3);
 });
 
-test("after a user function ends its query's transaction, the leader runs its statements", () => {
+test("after a user function ends the calling query's transaction, its later statements run on the leader", () => {
   const db = new DatabaseSync('restart.db', options);
   const other = new DatabaseSync('restart.db', options);
   let script = '';
@@ -293,7 +293,7 @@ test('a transaction that a user function has committed is never reported as roll
   assert.equal(db.prepare(LOG).all().length, 1);
 });
 
-test('the commits of a user function do not depend on a transaction that it leaves open', () => {
+test("a user function's committed writes persist even if a later transaction that it leaves open is rolled back", () => {
   const db = new DatabaseSync('left-open.db', options);
   let sql = 'BEGIN; INSERT INTO log VALUES (1); COMMIT; BEGIN; INSERT INTO log VALUES (2)';
   db.function('act', () => (db.exec(sql), 0));

@@ -22,7 +22,7 @@ function statementsOf({ exports }: WasmInstance, db: number): number {
   return count;
 }
 
-test('a read invalidated by commits leaks no statement', async t => {
+test('a local read that concurrent commits invalidate leaks no prepared statement', async t => {
   const world = await EngineWorld.create();
   t.after(() => world.close());
   const client = world.connect('x');

@@ -49,7 +49,7 @@ test('a file URI opens the matching database in the requested mode', () => {
   assert.throws(() => new Database('file://data/a.db'), /invalid uri authority: data/);
 });
 
-test('a file with data must be imported first, even through a URI or read-only', () => {
+test('an existing file with data cannot be opened until it is imported, even through a URI or read-only', () => {
   const content = new Database(':memory:').exec('CREATE TABLE t (a)').serialize();
   for (const file of ['full.db', 'file:literal.db']) writeFileSync(file, content);
   for (const name of ['file:full.db?mode=rwc', 'file:full.db?mode=ro', 'file:literal.db']) {
@@ -67,7 +67,7 @@ function openLiterally(name: string, sql: string): void {
   connection.close();
 }
 
-test('a database stored under a literal URI name is used, or rejected if that is ambiguous', async t => {
+test('a database whose stored name is a literal URI is opened, unless the name is ambiguous', async t => {
   const absolute = pathToFileURL('same.db').href;
   for (const name of [
     'file:old.db?mode=rwc',
@@ -124,7 +124,7 @@ test('the node:sqlite limits option applies in memory and is rejected for a clus
   assert.throws(() => new DatabaseSync('limits.db', { ...options, limits }), /the "limits" option is not supported/);
 });
 
-test('environment variables are stripped of quotes and whitespace, and invalid ones are rejected by name', () => {
+test('environment variables are stripped of quotes and whitespace, and the error for an invalid variable names it', () => {
   const env = {
     DQLITE_ADDRESS: '"a:1"\r',
     DQLITE_JOIN: `'a:1', "b:1",`,
@@ -147,7 +147,7 @@ test('environment variables are stripped of quotes and whitespace, and invalid o
   }
 });
 
-test('a data directory with quotes or spaces in its name is used, or rejected if the stripped name also has data', t => {
+test('a data directory name with quotes or spaces is used as is, unless the stripped name also has data', t => {
   const warn = t.mock.method(console, 'error', () => {});
   const used = (DQLITE_DIRECTORY: string): string =>
     withEnvironmentDefaults({ address: 'a:1' }, { DQLITE_DIRECTORY }).directory;

@@ -28,7 +28,7 @@ function elsewhere(files: readonly (readonly [folder: string, file: string, data
   return printed.trim().split('\n');
 }
 
-test('a second file with the same name is rejected, in every process and from every directory', () => {
+test('a second file that maps to the same database name is rejected, in every process and from every directory', () => {
   const [adas, bobs] = ['ada', 'bob'].map(name => path.join(directory, name)) as [string, string];
   for (const folder of [adas, bobs]) mkdirSync(folder);
   const [ada, bob] = [adas, bobs].map(folder => path.join(folder, 'store.sqlite')) as [string, string];

@@ -37,7 +37,7 @@ test('a partial mirror limited to 16 pages works correctly', async t => {
   };
   const total = (db: Database): unknown => db.prepare(TOTAL).pluck().get();
 
-  await t.test('keeps user functions and transactions while the database outgrows it and shrinks', () => {
+  await t.test('user functions and transactions keep working as the database outgrows the mirror and shrinks', () => {
     const db = open('growing.db');
     const raise = db.transaction(() => db.exec('UPDATE account SET balance = same(balance) + 1'));
     for (let round = 0; round < 2; round++) {
@@ -50,7 +50,7 @@ test('a partial mirror limited to 16 pages works correctly', async t => {
     assert.equal(db.pragma('integrity_check', { simple: true }), 'ok');
   });
 
-  await t.test('never mixes versions while another process writes', async inner => {
+  await t.test('a partial mirror never mixes pages of different versions while another process writes', async inner => {
     const db = open('busy.db').exec(FILL);
     const writer = new Child(inner, process.execPath, ['--input-type=module', '-e', writerOf(address)]);
     await writer.line(/writing/);
@@ -64,7 +64,7 @@ test('a partial mirror limited to 16 pages works correctly', async t => {
     }
   });
 
-  await t.test('fails a transaction instead of waiting forever for a frozen node, and recovers', () => {
+  await t.test('a transaction fails instead of hanging if the node is unresponsive, and the mirror recovers', () => {
     const db = open('frozen.db').exec(FILL);
     db.exec('BEGIN');
     server.child.signal('SIGSTOP');

@@ -35,7 +35,7 @@ for (const [where, maxFastWriteMs] of [
   ['the main thread', 60_000],
   ['a runner', 0],
 ] as const) {
-  test(`the leader checks schema edits on ${where}`, async t => {
+  test(`the leader validates direct edits of the schema table on ${where}`, async t => {
     const address = `127.0.0.1:${await freePort()}`;
     await using _node = await Node.start({ address, directory: temporaryDirectory(t), engine: { maxFastWriteMs } });
     for (const inTransaction of [false, true]) {
@@ -62,7 +62,7 @@ for (const [where, maxFastWriteMs] of [
   });
 }
 
-test('the synchronous driver allows checked schema edits only with DQLITE_WRITABLE_SCHEMA', () => {
+test('the synchronous driver allows validated edits of the schema table only with DQLITE_WRITABLE_SCHEMA', () => {
   for (const inTransaction of [false, true]) {
     const open = (): Database => new Database(`edits-${inTransaction}.db`, options);
     const [db, other] = [open().exec(SCHEMA), open()];

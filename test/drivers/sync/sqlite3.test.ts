@@ -54,7 +54,7 @@ for (const place of ['in memory', 'replicated']) {
     );
 
   describe(place, () => {
-    test('converts parameters and results', async () => {
+    test('the sqlite3 API converts parameter and result values', async () => {
       const db = open();
       const values = [1, 2 ** 31, true, new Date(5), /a/g, {}, undefined, 2n ** 53n, Uint8Array.of(7), Number.NaN];
       const rows = await Promise.all(values.map(value => result(db, 'get', 'SELECT typeof(?1) t, ?1 v', [value])));
@@ -81,7 +81,7 @@ for (const place of ['in memory', 'replicated']) {
       await assert.rejects(call(db, 'get', 'SELECT $a', { $b: 1 }), { code: 'SQLITE_RANGE' });
     });
 
-    test('reports the counters of the connection, and errors with their primary code', async () => {
+    test("the sqlite3 API reports the connection's change counters, and errors carry their primary result code", async () => {
       const db = open();
       const counters = async (sql: string): Promise<number[]> => {
         const [, { lastID, changes }] = await call(db, 'run', sql);
@@ -96,7 +96,7 @@ for (const place of ['in memory', 'replicated']) {
       assert.equal(error.message, 'SQLITE_ERROR: near "SELEC": syntax error');
     });
 
-    test('steps through a statement with get, and streams rows with each', async () => {
+    test("get() steps through a statement's rows, and each() streams them", async () => {
       const db = open();
       const statement = db.prepare(NUMBERS, 2);
       const steps = [1, 2, 3, 4].map(() => result(statement, 'get'));
@@ -116,7 +116,7 @@ for (const place of ['in memory', 'replicated']) {
       assert.deepEqual(errors, ['SQLITE_INTERRUPT: interrupted']);
     });
 
-    test('keeps the order of serialize, and runs nested calls before a waiting close', async () => {
+    test('serialize() runs statements in order, and calls made from callbacks run before a pending close()', async () => {
       const db = open();
       const traced: string[] = [];
       await call(db, 'wait');
@@ -134,7 +134,7 @@ for (const place of ['in memory', 'replicated']) {
       await assert.rejects(call(db, 'run', 'SELECT 1'), { message: 'SQLITE_MISUSE: Database is closed' });
     });
 
-    test('runs the nested statements of the first serialized call before the second, on an idle database', async () => {
+    test('on an idle database, statements nested in the first serialized call run before the second call', async () => {
       const db = open();
       await call(db, 'wait');
       const insert = (then = (): unknown => undefined): unknown => db.run('INSERT INTO t (v) VALUES (NULL)', then);
@@ -145,7 +145,7 @@ for (const place of ['in memory', 'replicated']) {
       assert.deepEqual(await result(db, 'all', 'SELECT v FROM t'), []);
     });
 
-    test('runs the statements of a callback before a waiting close, after exec, wait and serialize', async () => {
+    test('statements issued from the callback of exec(), wait() or serialize() run before a pending close()', async () => {
       const starts: ((db: Database, then: () => void) => unknown)[] = [
         (db, then) => db.exec('SELECT 1', then),
         (db, then) => db.exec('SELEC', then),
@@ -169,7 +169,7 @@ for (const place of ['in memory', 'replicated']) {
       assert.deepEqual(await Promise.all([1, 2, 3].map(inContext)), [1, 2, 3]);
     });
 
-    test('writes a backup', async () => {
+    test('backup() writes a copy of the database', async () => {
       const [db, file] = [open().run("INSERT INTO t (v) VALUES ('kept')"), newFile()];
       assert.equal(await result(db.backup(file), 'step', -1), true);
       assert.equal(new SyncDatabase(readFileSync(file)).prepare('SELECT v FROM t').pluck().get(), 'kept');
@@ -177,7 +177,7 @@ for (const place of ['in memory', 'replicated']) {
   });
 }
 
-test('a connection waits for the transaction of another without blocking it', async () => {
+test("a connection waits for another connection's transaction without blocking that transaction", async () => {
   const file = newFile();
   const [first, second] = [new Database(file), new Database(file)];
   await call(first, 'exec', 'CREATE TABLE t (v); BEGIN');
@@ -194,7 +194,7 @@ test('a connection waits for the transaction of another without blocking it', as
   await call(second.configure('busyTimeout', 30_000), 'run', 'DELETE FROM t');
 });
 
-test('a statement that is prepared in a lost transaction reports the loss, and works afterwards', async t => {
+test('a statement prepared in a transaction that the leader has aborted reports the loss once, then works', async t => {
   const program = `const open = () => new sqlite3.Database('app.db', { engine: { transactionIdleTimeoutMs: 1000 } });
     const [db, other] = [open(), open().configure('busyTimeout', 60000)];
     const log = (error, row) => console.log(error?.code ?? row?.v ?? 'ok');
@@ -229,7 +229,7 @@ test('a program runs until its last callback and exits without calling close', a
   assert.equal(await outputOf(t, program), 'thrown\n0\ntrue\n');
 });
 
-test('reports its SQLite version', async () => {
+test('the sqlite3 API reports its SQLite version', async () => {
   const row = await result(new Database(':memory:'), 'get', 'SELECT sqlite_version() a, sqlite_source_id() b');
   assert.deepEqual(row, { a: sqlite3.VERSION, b: sqlite3.SOURCE_ID });
   assert.equal(

@@ -129,7 +129,7 @@ interface Refused {
   readonly session: Buffer | undefined;
 }
 
-test("a node shares an HTTPS server's port for traffic from other nodes only", async t => {
+test("a node that shares an HTTPS server's port accepts only traffic from other nodes on it", async t => {
   const server = https.createServer(
     { ...CREDENTIALS, requestCert: true, rejectUnauthorized: false },
     (_request, response) => response.end('a page'),

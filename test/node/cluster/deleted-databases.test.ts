@@ -13,7 +13,7 @@ const NEW =
 const NOTES = 'SELECT * FROM note';
 
 for (const deleter of ['this node', 'another node']) {
-  test(`every reader uses the schema of a recreated database that ${deleter} has deleted`, async t => {
+  test(`after ${deleter} deletes a database and it is recreated, every reader uses the new schema`, async t => {
     const cluster = await TestCluster.start(t, 2, { latencyMs: 200 });
     const [a, b] = [await cluster.leader(), await cluster.follower()];
     const run = async (sql: string): Promise<void> => {

@@ -143,7 +143,7 @@ test("a peer from another cluster, or with this node's ID, is disconnected and l
   for (const connection of [kin, stranger]) connection.close();
 });
 
-test("a node that bootstrapped a second cluster by mistake reports it when started with the first cluster's addresses", async t => {
+test("a node that bootstrapped a second cluster by mistake reports the mistake when given the first cluster's addresses", async t => {
   const [real, lost] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const first = await Node.start({ address: real, directory: temporaryDirectory(t) });
   t.after(() => first.close());
@@ -159,7 +159,7 @@ test("a node that bootstrapped a second cluster by mistake reports it when start
   assert.deepEqual(first.configuration.servers.length, 1, 'it did not join with the data of another cluster');
 });
 
-test('a restarted node waits an election timeout before recording that no lease depends on it', async t => {
+test('a restarted node waits an election timeout before it records on disk that no leader lease depends on it', async t => {
   const directory = temporaryDirectory(t);
   const noted = (): boolean => /^leases none$/m.test(readFileSync(path.join(directory, 'dqlite-node-id'), 'utf8'));
   const node = await Node.start({ address: `127.0.0.1:${await freePort()}`, directory, latencyMs: 20, thread: false });

@@ -7,7 +7,7 @@ import { ServedCluster } from '../../support/cluster/cluster.ts';
 const CLIENTS = 5;
 const ENDLESS = 'WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s) SELECT max(n) AS n FROM s';
 
-test('a leader keeps its leadership while clients send statements that run for the full step limit', async t => {
+test('a leader keeps its leadership while clients send statements that each run for the full maxStepMs', async t => {
   // Followers wait for 1,500 ms. Two steps without a heartbeat between them take longer.
   const cluster = await ServedCluster.start(t, 3, ['--latency-ms', '100', '--max-step-ms', '800']);
   const clients = await Promise.all(

@@ -186,7 +186,7 @@ test('an embedded node reports a failing archive on stderr, unless it has a logg
   assert.deepEqual(quiet, ['', '']);
 });
 
-test('every waiting node reports that the archive forbids the bootstrap', async t => {
+test('every waiting node reports that an existing archive prevents the bootstrap', async t => {
   const [join, to] = [[await freeAddress(), await freeAddress(), await freeAddress()], temporaryDirectory(t)];
   await withNode(t, { address: join[0]!, archive: to }, db => archiveRow(db, 'first'));
   const options = { join, archive: to, logger: silentLogger, thread: false };

@@ -89,7 +89,7 @@ test('nodes and clients discover the cluster through an SRV record', async t => 
   );
 });
 
-test('resolves a host name to its servers and leaves literal addresses unchanged', async t => {
+test('server discovery resolves a host name to its addresses and leaves literal addresses unchanged', async t => {
   const { serversAt } = nodeHost();
   for (const itself of ['127.0.0.1:9001', '[::1]:9001', 'localhost:9001', '@name']) {
     assert.equal(serversAt(itself), undefined, itself);

@@ -71,7 +71,7 @@ async function hastily(node: Node, sql: string): Promise<void> {
   }
 }
 
-const PLACES = { 'threads of their own': true, 'the thread of the program': false };
+const PLACES = { 'worker threads': true, 'the main thread': false };
 
 for (const [place, thread] of Object.entries(PLACES)) {
   test(`clients of nodes in ${place} wait for the cluster and see no error when all nodes restart`, async t => {

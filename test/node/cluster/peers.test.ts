@@ -68,7 +68,7 @@ function frames(name: string, page: number): Uint8Array {
   return data;
 }
 
-test('entries that cannot be applied are not stored, whoever sends them', async t => {
+test('a node does not store log entries that it could not apply, whichever peer sends them', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (x)');

@@ -9,7 +9,7 @@ import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 30_000;
 
-test('a member with no cluster identity and no known peers left explains how to rejoin', async t => {
+test('a member without a cluster identity whose known peers are all gone logs how to rejoin', async t => {
   // The log does not reach back to the members that it knows.
   const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 4, snapshotTrailing: 1 });
   const [first, away, third] = cluster.members as [Member, Member, Member];

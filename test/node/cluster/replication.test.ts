@@ -71,7 +71,7 @@ test('a follower that was down catches up from the log or a snapshot while the c
   await cluster.same('x.db');
 });
 
-test('after VACUUM, a node keeps the log entries that an offline member needs until the node stops', async t => {
+test('after a VACUUM, a running node keeps the log entries that an offline member needs, and discards them when it stops', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (b BLOB)');
@@ -158,7 +158,7 @@ test('a leader without followers steps down, rolls back and fails uncommitted wr
   for (const connection of [writer, reader, open]) connection.close();
 });
 
-test('a follower stops immediately while replaying its log from disk', async t => {
+test('a follower can be stopped immediately while it is replaying its log from disk', async t => {
   const cluster = await TestCluster.start(t, 3);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (bytes)');

@@ -78,7 +78,7 @@ test('a transaction does not run on the replica of a node that was deposed', asy
   assert.deepEqual(await application.run('PRAGMA integrity_check'), [['ok']]);
 });
 
-test('the leader rejects pages that version 0.3.0 built on a deposed node, and accepts the retry', async t => {
+test('the leader rejects pages that a deposed version 0.3.0 node has shipped, and accepts the retried transaction', async t => {
   const { application, heal } = await deposed(t, VERSIONS['0.3.0']);
   const rejected = { code: 'SQLITE_ABORT_ROLLBACK', committed: false, message: /may not have been up to date/ };
   await assert.rejects(application.transaction([INSERT, 'second']), rejected);

@@ -72,7 +72,7 @@ async function startInstances(t: TestContext, webhook: string): Promise<Instance
   return instances;
 }
 
-test('the multi-tenant example runs one job per ticket, with retries and across a leader failure', async t => {
+test("the multi-tenant example runs each support ticket's job once, despite retries and a leader failure", async t => {
   const webhook = await startWebhook(t);
   const instances = await startInstances(t, webhook.url);
   const servers = instances.map(({ address }) => address);

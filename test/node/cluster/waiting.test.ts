@@ -39,7 +39,7 @@ async function warningOf(servers: SimulatedServers, isNew = true): Promise<Warni
   return warning;
 }
 
-test("the waiting warning lists each server's response", async () => {
+test("a node that is waiting to join logs a warning that lists each server's response", async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   const { error, hint } = await warningOf(servers);
@@ -47,7 +47,7 @@ test("the waiting warning lists each server's response", async () => {
   assert.match(hint!, /majority/);
 });
 
-test('the waiting warning explains that a new cluster needs a bootstrap', async () => {
+test('a node that is waiting to join warns that a new cluster needs a bootstrap', async () => {
   const servers = await SimulatedServers.start(2);
   servers.elect('');
   for (const server of servers.list) {
@@ -78,7 +78,7 @@ test('a node whose membership change is rejected does not report the leader as u
   assert.deepEqual([message, error], ['this node waits to become a member of its cluster', busy]);
 });
 
-test('the wait for a leader does not count towards the warning about a rejected change', async () => {
+test('time spent waiting for a leader does not count toward the delay before a rejected membership change is logged', async () => {
   const servers = await SimulatedServers.start(2);
   const { clock } = servers.clientHost;
   const rejections: number[] = [];

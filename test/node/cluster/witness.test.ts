@@ -145,7 +145,7 @@ test('rejects a witness directory that the two nodes do not share', async t => {
   }
 });
 
-test('only administrators set the witness, and only members exchange it', async t => {
+test('only administrators can configure the witness, and only members can exchange witness messages', async t => {
   const secret = createSecret();
   const cluster = await TestCluster.start(t, 1, { secret });
   await cluster.admin.enforceRights(true);

@@ -18,7 +18,7 @@ const { pageQuery, rowOf } = (await pageModule('select.js')) as {
   readonly rowOf: (row: unknown[], table: object) => { values: unknown[] };
 };
 
-test('recognizes an UPDATE or DELETE without its own WHERE', () => {
+test('the console recognizes an UPDATE or DELETE without a top-level WHERE clause', () => {
   for (const sql of [
     '; update t set a = 1;',
     'UPDATE t SET a = (SELECT b FROM u WHERE c)',

@@ -11,7 +11,7 @@ import { until, within } from '../../support/wait.ts';
 const TOKEN = 'correct-horse-battery';
 const body = JSON.stringify({ requests: [execute('SELECT 1'), { type: 'close' }] });
 
-test('without tokens, the endpoint serves only local programs and no web pages', async t => {
+test('without tokens, the HTTP endpoint serves only local programs and rejects requests from web pages', async t => {
   const address = await httpNode(t);
   const statusOf = async (headers: Record<string, string>): Promise<number> =>
     (await ask(address, '/app/v2/pipeline', { headers, body })).status;
@@ -41,7 +41,7 @@ test('the host in an absolute request URL is used for the host check', async t =
   assert.match(console.text, /<html/);
 });
 
-test('with tokens, every request except health probes requires one', async t => {
+test('with tokens configured, every request except a health probe requires a token', async t => {
   const address = await httpNode(t, ['another-token-0123456789', TOKEN]);
   const statusOf = async (authorization?: string): Promise<number> =>
     (await ask(address, '/app/v2/pipeline', { headers: authorization === undefined ? {} : { authorization }, body }))

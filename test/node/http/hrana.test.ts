@@ -161,7 +161,7 @@ test('an infinite REAL is sent as NULL from version 3 on, because clients cannot
   assert.match((await ask(address, '/app/v3/pipeline', { body })).text, /"rows":\[\[\{"type":"null"\}\]\]/);
 });
 
-test('the steps of a batch run if their conditions hold', async () => {
+test('a step of a Hrana batch runs only if its condition holds', async () => {
   const step = (sql: string, condition?: object): object => ({ stmt: { sql }, condition });
   const ok = (position: number): object => ({ type: 'ok', step: position });
   const steps = [
@@ -189,7 +189,7 @@ test('the steps of a batch run if their conditions hold', async () => {
   );
 });
 
-test('supports the sequence, store_sql, describe and get_autocommit requests', async () => {
+test('the Hrana endpoint supports the sequence, store_sql, describe and get_autocommit requests', async () => {
   const found = await results(
     address,
     { type: 'store_sql', sql_id: 5, sql: 'SELECT a, 1 FROM s WHERE a = :a' },
@@ -236,7 +236,7 @@ const EXPLAIN_COLUMNS = ['addr', 'opcode', 'p1', 'p2', 'p3', 'p4', 'p5', 'commen
   decltype: null,
 }));
 
-test('a cursor streams the entries of a batch, one per line', async () => {
+test('a Hrana cursor streams the entries of a batch, one per line', async () => {
   const count = 5000;
   const many = `WITH RECURSIVE s(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < ${count}) SELECT n FROM s`;
   const steps = [
@@ -439,7 +439,7 @@ test('accepts a doubled slash in the path, as the Go client sends it', async () 
   assert.equal(status, 200, text);
 });
 
-test("a transaction continues at its node's URL if the operator has configured one", async t => {
+test("a Hrana transaction is directed to its node's own URL if the operator has configured that URL", async t => {
   const url = 'http://db1.example.com:8081/';
   const other = await TestNode.start({ http: { address: '127.0.0.1:0', url } });
   t.after(() => other.close());

@@ -164,7 +164,7 @@ test("the HTTP API shows a table's past state and later changes, and restores it
   assert.equal((await post(address, '/app/past', { at: 'yesterday', do: 'compare' })).status, 400);
 });
 
-test('historical requests fail without an archive', async t => {
+test('HTTP requests for historical data fail if there is no archive', async t => {
   const { status, text } = await post(await httpNode(t), '/app/past', { do: 'changes' });
   assert.equal(status, 404);
   assert.match(text, /start it with --archive/);

@@ -86,7 +86,7 @@ test('a token has the same permissions on the leader and through a follower, wha
   );
 });
 
-test('a baton works only for the client that received it, and a revocation ends its transaction', async t => {
+test('a Hrana baton works only for the client that received it, and revoking permissions ends its transaction', async t => {
   const { cluster, addresses, post } = await limited(t);
   const [leader, follower] = addresses as [string, string];
   const run = async (

@@ -88,7 +88,7 @@ for (const [kind, sql] of [
   });
 }
 
-test('reports the progress of a table rebuild, and cancels it without a trace', async t => {
+test('the HTTP API reports the progress of a table rebuild, and canceling it leaves the table unchanged', async t => {
   const cluster = await TestCluster.start(t, 1, { http: { address: '127.0.0.1:0' } });
   const address = cluster.members[0]!.node.httpAddress!;
   const db = await cluster.client('app');
@@ -105,7 +105,7 @@ test('reports the progress of a table rebuild, and cancels it without a trace', 
   assert.deepEqual(await (await cluster.client('app')).query('SELECT name FROM sqlite_schema'), [{ name: 'old' }]);
 });
 
-test('does not claim to cancel a write that is being committed', async t => {
+test('the HTTP API does not report a write as canceled if it is already being committed', async t => {
   const cluster = await TestCluster.start(t, 3, { http: { address: '127.0.0.1:0' }, ...PATIENT });
   const db = await cluster.client('app');
   await db.exec('CREATE TABLE t (a)');

@@ -172,7 +172,7 @@ test('closing a stream closes its cursors, including unread ones', async t => {
   }
 });
 
-test('a client that sends more requests than the node reads ahead keeps its transaction', async t => {
+test('a client that pipelines more requests than the node buffers keeps its transaction', async t => {
   // Longer than two pings, whose pongs the node cannot read meanwhile.
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, engine: { busyTimeoutMs: 7000 } });
   t.after(() => node.close());
@@ -240,7 +240,7 @@ test('an invalid Hrana message or a wrong token closes the connection', async t 
   assert.equal(await new HranaClient(t, address, ['soap']).closed, 1006);
 });
 
-test('a write that waits for the lock is withdrawn if its stream is being closed and the client vanishes', async t => {
+test('a write that is waiting for the lock is canceled if its client closes the stream and then disconnects', async t => {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0' }, ...PATIENT });
   t.after(() => node.close());
   const [owner, writer] = [new HranaClient(t, node.node.httpAddress!), new HranaClient(t, node.node.httpAddress!)];

@@ -58,7 +58,7 @@ scenario(
 );
 
 scenario(
-  'a lock owner keeps its lock during long writes, and loses it in time if it is partitioned after one',
+  'a lock owner keeps its lock during long writes, but loses it on time if it is partitioned after a long write',
   async (world, one, other) => {
     const signal = await hold(one, 3000);
     const taken = other.db.lock('job', async () => signal.aborted);
@@ -70,7 +70,7 @@ scenario(
 );
 
 scenario(
-  'the duration of a long write does not count against the lease of an owner that can only read',
+  'a lock owner that is cut off during a long write is signaled before another instance takes its lock',
   async (world, one, other) => {
     const signal = await hold(one, 1000);
     const taken = other.db.lock('job', async () => signal.aborted);
@@ -89,7 +89,7 @@ scenario('a lock owner keeps its lock during a failover', async (world, one, oth
   assert.equal(signal.aborted, false);
 });
 
-scenario('a call that is aborted while it takes a lock releases it', async (world, one, other) => {
+scenario('a lock() call that is aborted while acquiring the lock releases the lock', async (world, one, other) => {
   await one.db.lock('job', async () => {});
   for (let ms = 0; ms < 6; ms += 0.5) {
     const controller = new AbortController();

@@ -48,7 +48,7 @@ const LOSSES: Readonly<Record<string, readonly [limitMs: number, lose: (world: W
 };
 
 for (const [loss, [limitMs, lose]] of Object.entries(LOSSES)) {
-  test(`starts the application elsewhere within ${limitMs} ms when the active machine is ${loss}`, async t => {
+  test(`the application starts on another machine within ${limitMs} ms when the active machine is ${loss}`, async t => {
     const times: number[] = [];
     for (let seed = 1; seed <= 4; seed++) {
       await play({ seed }, async world => {
@@ -69,7 +69,7 @@ for (const [loss, [limitMs, lose]] of Object.entries(LOSSES)) {
   });
 }
 
-test('keeps the application running when another machine that is the leader hangs', () =>
+test('the application keeps running when the Raft leader on another machine hangs', () =>
   play({}, async world => {
     const first = await world.serving(0);
     const leader = otherThan(world, first.member);
@@ -81,14 +81,14 @@ test('keeps the application running when another machine that is the leader hang
     assert.deepEqual([world.instances.length, first.isServing, world.leader()], [1, true, first.member]);
   }));
 
-test('kills the application on a machine that cannot renew its lease', () =>
+test('a supervisor that cannot renew its lease kills the application', () =>
   play({}, async world => {
     const first = await world.serving(0);
     world.network.partition([first.member.machine], world.othersThan(first.member));
     await world.until(() => first.hasEnded, 'it is killed', 2 * ELECTION_TIMEOUT_MS + 1100);
   }));
 
-test('tries each machine in turn during a crash loop, with backoff', () =>
+test('a crash-looping application is tried on each machine in turn, with backoff', () =>
   play({ crashesOn: () => true }, async world => {
     await world.sleep(60_000);
     for (const member of world.members) {
@@ -100,7 +100,7 @@ test('tries each machine in turn during a crash loop, with backoff', () =>
     assert.match(problems.join(), /"app" is not running; on n1.example:9001 it exited with code 3/);
   }));
 
-test('finds the one machine on which the application works, and restarts it there after a late crash', () =>
+test('the application settles on the only machine where it works, and restarts there after a later crash', () =>
   play({ crashesOn: ({ machine }) => machine !== 'n3' }, async world => {
     const working = await world.serving(0);
     assert.ok(world.instances.length <= 3);
@@ -111,13 +111,13 @@ test('finds the one machine on which the application works, and restarts it ther
     assert.equal(world.instances.length, count + 1);
   }));
 
-test("exits with the application's exit code after --max-restarts", () =>
+test("the supervisor exits with the application's exit code after --max-restarts", () =>
   play({ crashesOn: () => true, maxRestarts: 1 }, async world => {
     const exits = await Promise.all([...world.supervisors.values()].map(({ finished }) => finished));
     assert.deepEqual([exits, world.instances.length], [[CRASH, CRASH, CRASH], 6]);
   }));
 
-test('stops the application before it starts on the machine that an operator has chosen', () =>
+test("an operator's move stops the application before starting it on the chosen machine", () =>
   play({}, async world => {
     let current = await world.serving(0);
     await assert.rejects(move(world, 'n9.example:9001'), /does not supervise "app": choose one of n1/);
@@ -133,7 +133,7 @@ test('stops the application before it starts on the machine that an operator has
     }
   }));
 
-test('starts one instance at a time with --all, and keeps them through a failover', () =>
+test('with --all, instances start one at a time and keep running through a failover', () =>
   play({ isEverywhere: true }, async world => {
     await world.until(() => world.instances.filter(({ isServing }) => isServing).length === 3, 'all run');
     const starts = world.instances.map(({ startMs }) => startMs);

@@ -77,7 +77,7 @@ scenario(
   false,
 );
 
-scenario('a leader that loses its follower keeps its term', async ({ world, leader, follower }) => {
+scenario('a leader that loses its only follower keeps leading in its term', async ({ world, leader, follower }) => {
   const { term } = leader.replica!.raft;
   await world.startClients();
   follower.host.processor.pause(10_000);
@@ -101,7 +101,7 @@ scenario('a voter that is stopped is demoted first, and promoted when it returns
   assert.equal(count('continues without the other voter'), 0);
 });
 
-scenario('a flapping link causes few changes, and does not move the leadership', async pair => {
+scenario('a flapping link between the two voters causes few membership changes and no leader change', async pair => {
   const { world, leader, follower, count } = pair;
   for (let flap = 0; flap < 30; flap++) {
     world.network.partition([leader.name], [follower.name]);
@@ -129,7 +129,7 @@ scenario(
 );
 
 scenario(
-  'the voter that lost the witness claim waits for the winner, which leads alone when it returns',
+  'the voter that lost the race for the witness waits for the winner, which leads alone when it returns',
   async ({ world, leader, follower }) => {
     leader.end('kill');
     await world.until(() => world.leader === follower, 'the takeover');
@@ -147,7 +147,7 @@ scenario(
   },
 );
 
-scenario('a witness claim that takes effect late is still honored', async ({ world, leader, follower }) => {
+scenario('a delayed write to the witness store is still honored', async ({ world, leader, follower }) => {
   world.store.faults.set(follower.name, 'late');
   follower.replica!.step({ kind: 'peerLost' });
   await world.sleep(1000);
@@ -225,7 +225,7 @@ scenario('a surviving voter that `recover` excluded never leads again', async ({
 });
 
 scenario(
-  'a voter restored from an old copy without its witness binding does not lead at the same time as its peer',
+  'a voter restored from a copy that predates the witness never leads at the same time as its peer',
   async pair => {
     const { world, leader, follower } = pair;
     const copy = follower.copy();
@@ -251,7 +251,7 @@ scenario(
 );
 
 scenario(
-  'a witness store that stops accepting writes is reported, even after a failed claim',
+  'a witness store that stops accepting writes is reported, even after a failed takeover',
   async ({ world, leader, follower }) => {
     for (const { name } of world.members) world.store.faults.set(name, 'read-only');
     await world.until(
@@ -268,7 +268,7 @@ scenario(
 );
 
 scenario(
-  'a voter makes no claim if its store has ignored conditional writes since a restart',
+  'a voter does not take over if its witness store has ignored conditional writes since a restart',
   async ({ world, leader, follower }) => {
     for (const machine of world.members) machine.end('kill');
     world.store.faults.set(follower.name, 'overwriting');

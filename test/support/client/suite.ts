@@ -598,7 +598,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.deepEqual(await values(client), []);
   });
 
-  suiteTest('a savepoint that outlives its transaction runs nothing', async () => {
+  suiteTest('a savepoint that outlives its transaction cannot run statements', async () => {
     await using client = await fresh({ maxConnections: 1 });
     let begun!: () => void;
     let goOn!: () => void;
@@ -742,7 +742,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
   });
 
   suiteTest(
-    'a sequential caller reads the counters of its own writes, and concurrent callers are rejected',
+    'a sequential caller can read the change counters of its own writes, but concurrent callers are rejected',
     async () => {
       await using client = await fresh();
       const add = "INSERT INTO t (v) VALUES ('a'), ('b')";
@@ -762,7 +762,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     },
   );
 
-  suiteTest('a sequential caller keeps its temporary tables, and no call uses a permanent one instead', async () => {
+  suiteTest('a sequential caller keeps its temporary tables, and no call falls back to a permanent table', async () => {
     await using client = await fresh();
     await client.exec("INSERT INTO t (v) VALUES ('permanent')");
     await client.exec('CREATE TEMP TABLE "T" (v)');
@@ -789,7 +789,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.exec('DELETE FROM t'), { code: 'USAGE', message: /was lost with its connection$/ });
   });
 
-  suiteTest('a lost temporary table never resolves to the permanent one, with any pool size', async () => {
+  suiteTest('the name of a lost temporary table never resolves to a permanent table, with any pool size', async () => {
     for (const maxConnections of [1, 2]) {
       await using client = await fresh({ maxConnections });
       await client.exec("INSERT INTO t (v) VALUES ('permanent')");
@@ -837,7 +837,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
-  suiteTest('a temporary table that later calls could never use is not reported as lost', async () => {
+  suiteTest('a temporary table that was never committed, or was released, is not reported as lost', async () => {
     await using client = await fresh({ maxConnections: 1 });
     await assert.rejects(client.exec('CREATE TEMP TABLE t AS SELECT * FROM missing'), /no such table/);
     await assert.rejects(
@@ -850,7 +850,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await client.exec('DELETE FROM t');
   });
 
-  suiteTest('the setup of lost temporary triggers can run again', async () => {
+  suiteTest('statements that create temporary triggers can be rerun after the connection is lost', async () => {
     const trigger = (table: string, body: string): string =>
       `CREATE TEMP TRIGGER r AFTER INSERT ON ${table} BEGIN ${body}; END`;
     const [create, fill] = ['CREATE TEMP TABLE s (v)', 'INSERT INTO s VALUES (1)'];
@@ -867,7 +867,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     }
   });
 
-  suiteTest('counters and temporary tables work within one script, batch or transaction', async () => {
+  suiteTest('change counters and temporary tables work within one script, batch or transaction', async () => {
     await using client = await fresh();
     await using single = await fresh({ maxConnections: 1 });
     const add = "INSERT INTO t (v) VALUES ('a')";

@@ -53,7 +53,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
   /** Each runbook continues with the cluster of the previous one. */
   const runbook = async (name: string, play: () => Promise<void>): Promise<void> => {
     let hasPassed = false;
-    await t.test(name, async () => {
+    await t.test(`the runbook recovers the data: ${name}`, async () => {
       await play();
       hasPassed = true;
     });
@@ -129,7 +129,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
     assert.equal(await tickets(), 'first second third fourth fifth');
   });
 
-  await runbook('a member put back from a copy', async () => {
+  await runbook('a member restored from a directory copy', async () => {
     await book.stop('SIGTERM', ['data/node3']);
     await insert('sixth');
     await book.play('mv data/node3');
@@ -138,7 +138,7 @@ export async function playDisasters(t: TestContext): Promise<void> {
     await book.stop('SIGKILL');
   });
 
-  await runbook('a single node put back from a copy', async () => {
+  await runbook('a single node restored from a directory copy', async () => {
     const single = book.local(SINGLE);
     const runWith = async (directory: string, name: string): Promise<void> => {
       await book.stop('SIGTERM');

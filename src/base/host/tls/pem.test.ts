@@ -10,10 +10,10 @@ const { cert, key } = readSecret(createSecret(), 'a').member[0]!;
 
 /** A key and a certificate in the forms that editors and environment variables produce. */
 const SAVED: Readonly<Record<string, string>> = {
-  'with a mark and CRLF': `\uFEFF${key}${cert}`.replaceAll('\n', '\r\n'),
-  'without a line end between the blocks': key.trim() + cert.trim(),
-  'with blanks instead of line ends': `${key}${cert}`.replaceAll('\n', ' '),
-  'with \\n instead of line ends': `"${key}${cert}"`.replaceAll('\n', String.raw`\n`),
+  'with a byte order mark and CRLF': `\uFEFF${key}${cert}`.replaceAll('\n', '\r\n'),
+  'without a newline between blocks': key.trim() + cert.trim(),
+  'with spaces instead of newlines': `${key}${cert}`.replaceAll('\n', ' '),
+  'with a literal \\n instead of newlines': `"${key}${cert}"`.replaceAll('\n', String.raw`\n`),
   'indented, with text around it': `tls:\n${key}subject=CN = a\n${cert}`.replaceAll('\n', '\n    '),
 };
 

@@ -76,7 +76,7 @@ test('the error for an invalid secret names the file and the command to run, but
   assert.throws(() => readSecret(withoutKey, 'x'), /x is not a client secret file: it has no private key/);
 });
 
-test('a client gets its own key, which a new secret can certify again', () => {
+test('a client gets its own key, and a new secret can issue a certificate for the same key', () => {
   const [first, second] = [createSecret(), createSecret()];
   const own = ownClientFile(readSecret(first, 'first'), 'reports');
   const keys = readSecret(own.text, 'own');

@@ -4,7 +4,7 @@ import { EntryBuffers } from './entry-buffers.ts';
 
 const MIB = 2 ** 20;
 
-test('entry buffers are reused only after they were returned', () => {
+test('an entry buffer is reused only after it has been returned to the pool', () => {
   const buffers = new EntryBuffers(32 * MIB);
   const first = buffers.take(5000);
   const second = buffers.take(5000);
@@ -16,7 +16,7 @@ test('entry buffers are reused only after they were returned', () => {
   assert.notEqual(buffers.take(5000).buffer, first.buffer);
 });
 
-test('a small entry does not hold the memory of a large one', () => {
+test('a small entry does not reuse the buffer of a large entry', () => {
   const buffers = new EntryBuffers(32 * MIB);
   buffers.give(buffers.take(MIB));
   for (const size of [8, 5000, 100_000, 700_000]) {

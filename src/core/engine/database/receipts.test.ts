@@ -8,7 +8,7 @@ const receiptOf = (writer: number, sequence: number): LoggedReceipt => ({
   response: new Uint8Array(1000),
 });
 
-test('each writer uses the memory of only one receipt, however often it writes', () => {
+test('memory for commit receipts stays at one receipt per writer, however often it writes', () => {
   const receipts = new CommittedReceipts(5000);
   receipts.add('a', 1, [receiptOf(1, 1)]);
   for (let index = 2; index < 1000; index++) receipts.add('a', index, [receiptOf(2, index)]);
@@ -18,7 +18,7 @@ test('each writer uses the memory of only one receipt, however often it writes',
   assert.equal(receipts.find('b', receiptOf(1, 1), 0), 'absent', 'clients of other databases get no response');
 });
 
-test('a request whose receipt may have been evicted is never reported as absent', () => {
+test('a request whose commit receipt may have been evicted is reported as forgotten, never as absent', () => {
   const receipts = new CommittedReceipts(5000);
   for (let index = 1; index <= 10; index++) receipts.add('a', index, [receiptOf(index, 1)]);
   const found = (writer: number): string | LoggedReceipt => receipts.find('a', receiptOf(writer, 1), writer - 1);
@@ -27,7 +27,7 @@ test('a request whose receipt may have been evicted is never reported as absent'
   assert.equal(found(11), 'absent');
 });
 
-test('the outcome of a request is unknown if a snapshot covers it', () => {
+test('the outcome of a request is unknown if a snapshot has replaced the log entries that could contain it', () => {
   const receipts = new CommittedReceipts();
   receipts.add('a', 5, [receiptOf(1, 1)]);
   receipts.restored(9);

@@ -4,7 +4,7 @@ import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { TRAFFIC } from '../../sqlite/index.ts';
 import { beginStatement, newMeter, readMeter } from './write-meter.ts';
 
-test('estimates the progress of a VACUUM from both of its passes, and not of other statements', () => {
+test('progress is estimated for both passes of a VACUUM, but not for other statements', () => {
   const sql = encodeUtf8('VACUUM; CREATE UNIQUE INDEX i ON t (a)');
   const meter = newMeter(0);
   const fractionAt = (readKib: number, writtenKib: number): number | undefined => {

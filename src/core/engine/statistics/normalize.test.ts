@@ -43,13 +43,13 @@ test('normalization replaces literals but keeps everything that affects the quer
   }
 });
 
-test('hides double-quoted tokens that may be strings', () => {
+test('normalization hides double-quoted tokens that may be string literals', () => {
   const sql = 'SELECT "t"."a" FROM "t" WHERE b = "secret" OR b IS DISTINCT FROM "secret"';
   const expected = 'SELECT "t"."a" FROM "t" WHERE b = ? OR b IS DISTINCT FROM ?';
   assert.equal(normalized(sql, { strictNames: false }), expected);
 });
 
-test('hides values that SQLite accepts without single quotes', () => {
+test('normalization hides literal values that SQLite accepts without single quotes', () => {
   for (const [sql, expected] of [
     ["VACUUM INTO 'secret'", 'VACUUM INTO ?'],
     ['VACUUM INTO "secret"', 'VACUUM INTO ?'],

@@ -25,7 +25,7 @@ test('the 99th percentile is never too low, and at most 19 % too high', () => {
   );
 });
 
-test('evicts the cheapest statements when the store is full, without losing database totals', () => {
+test('a full statistics store evicts the cheapest statements and keeps the per-database totals', () => {
   const { store } = newStore();
   store.entry('app', 'slow').addCall(50);
   for (let i = 0; i < 3 * MAX_ENTRIES; i++) store.entry('app', `cheap ${i}`).addCall(0.02);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { bytesKey, keyBytes } from './sql-text.ts';
 
-test('the key of an SQL string has one character per byte, even for a slice of a larger buffer', () => {
+test('the cache key of an SQL string has one character per byte, even for a slice of a larger buffer', () => {
   const bytes = Uint8Array.from({ length: 100_003 }, (_, i) => i % 256);
   const key = bytesKey(bytes);
   assert.equal(key.length, bytes.length);

@@ -35,7 +35,7 @@ function receive(parser: PeerParser, bytes: Uint8Array, cut = 0): unknown {
 
 const filled = (value: number): Uint8Array => new Uint8Array(PAGE_SIZE).fill(value);
 
-test('delta decoding rebuilds every entry exactly, whatever the connection carried before', () => {
+test('delta decoding rebuilds every entry exactly, regardless of earlier messages on the connection', () => {
   const edit = fc.tuple(fc.nat(PAGE_SIZE - 1), fc.oneof(fc.nat(70), fc.nat(PAGE_SIZE)), fc.nat(255));
   // Pages 1, 1025 and 2049 share a slot.
   const page = fc.tuple(fc.constantFrom(1, 2, 1025, 2049, 0xfffffffe), fc.array(edit, { maxLength: 4 }));
@@ -73,7 +73,7 @@ test('delta decoding rebuilds every entry exactly, whatever the connection carri
   );
 });
 
-test('sends only the blocks that have changed', () => {
+test('a page delta contains only the changed blocks of the page', () => {
   const [bases, saved] = [new Bases(), [] as number[]];
   const parser = new PeerParser({ saved: bytes => saved.push(bytes) });
   const first = encodeDeltas(append(frames('demo', [[2, filled(1)]])), bases);

@@ -105,7 +105,7 @@ test('Raft messages round-trip in chunks of any size', () => {
   );
 });
 
-test('a read probe is an AppendEntries with previous index 2^62 + number', () => {
+test('a read probe is encoded as an AppendEntries whose previous index is 2^62 plus the probe number', () => {
   const probe = bytesOf({ kind: 'readProbe', term: 7, number: 5 });
   assert.equal(probe.toString('hex'), raw(1n, 7n, 2n ** 62n + 5n, 7n, 0n, 0n).toString('hex'));
   const answer = raw(2n, 7n, 2n ** 62n + 5n, 42n);

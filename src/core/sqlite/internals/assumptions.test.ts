@@ -74,7 +74,7 @@ class Build extends WasmInstance {
 const README = readFileSync(new URL('../../../../../src/core/sqlite/internals/README.md', import.meta.url), 'utf8');
 
 function assumption(number: number, sentence: string, check: (build: Build) => void): void {
-  test(`${number}. ${sentence}`, async () => {
+  test(`SQLite assumption ${number} holds: ${sentence}`, async () => {
     assert.ok(README.includes(`\n${number}. **${sentence}.**`), 'README.md does not list it');
     try {
       check(new Build());

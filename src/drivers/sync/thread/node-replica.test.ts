@@ -22,7 +22,7 @@ async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> 
   return { asked, ms: clock.monotonicMs() - startMs };
 }
 
-test('queries a leader of an earlier version once, and retries an unreachable leader a few times', async () => {
+test('catching up asks a leader of an older version only once, but retries a few times if there is no leader', async () => {
   assert.equal((await catchUp('UNSUPPORTED')).asked, 1);
   const { asked, ms } = await catchUp('NO_LEADER');
   assert.ok(asked > 1 && asked < 10, `${asked}`);

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { DiffTable } from '../../../core/feed/index.ts';
 import { encoded, expanded } from './event-text.ts';
 
-test('large values are encoded in bounded slices that form the same JSON', () => {
+test('large values are encoded in bounded slices that concatenate to the same JSON as unsliced encoding', () => {
   const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as DiffTable;
   const text = `"${'😀'.repeat(500_000)}\n`;
   const blob = Buffer.alloc(1_000_001, 'abcdefg');

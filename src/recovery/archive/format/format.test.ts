@@ -83,7 +83,7 @@ test('a series of integers round-trips', () => {
   );
 });
 
-test('a delta turns one byte string into another, and takes a few bytes for a small change', () => {
+test('applying a delta reproduces the target bytes, and a small change encodes to a few bytes', () => {
   const pairs = fc.array(fc.tuple(fc.nat(2), fc.nat(2)), { maxLength: 300 });
   fc.assert(
     fc.property(pairs, bytes => {
@@ -102,7 +102,7 @@ test('a delta turns one byte string into another, and takes a few bytes for a sm
   assert.equal(writer.offset, 14);
 });
 
-test('a delta moves an array in which an element was inserted or removed', () => {
+test('a delta encodes an insertion or removal in an array as a move', () => {
   const pointers = fc.uniqueArray(fc.nat(65_535), { minLength: 100, maxLength: 200 });
   fc.assert(
     fc.property(pointers, fc.nat(99), fc.boolean(), (values, position, isInsert) => {
@@ -139,7 +139,7 @@ test('unpacking detects any changed byte, with or without encryption, and reject
   );
 });
 
-test('a long delta run absorbs a gap of a few unchanged bytes, but a short run does not', () => {
+test('the delta encoder joins two long changed ranges across a few unchanged bytes, but not two short ranges', () => {
   const isWhole = (run: number): boolean => {
     const cell = Buffer.concat([Buffer.alloc(run, 1), Buffer.alloc(8), Buffer.alloc(run, 2)]);
     const writer = new Writer();

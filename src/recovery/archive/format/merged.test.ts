@@ -51,7 +51,7 @@ async function applied(entries: readonly RaftEntry[]): Promise<Model> {
   return model;
 }
 
-test('a merged object keeps every byte of every entry', () => {
+test('a merged archive object preserves every byte of every log entry', () => {
   const random = new SeededRandom(freshSeed());
   const page = new Uint8Array(4096).fill(3);
   const twice = framesEntry(9, 'twice', [
@@ -72,7 +72,7 @@ test('a merged object keeps every byte of every entry', () => {
   assert.deepEqual(plain(content.entries(141, 150)), plain(entries.slice(100, 110)));
 });
 
-test('combined entries leave the engine with the same databases as the original ones', async t => {
+test('applying combined log entries yields the same databases as applying the original entries', async t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const random = new SeededRandom(seed);
@@ -93,7 +93,7 @@ test('combined entries leave the engine with the same databases as the original 
   }
 });
 
-test('small changes take a few bytes each, and combine into one command for each database', () => {
+test('a merged object stores small changes in a few bytes each, and combines them into one command per database', () => {
   const workload = new Workload(new SeededRandom(1), 0);
   const entries = Array.from({ length: 5000 }, () => workload.next(1));
   const object = merged(entries);
@@ -108,7 +108,7 @@ test('a merged object is full when it reaches its limit of distinct pages', () =
   assert.equal(builder.last, 8192);
 });
 
-test('a bulk load is merged into final objects of half the full size', () => {
+test('merging a bulk load stops before the size limit, and yields an object that is more than half full', () => {
   const pages = Array.from({ length: 1000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
   const jobs = new Jobs();
   const merge = (first: number): number => {
@@ -123,7 +123,7 @@ test('a bulk load is merged into final objects of half the full size', () => {
   contentOf({ name: { ...name, node: 1n, writtenMs: 0 }, bytes }).verify();
 });
 
-test('merging a bulk load holds each page once', () => {
+test('merging a bulk load keeps only one copy of each page in memory', () => {
   const pages = Array.from({ length: 4000 }, (_, i): [number, Uint8Array] => [i + 2, randomBytes(4096)]);
   const entry = framesEntry(1, 'a', pages);
   const builder = new MergedBuilder(1, 0);
@@ -162,7 +162,7 @@ test('detects corruption anywhere in a merged object, even if the checksums are 
   assert.throws(() => MergedContent.whole(name, bytes, withWrongPage).verify(), DecodeError);
 });
 
-test('the entries of one database are decoded without those of the others', t => {
+test('the entries of one database can be decoded without decoding those of other databases', t => {
   const seed = freshSeed();
   t.diagnostic(`seed ${seed}`);
   const entries = randomLog(new SeededRandom(seed), 200);

@@ -24,7 +24,7 @@ function objectOf(path: string, first: number, last: number, timeMs: number, loa
     : { ...common, kind: 'merged', writtenMs: timeMs, load, indexSize: 1 };
 }
 
-test('nodes never lose an entry when each deletes replaced objects based on its own listing', () => {
+test('nodes never lose an entry when each deletes superseded objects based on its own listing', () => {
   const described = fc.record({
     first: fc.integer({ min: 1, max: 8 }),
     more: fc.nat(4),
@@ -52,7 +52,7 @@ test('nodes never lose an entry when each deletes replaced objects based on its 
   );
 });
 
-test('merges by day, hour and five-minute period, but not across gaps, snapshots or full objects', () => {
+test('archive objects are merged by day, hour and five-minute period, but not across gaps, snapshots or full objects', () => {
   const nowMs = 10 * DAY_MS + 5 * HOUR_MS + 13 * MINUTE_MS;
   const ago = (minutes: number): number => nowMs - minutes * MINUTE_MS;
   const plan = (

@@ -34,12 +34,12 @@ function chain(paths: readonly string[], avoided: readonly string[] = []): strin
   );
 }
 
-test('prefers merged objects, then exact commit times, then longer objects', () => {
+test('the restore chain prefers merged objects, then objects with exact commit times, then longer objects', () => {
   const paths = ['1-3 0>1 @1', '4-6 1>1 @2', '1-5 0>1 @2 merged', '5-9 1>1 @9 late', '6-7 1>1 @3'];
   assert.deepEqual(chain(paths), ['1-5 of 1-5 0>1 @2 merged', '6-7 of 6-7 1>1 @3', '8-9 of 5-9 1>1 @9 late']);
 });
 
-test('uses an unreadable object only if no other object contains the entries', () => {
+test('the restore chain uses an unreadable object only if no other object contains its entries', () => {
   const merged = '1-9 0>1 @3 merged';
   assert.deepEqual(chain([merged, '1-3 0>1 @1'], [merged]), ['1-3 of 1-3 0>1 @1', `4-9 of ${merged}`]);
 });
@@ -54,7 +54,7 @@ test('reports gaps in the archived log', () => {
   assert.deepEqual(gapsIn(slices, 8, 9), []);
 });
 
-test('picks the later of two parallel histories written by version 0.3.0, regardless of term and length', () => {
+test('the restore chain picks the later of two parallel histories written by version 0.3.0, regardless of term and length', () => {
   const abandoned = ['4-6 1>700 @10', '7-14 700>700 @11', '15-20 700>700 @12'];
   for (const term of [300, 900]) {
     const current = [`4-5 1>${term} @20`, `6-8 ${term}>${term} @21`];
@@ -66,7 +66,7 @@ test('picks the later of two parallel histories written by version 0.3.0, regard
   }
 });
 
-test('a chunk in which the histories diverge keeps its shared entries', () => {
+test('the restore chain uses a log chunk only up to the entry at which a later history diverges from it', () => {
   assert.deepEqual(chain(['1-1 0>1 @1', '2-9 1>1 @2', '6-7 1>2 @3']), [
     '1-1 of 1-1 0>1 @1',
     '2-5 of 2-9 1>1 @2',

@@ -16,7 +16,7 @@ async function queueOf(lastIndex: number, freeMib: number): Promise<ArchiveQueue
   return queue;
 }
 
-test('keeps 1 GiB of unarchived entries, even if the end of the archive is unknown', async () => {
+test('the archive backlog holds up to 1 GiB of entries, even if the last archived entry is unknown', async () => {
   const queue = await queueOf(1100, 500);
   assert.equal(queue.firstKept(1000), 1001);
   assert.equal(queue.firstKept(76), 77);
@@ -30,6 +30,6 @@ test('the backlog leaves 256 MiB of disk space free and reports its reduced limi
   assert.match(queue.outageFindings[0]!.message, /^only 444 MiB/);
 });
 
-test('keeps a small backlog on a full disk', async () => {
+test('a small archive backlog is kept even on a full disk', async () => {
   assert.equal((await queueOf(100, 0)).firstKept(20), 21);
 });
