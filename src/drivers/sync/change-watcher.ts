@@ -8,7 +8,6 @@ import type { FeedMessage } from './replicated/messages.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
 import { SqlFailure, type RawValue, type WatchFormat } from './connection.ts';
 
-/** Throws TypeError if the options of `changes()` are invalid. */
 export function checkWatchOptions(options: WatchOptions): void {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     throw new TypeError("changes() takes an options object, such as { tables: ['item'] }");

@@ -11,7 +11,6 @@ import type { ChangeWatcher, WatchOptions } from './types.ts';
 
 export type RawValue = null | number | bigint | string | Uint8Array;
 
-/** The origin of a result column. */
 export interface ColumnOrigin {
   readonly name: string;
   readonly column: string | null;
@@ -39,7 +38,6 @@ export interface RowSet {
   readonly rows: RawValue[][];
 }
 
-/** An exception thrown by a user function. */
 export interface UserException {
   readonly error: unknown;
 }
@@ -57,9 +55,8 @@ export interface Changes {
   readonly lastInsertRowid: bigint;
 }
 
-/** Returns rows one at a time. */
 export interface Cursor {
-  /** Available after the first call to `next`. */
+  /** The column names. Available after the first call to `next`. */
   readonly names: readonly string[];
   /** Returns undefined after the last row. */
   next(): RawValue[] | undefined;
@@ -68,7 +65,7 @@ export interface Cursor {
 
 export interface FunctionOptions {
   readonly name: string;
-  /** -1 means any number of arguments. */
+  /** The number of arguments that the function takes, or -1 for any number. */
   readonly argumentCount: number;
   readonly isDeterministic: boolean;
   readonly isDirectOnly: boolean;
@@ -96,11 +93,10 @@ export interface VirtualTable {
   readonly parameters: readonly string[];
   readonly isDirectOnly: boolean;
   readonly bigints: boolean;
-  /** Each row contains the column values but not the parameters. */
+  /** Generates the table's rows. Each row contains the column values but not the parameters. */
   rows(...values: RawValue[]): Iterator<readonly unknown[]>;
 }
 
-/** A virtual table module. */
 export interface UserModule {
   readonly name: string;
   /** Whether the table exists implicitly and cannot be created with CREATE VIRTUAL TABLE. */
@@ -119,7 +115,6 @@ export interface SyncConnection {
   /** Throws RangeError unless `sql` is exactly one statement. */
   compile(sql: string): CompiledStatement;
   run(statement: CompiledStatement, values: readonly RawValue[]): Changes;
-  /** Returns up to `limit` rows. */
   rows(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
   cursor(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */

@@ -5,7 +5,7 @@ import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { sqliteFailure } from './connection.ts';
 
 export interface Location {
-  /** Undefined for an in-memory database. */
+  /** The file path, or undefined for an in-memory database. */
   readonly file: string | undefined;
   /** Connections in this thread that use the same name share one in-memory database. */
   readonly sharedName?: string | undefined;

@@ -16,7 +16,6 @@ function parameterValue(value: unknown): RawValue {
   throw new TypeError(`cannot bind a value of type ${typeof value}: use a number, string, bigint, buffer or null`);
 }
 
-/** Whether a value is an object literal or has no prototype. */
 function isPlainObject(value: object): boolean {
   const prototype = Object.getPrototypeOf(value) as object | null;
   // Objects from other realms, such as a test runner's sandbox, have a different `Object.prototype`.

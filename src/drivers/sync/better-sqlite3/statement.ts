@@ -7,7 +7,6 @@ import { withApiErrors } from './error.ts';
 import { orderParameters } from './parameters.ts';
 import { checkIdle, checkWriteAllowed, checkReady, runOnConnection, type DatabaseState } from './state.ts';
 
-/** The shape of result rows. */
 type RowMode = 'flat' | 'pluck' | 'raw' | 'expand';
 
 /** Which `Database` method prepared a statement. With `explain`, all parameters are bound to NULL. */

@@ -36,7 +36,7 @@ const FOREIGN_KEYS = 1002;
 const DEFENSIVE = 1010;
 const WRITABLE_SCHEMA = 1011;
 const DOUBLE_QUOTED_STRING_OPTIONS = [1013, 1014];
-/** In the order of SQLite's SQLITE_LIMIT_* numbers. */
+/** The names of the run-time limits, in the order of SQLite's SQLITE_LIMIT_* numbers. */
 const LIMITS = [
   ...['length', 'sqlLength', 'column', 'exprDepth', 'compoundSelect', 'vdbeOp', 'functionArg', 'attach'],
   ...['likePatternLength', 'variableNumber', 'triggerDepth'],
@@ -110,7 +110,6 @@ class MemoryStatement implements CompiledStatement {
   }
 }
 
-/** Finalizes statements that have been garbage-collected. */
 const statementFinalizer = new FinalizationRegistry<{ readonly owner: MemoryConnection; readonly pointer: Pointer }>(
   ({ owner, pointer }) => owner.finalize(pointer),
 );

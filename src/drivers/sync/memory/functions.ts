@@ -11,7 +11,6 @@ const DIRECT_ONLY = 0x80000;
 /** Receives the exception that a user function threw. SQLite sees only a generic error. */
 export type OnError = (error: unknown) => void;
 
-/** The state of one aggregation. */
 interface AggregateState {
   value: unknown;
   isWindow: boolean;

@@ -28,7 +28,7 @@ interface Scan {
 }
 
 const DIRECT_ONLY = 3;
-/** Constraint operators. */
+/** SQLite's SQLITE_INDEX_CONSTRAINT_* operator codes. */
 const EQUAL = 2;
 const LIMIT = 73;
 const OFFSET = 74;

@@ -34,7 +34,7 @@ const isNamedValues = (value: unknown): value is Readonly<Record<string, unknown
 /** Whether a parameter is named, unlike `?` and `?2`. */
 const isNamedParameter = (name: string | undefined): boolean => name !== undefined && !name.startsWith('?');
 
-/** Parameters without a value are NULL. */
+/** Returns one value for each parameter, in index order. Parameters without a value are NULL. */
 export function orderParameters(
   names: readonly (string | undefined)[],
   args: readonly unknown[],

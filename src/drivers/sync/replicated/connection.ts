@@ -106,7 +106,6 @@ export class ReplicatedConnection implements SyncConnection {
     return Number(rows[0]?.[0] ?? 0) > 0;
   }
 
-  /** Whether the database currently has any tables. */
   get hasTables(): boolean {
     return this.#handle.call('schema').length > 0;
   }
@@ -174,7 +173,6 @@ export class ReplicatedConnection implements SyncConnection {
     };
   }
 
-  /** The result of a statement that changes no rows. */
   get #noChanges(): Changes {
     return { ...this.#latestChanges, changes: 0 };
   }

@@ -8,7 +8,6 @@ const NO_REPLICA_REASON =
 const LEADER_TRANSACTION_REASON =
   'this transaction is readonly or CONCURRENT, or it began in a user-defined function, or the temporary tables are on the leader';
 
-/** Why a statement cannot run in the application's thread. */
 const fallbackReason = (hasReplica: boolean): string => (hasReplica ? LEADER_TRANSACTION_REASON : NO_REPLICA_REASON);
 
 /** Extends the error to explain why a statement that needs a user function ran on the leader. */

@@ -91,7 +91,6 @@ export class LocalConnection {
     this.#statementCache = new LocalStatementCache(this.#replica);
   }
 
-  /** Whether this process has a replica of the database. */
   get hasReplica(): boolean {
     // Run a no-op read, so that the replica processes its pending messages.
     if (!this.#replica.isOpen) this.#replica.read(() => true);
@@ -278,7 +277,6 @@ export class LocalConnection {
     return this.run(sql, []);
   }
 
-  /** Like `run`, for a statement that returns rows. */
   rowsInTransaction(sql: string, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     return this.#runInTransaction(connection =>
       this.#withStatement(connection, sql, compiled => {

@@ -35,7 +35,6 @@ export interface SchemaDefinition {
   readonly isTemporary: boolean;
 }
 
-/** Selects the columns of `SchemaDefinition`. */
 export const SCHEMA_QUERY = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
   UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
@@ -90,7 +89,6 @@ export interface DriverCalls {
   close(id: number): void;
 }
 
-/** The methods of the node's thread. */
 export interface ThreadMethods {
   start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
   call(method: keyof DriverCalls, ...values: readonly unknown[]): Promise<CallReply>;
@@ -107,7 +105,6 @@ export interface ThreadCallbacks {
   print(notice: string): void;
 }
 
-/** The error from a failed call. */
 export interface CallError {
   readonly message: string;
   readonly code: string;
@@ -119,7 +116,6 @@ export interface CallError {
 export interface CallReply {
   readonly value: unknown;
   readonly failed: CallError | undefined;
-  /** Whether the handle has an open transaction. */
   readonly inTransaction: boolean;
   /** Whether the local replica may be missing the application's writes. If so, reads must go to the leader. */
   readonly isBehind: boolean;

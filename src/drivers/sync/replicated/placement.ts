@@ -39,7 +39,6 @@ interface CreatedObject {
 
 const tokenNamesOf = (sql: string): string[] => wordsOf(sql).map(({ name }) => name);
 
-/** Returns the object that a CREATE statement creates. */
 function createdObjectOf(words: readonly string[]): CreatedObject | undefined {
   if (words[0] !== 'create') return undefined;
   let isTemporary = words[1] === 'temp' || words[1] === 'temporary';

@@ -52,7 +52,7 @@ export class SchemaCopy {
     return this.#definitions;
   }
 
-  /** Whether an UPDATE can change the schema. */
+  /** Whether schema edits are enabled, so that an UPDATE of `sqlite_schema` can change the schema. */
   get isSchemaWritable(): boolean {
     return this.#settings.includes('PRAGMA dqlite_writable_schema = ON');
   }
@@ -89,7 +89,6 @@ export class SchemaCopy {
     }
   }
 
-  /** Compiles a statement that references no tables. */
   compileSchemaless(sql: string): MemoryStatement {
     return this.#emptyConnection.compile(sql);
   }

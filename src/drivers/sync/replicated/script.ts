@@ -15,7 +15,7 @@ const shortScriptCache = new Map<string, readonly SqlPart[]>();
 const MAX_SHORT_SCRIPTS = 32;
 const MAX_SHORT_LENGTH = 64;
 
-/** Returns each statement with the comments before it. */
+/** Splits a script into statements. Each statement keeps the comments that precede it. */
 export function splitScript(sql: string): readonly SqlPart[] {
   if (sql.length > MAX_SHORT_LENGTH) return split(sql);
   let parts = shortScriptCache.get(sql);
@@ -38,7 +38,6 @@ const isBatchable = ({ statements }: SqlPart): boolean =>
     statement => !statement.givesRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
   );
 
-/** Joins consecutive statements that can be sent as one batch. */
 export function joinBatchable(parts: readonly SqlPart[]): readonly SqlPart[] {
   if (parts.length === 1) return parts;
   const groups: SqlPart[][] = [];

@@ -107,7 +107,6 @@ export class PragmaState {
     this.#values.set('busy_timeout', timeoutMs);
   }
 
-  /** How long statements wait for locks, in milliseconds. */
   get timeoutMs(): number {
     return Number(this.#values.get('busy_timeout'));
   }

@@ -49,7 +49,7 @@ export class CallbackReply {
   readonly #context = new AsyncResource('sqlite3');
   readonly #origin: Error | undefined;
 
-  /** `call` describes the call in verbose mode. */
+  /** `call` returns a description of the call, which verbose mode adds to stack traces. */
   constructor(target: EventEmitter, callback: unknown, call: () => string) {
     if (callback !== undefined && typeof callback !== 'function')
       throw new TypeError('the callback must be a function');

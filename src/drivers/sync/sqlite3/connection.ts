@@ -5,7 +5,7 @@ import { sqliteFailure, type Changes, type RowSet, type SqlFailure, type RawValu
 import type { SqlPart } from '../replicated/script.ts';
 
 export interface AsyncCursor {
-  /** Available after the first call to `next`. */
+  /** The column names. Available after the first call to `next`. */
   readonly names: readonly string[];
   /** Resolves with undefined after the last row. */
   next(): Promise<RawValue[] | undefined>;

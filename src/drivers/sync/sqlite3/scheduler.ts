@@ -101,7 +101,6 @@ export const INTERNALS: unique symbol = Symbol('internals');
 
 export interface Internals {
   readonly scheduler: CallScheduler;
-  /** How many times `interrupt` has been called. */
   interrupts: number;
 }
 

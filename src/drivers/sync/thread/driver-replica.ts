@@ -27,7 +27,6 @@ export interface DriverReplica {
   isStalled(): Promise<boolean>;
   /** Gives the application's thread read access to a database. `port` comes from `LocalSqlite.open`. */
   share(database: string, port: MessagePort): void;
-  /** Pins the newest version of a database. */
   pinNewest(database: string): ReplicaPin | undefined;
   close(): Promise<void>;
 }

@@ -32,7 +32,6 @@ interface CurrentTag extends Tag {
   readonly sinceMs: number;
 }
 
-/** The response to a TAG request. */
 interface TagResponse {
   readonly tag: CurrentTag;
   readonly progress: Progress;

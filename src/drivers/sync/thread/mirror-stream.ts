@@ -39,7 +39,6 @@ function partialUpdateOf(bytes: Uint8Array): Pick<MirrorUpdate, 'changed' | 'pag
 
 export interface MirrorReceiver {
   onUpdate(pages: MirrorUpdate): void;
-  /** Called if the node refuses to send this database. */
   onRefused(): void;
   /** Called when the stream ends or fails to start. */
   onEnd(): void;

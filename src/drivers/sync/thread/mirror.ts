@@ -12,7 +12,7 @@ import type { DriverReplica } from './driver-replica.ts';
 import { MirrorPages } from './mirror-pages.ts';
 import type { MirrorUpdate, MirrorReceiver, MirrorStream, MirrorRequest } from './mirror-stream.ts';
 
-/** A node that is silent for this long may be frozen. */
+/** If the node sends nothing for this long, it may be frozen. */
 const STALL_TIMEOUT_MS = 1000;
 
 export interface MirrorSource {
@@ -35,7 +35,6 @@ export class Mirror implements DriverReplica {
   /** The last log index that the mirror has applied, or 0 until the initial transfer is complete. */
   #index = 0;
   readonly #applied: AppliedIndex;
-  /** Counts the messages received from the node. */
   #updateCount = 0;
   /** Counts calls of `catchUp`. Only the latest call may mark the mirror as up to date. */
   #catchUpGeneration = 0;

@@ -12,7 +12,6 @@ import { runningNodeOf } from '../../../node/node.ts';
 import { parseToken } from '../../../protocol/read-token.ts';
 import type { DriverReplica } from './driver-replica.ts';
 
-/** The delay between retries while there is no leader. */
 const RETRY_DELAY_MS = 50;
 
 export class NodeReplica implements DriverReplica {
@@ -27,7 +26,7 @@ export class NodeReplica implements DriverReplica {
   /** The log index needed by the first wait that timed out since the replica was last up to date. */
   #timedOutIndex: number | undefined = undefined;
 
-  /** `database` can be any open database. */
+  /** `database` is needed only to create a client, so it can be any open database. */
   constructor(node: Node, clock: ThreadHost['clock'], database: string) {
     this.#node = node;
     this.#clock = clock;

@@ -32,7 +32,6 @@ export class Replicas {
   #nodeReplica: NodeReplica | undefined = undefined;
   readonly #mirrors = new Map<string, Mirror>();
   readonly #callCounts = new Map<string, number>();
-  /** Databases that the node has refused to send. */
   readonly #rejectedDatabases = new Set<string>();
   /** Timers that drop the mirrors of closed databases. */
   readonly #expiryTimers = new Map<string, Timer>();

@@ -60,7 +60,6 @@ export class DriverSession {
   readonly #report: (text: string) => void;
   /** The minimum time that a statement waits for a lock or a leader. */
   minWaitMs = 0;
-  /** The minimum time that a statement waits for a leader. */
   minLeaderWaitMs = 0;
   #lastInsertRowid = 0n;
   #latestChanges = 0;

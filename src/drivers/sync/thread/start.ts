@@ -7,7 +7,6 @@ import { stderrLogger, sleep, type Logger, type LogLevel, type ThreadHost } from
 import { DqliteError, type ErrorCode } from '../../../base/lib/errors.ts';
 import type { Client } from '../../../client/index.ts';
 
-/** How long startup waits for the other nodes. */
 export const STARTUP_TIMEOUT_MS = 60_000;
 const REPORT_AFTER_MS = 3000;
 const REPORT_SILENCE_AFTER_MS = 2 * REPORT_AFTER_MS;

@@ -27,7 +27,6 @@ const EXPORT_STALL_MS = 15_000;
 /** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
 
-/** The entry point of the thread. */
 export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
   const application = new Rpc<ThreadCallbacks>(port);
   let thread: SyncThread;

@@ -28,7 +28,7 @@ export class TransactionState {
     return this.#phase === 'lost';
   }
 
-  /** Whether ROLLBACK would be a no-op. */
+  /** Whether the transaction has already been rolled back, so that a ROLLBACK would be a no-op. */
   get isRolledBack(): boolean {
     return this.#phase === 'lost' || this.#phase === 'failed';
   }
@@ -55,7 +55,6 @@ export class TransactionState {
     this.cause = cause;
   }
 
-  /** Records that COMMIT has failed and ended the transaction. */
   markCommitFailed(): void {
     this.markEnded();
     this.#phase = 'failed';
