@@ -7,7 +7,7 @@ import { packerMain as packer } from './recovery/archive/index.ts';
 import { runnerMain as runner, writerMain as writer } from './core/engine/index.ts';
 import { runThread } from './base/host/index.ts';
 import { main as node } from './node/thread/node-thread.ts';
-import { main as past } from './recovery/point-in-time/past-program.ts';
+import { main as restorePoint } from './recovery/point-in-time/restore-point-program.ts';
 import { main as query } from './recovery/point-in-time/query-program.ts';
 import { main as queryRunner } from './recovery/point-in-time/query-runner-program.ts';
 import { main as sync } from './drivers/sync/thread/sync-thread.ts';
@@ -17,7 +17,7 @@ await runThread({
   'read-program.js': runner,
   'write-program.js': writer,
   'pack-program.js': packer,
-  'past-program.js': past,
+  'restore-point-program.js': restorePoint,
   'query-program.js': query,
   'query-runner-program.js': queryRunner,
   'sync-thread.js': sync,

@@ -86,7 +86,7 @@ async function report(
   const restored = openSync(path.join(folder, `${name}.db`), 'r');
   const read = (target: Uint8Array, offset: number): number => readSync(restored, target, 0, target.length, offset);
   const source = await SourceDatabase.open({ main: { size: fstatSync(restored).size, read } });
-  const [[rows]] = source.texts('SELECT count(*) FROM visit') as [[string]];
+  const [[rows]] = source.queryStrings('SELECT count(*) FROM visit') as [[string]];
   source.close();
   closeSync(restored);
   const inserted = isMixed ? Math.ceil(transactions / 2) : transactions;

@@ -8,7 +8,7 @@ import {
   importDatabase,
   ONE_TRANSACTION_BYTES,
   SourceDatabase,
-  type Imported,
+  type ImportResult,
   type DatabaseImportOptions,
 } from '../recovery/index.ts';
 import { openSource, type SourceFiles } from '../recovery/source/index.ts';
@@ -92,7 +92,7 @@ export async function run(args: string[]): Promise<number> {
 async function importWithProgress(
   files: SourceFiles,
   options: Omit<DatabaseImportOptions, 'source'>,
-): Promise<Imported> {
+): Promise<ImportResult> {
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;

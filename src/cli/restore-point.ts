@@ -1,26 +1,26 @@
 /** The options that specify a restore point: a time, or the number of a log entry. */
 
 import { parseRestorePoint, timeText } from '../base/host/index.ts';
-import type { Moment } from '../recovery/index.ts';
+import type { RestoreTarget } from '../recovery/index.ts';
 import { asUsage } from './usage.ts';
 
 /** An entry number of this size may be a Unix time (2001 or later) given by mistake. Few clusters have that many entries. */
 const UNIX_TIME_THRESHOLD = 1e9;
 
 /** Parses an option that specifies a restore point. Throws UsageError. */
-export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): Moment {
+export function restorePointOption(text: string | undefined, nowMs: number, option = 'at'): RestoreTarget {
   return text === undefined ? undefined : asUsage(() => parseRestorePoint(text, `--${option}`, nowMs));
 }
 
 /** Returns a line that shows how a restore point was interpreted; undefined if it is unambiguous. */
-export function interpretationText(moment: Moment): string | undefined {
+export function interpretationText(moment: RestoreTarget): string | undefined {
   if (moment instanceof Date) return `restore point: ${timeText(moment)} (${moment.toISOString()})`;
   if (moment === undefined || moment < UNIX_TIME_THRESHOLD) return undefined;
   return `restore point: log entry ${moment} (for a Unix time, write @${moment})`;
 }
 
 /** Parses `--at` and prints its interpretation to stderr, because stdout may carry data. Throws UsageError. */
-export function atOption(text: string | undefined): Moment {
+export function atOption(text: string | undefined): RestoreTarget {
   const moment = restorePointOption(text, Date.now());
   const line = interpretationText(moment);
   if (line !== undefined) console.error(line);

@@ -10,7 +10,7 @@ import {
   type TableDifference,
   type UndoOptions,
 } from '../recovery/point-in-time/index.ts';
-import { restorePointText } from '../recovery/point-in-time/past-question.ts';
+import { restorePointText } from '../recovery/point-in-time/restore-point-tasks.ts';
 import { openRestorePoint, readerOptionsOf, READER_OPTIONS, withRestoreBar } from './archive-reader.ts';
 import { showChanges } from './changes.ts';
 import { commandText, withOptionValue } from './command-text.ts';

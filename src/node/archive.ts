@@ -30,7 +30,7 @@ export async function startArchiver(
     secrets: () => encryption.archiveSecrets,
     node: archivedNode(parts, replica, report),
   });
-  replica.whenApplied(index => archiver.applied(index));
+  replica.whenApplied(index => archiver.onApplied(index));
   replica.archiveNeeds = () => archiver.neededFrom;
   replica.identity.mayCreate = () => archiver.hasAskedMembers;
   encryption.onRenewed = () => archiver.secretsChanged();

@@ -18,17 +18,17 @@ import type { ClusterIdentity } from '../core/replica/index.ts';
 import type { PlaceOptions } from '../recovery/archive/index.ts';
 import type {
   RestorePointText,
-  PastProgress,
-  PastTask,
-  PastCallbacks,
-  PastMethods,
-} from '../recovery/point-in-time/past-question.ts';
+  RestoreProgress,
+  RestorePointTask,
+  RestorePointCallbacks,
+  RestorePointMethods,
+} from '../recovery/point-in-time/restore-point-tasks.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import type { HistoryReader } from './http/index.ts';
 
 /** The worker's module. It is referenced by URL instead of imported, because it imports the node's code. */
 const PROGRAM = {
-  module: new URL('../recovery/point-in-time/past-program.js', import.meta.url).href,
+  module: new URL('../recovery/point-in-time/restore-point-program.js', import.meta.url).href,
   isBackground: true,
   borrowsDirectories: true,
 };
@@ -49,8 +49,8 @@ interface HistorySource extends Protection {
   readonly scratch: { readonly directory: string; readonly maxSpoolBytes: number };
 }
 
-type Remote = Rpc<PastMethods<HistorySource>>;
-type OnProgress = (progress: PastProgress) => void;
+type Remote = Rpc<RestorePointMethods<HistorySource>>;
+type OnProgress = (progress: RestoreProgress) => void;
 
 export class HistoryThread implements HistoryReader {
   readonly #parts: NodeParts;
@@ -74,7 +74,7 @@ export class HistoryThread implements HistoryReader {
    * Resolves with the result as JSON. The thread holds one restore point at a time, so a query for a different one
    * aborts running queries. Rejects with DqliteError.
    */
-  async ask(at: RestorePointText | undefined, task: PastTask, onProgress: OnProgress): Promise<string> {
+  async ask(at: RestorePointText | undefined, task: RestorePointTask, onProgress: OnProgress): Promise<string> {
     if (at !== undefined && at !== this.#restorePoint && at !== this.#alias) {
       if (this.#restorePoint !== undefined)
         this.#stop('another request is reading a different restore point: try again');
@@ -140,7 +140,7 @@ export class HistoryThread implements HistoryReader {
   #start(keys: S3KeySource | undefined): { readonly thread: Thread; readonly rpc: Remote } {
     const rpc: Remote = new Rpc({ post: message => thread.post(message) });
     const thread: Thread = this.#parts.host.threads.start(PROGRAM, {
-      received: rpc.serve<PastCallbacks>({
+      received: rpc.serve<RestorePointCallbacks>({
         keys: () => loadKeys(keys!),
         progress: progress => {
           if (this.#worker?.rpc === rpc) for (const listener of this.#listeners) listener(progress);

@@ -1,6 +1,6 @@
 /** Administrative operations on data directories and databases. */
 
-export type { Moment } from './archive/index.ts';
+export type { RestoreTarget } from './archive/index.ts';
 export type { DamagedPages } from '../core/log/index.ts';
 export { assess, type DirectoryState } from './directory/assess.ts';
 export { clusterListText, shortId } from './restore/cluster-list.ts';
@@ -12,16 +12,16 @@ export {
   type ExportedDatabase,
   type ExportManyOptions,
 } from './transfer/export-database.ts';
-export { fts5Obstacle, indexedRows } from './transfer/fts5-rows.ts';
+export { fts5CopyProblem, indexedRows } from './transfer/fts5-rows.ts';
 export {
   importDatabase,
   MARKER as UNFINISHED_IMPORT,
   ONE_TRANSACTION_BYTES,
-  type Imported,
+  type ImportResult,
   type DatabaseImportOptions,
 } from './transfer/import-database.ts';
 export { entryRows, openStep, type EntryRow, type OpenedStep } from './history/entry-rows.ts';
-export { historyOf, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
+export { readHistory, type HistoryEntry, type HistoryFilter, type TableCounts } from './history/history.ts';
 export { firstRows, plainValue } from './restore/first-rows.ts';
 export { StepDiffer } from './history/step-differ.ts';
 export { checkForkTarget, fork, forkInstantly } from './restore/fork.ts';
@@ -29,11 +29,11 @@ export { checkOutput } from './output-file.ts';
 export { inspectRecoverable, recover, type Recoverable } from './directory/recover.ts';
 export {
   databaseNames,
-  keyOf,
+  requireDatabaseKey,
   openArchive,
   originOf,
   restore,
-  spoolOf,
+  createSpoolOptions,
   type RestoredState,
 } from './restore/restore.ts';
 export { RestoredSource } from './restore/restored-source.ts';

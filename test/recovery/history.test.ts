@@ -10,7 +10,7 @@ import { nodeHost } from '../../src/base/host/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../src/core/pages/index.ts';
 import { openPast } from '../../src/recovery/point-in-time/index.ts';
-import { PastServer } from '../../src/recovery/point-in-time/past-server.ts';
+import { RestorePointServer } from '../../src/recovery/point-in-time/restore-point-server.ts';
 import { streamOf } from '../../src/base/simulation/index.ts';
 import {
   DATA_BYTES,
@@ -146,7 +146,7 @@ test('historical queries work on a database larger than the caches', async t => 
     const restored = new RestoredSource(pages, DATABASE);
     const source = await restored.open();
     let runs = 0;
-    const rows = await source.fetching(() => (runs++, source.texts(TOTAL)));
+    const rows = await source.withFetchRetry(() => (runs++, source.queryStrings(TOTAL)));
     for (const closable of [source, restored, pages]) closable.close();
     assert.deepEqual(rows, [total.map(String)]);
     assert.ok(runs > 1 && runs <= 20, `${runs} runs`);
@@ -170,7 +170,7 @@ test('historical queries work on a database larger than the caches', async t => 
     const start = (): never => {
       throw new DqliteError('CONFIGURATION', 'this process is not allowed to start worker threads');
     };
-    const server = new PastServer({ ...host, threads: { start } }, pages, { index: 1, at: 1 }, folder);
+    const server = new RestorePointServer({ ...host, threads: { start } }, pages, { index: 1, at: 1 }, folder);
     const client = Client.create({ servers: server.servers, database: DATABASE }, server.host);
     assert.deepEqual(await client.query(TOTAL, [], ARRAYS), [total]);
     for (const closable of [client, server, pages]) await closable.close();

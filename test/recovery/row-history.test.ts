@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { test, type TestContext } from 'node:test';
-import { entryRows, openArchive, restore, spoolOf } from '../../src/recovery/index.ts';
+import { entryRows, openArchive, restore, createSpoolOptions } from '../../src/recovery/index.ts';
 import { decodeIndex, encodeIndex } from '../../src/recovery/archive/format/merged-index.ts';
 import { formatMerged, parseChunk } from '../../src/recovery/archive/format/names.ts';
 import type { Archive } from '../../src/recovery/archive/index.ts';
@@ -114,7 +114,7 @@ test('replaying row changes from any entry reproduces the rows of each later com
   for await (const entry of listHistory({ servers: cluster.servers }, 'app')) history.unshift(entry);
   await cluster.members[0]!.node.close();
   const archive = await openArchive({ host: nodeHost(), place: { to }, cluster: undefined, secrets: [] });
-  const spool = spoolOf(nodeHost(), { directory: to });
+  const spool = createSpoolOptions(nodeHost(), { directory: to });
 
   const follow = async (after: number, beforeStep: () => Promise<void> = async () => {}): Promise<void> => {
     const rows = new Map(states.get(entries.findLast(entry => entry <= after)!));

@@ -147,7 +147,7 @@ test("a fork keeps its source's pages in the archive, and its objects use a form
     write(world, 'large', 60, [28, 29]);
     write(world, 'copy', 60, [31, 32]);
     await world.sleep(2000);
-    const chunk = { first: 1, previousTerm: 0, moments: [], entries: [{ term: 1, type: 'command', data } as const] };
+    const chunk = { first: 1, previousTerm: 0, times: [], entries: [{ term: 1, type: 'command', data } as const] };
     assert.equal(encodeChunk(chunk)[0], 3);
     for (const pauseMs of [0, 10 * MINUTE_MS]) {
       await world.sleep(pauseMs);

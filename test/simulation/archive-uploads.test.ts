@@ -79,7 +79,7 @@ class Uploader {
     const { objects, snapshots } = this.#timeline;
     const keys = this.key === undefined ? [] : [this.key];
     const reader = new ArchiveReader({ objects, clock: this.world.clock, keys, run: localRunner(), parallel: 1 });
-    const snapshot = await this.#timeline.complete((await snapshots.page()).items.at(-1)!);
+    const snapshot = await this.#timeline.completeSnapshot((await snapshots.page()).items.at(-1)!);
     const model = new Model();
     await readSnapshot(reader, snapshot!, model, () => {});
     return model.digest();

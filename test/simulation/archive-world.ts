@@ -13,7 +13,7 @@ import {
   PageReader,
   type ArchivedNode,
   type MemberResponse,
-  type Moment,
+  type RestoreTarget,
   type SpoolOptions,
 } from '../../src/recovery/archive/index.ts';
 import { silentLogger, type Clock, type Logger, type Objects, type Threads } from '../../src/base/host/index.ts';
@@ -132,7 +132,7 @@ export class ModelNode implements ArchivedNode {
     const world = this.#world;
     if (this.isCutOff || this.archiver === undefined) return;
     [this.appliedIndex, this.term, this.leaderId] = [world.lastIndex, world.term, world.leader?.id];
-    this.archiver.applied(this.appliedIndex);
+    this.archiver.onApplied(this.appliedIndex);
     const since = this.appliedIndex - (this.snapshot?.index ?? 0);
     if (since >= SNAPSHOT_ENTRIES || this.#wanted > (this.snapshot?.index ?? 0)) this.takeSnapshot();
   }
@@ -313,7 +313,7 @@ export class ArchiveWorld {
   }
 
   /** Reads all pages as `restore` does. `pauseMs`: the time that passes between its steps. */
-  async restore(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
+  async restore(moment: RestoreTarget, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
     const log = await (await this.open()).logAt(moment);
     const pages = await PageReader.open([log], SPOOL);
     const model = new Model();
@@ -332,7 +332,7 @@ export class ArchiveWorld {
   }
 
   /** Applies every entry in order. `pauseMs`: the time that this takes for each object. */
-  async replay(moment: Moment, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
+  async replay(moment: RestoreTarget, pauseMs = 0): Promise<Omit<Checkpoint, 'timeMs'>> {
     const log = await (await this.open()).logAt(moment);
     const model = new Model();
     await log.replay(
@@ -343,7 +343,7 @@ export class ArchiveWorld {
     return { index: log.lastIndex, digest: model.digest() };
   }
 
-  async assertRestores({ index, digest }: Checkpoint, moment: Moment = index, pauseMs = 0): Promise<void> {
+  async assertRestores({ index, digest }: Checkpoint, moment: RestoreTarget = index, pauseMs = 0): Promise<void> {
     const replayed = pauseMs === 0 ? [] : [this.replay(moment, pauseMs)];
     for (const result of await Promise.all([this.restore(moment, pauseMs), ...replayed]))
       assert.deepEqual(result, { index, digest });

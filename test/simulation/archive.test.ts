@@ -104,9 +104,9 @@ async function rowsOf(pages: PageReader): Promise<number> {
   if (!pages.keys.includes('x.db')) return 0;
   const source = await new RestoredSource(pages, 'x.db').open();
   try {
-    assert.deepEqual(await source.fetching(() => source.texts('PRAGMA integrity_check')), [['ok']]);
-    if (source.texts("SELECT name FROM sqlite_schema WHERE name = 't'").length === 0) return 0;
-    const [[count, last]] = source.texts('SELECT count(*), coalesce(max(n), 0) FROM t') as [[string, string]];
+    assert.deepEqual(await source.withFetchRetry(() => source.queryStrings('PRAGMA integrity_check')), [['ok']]);
+    if (source.queryStrings("SELECT name FROM sqlite_schema WHERE name = 't'").length === 0) return 0;
+    const [[count, last]] = source.queryStrings('SELECT count(*), coalesce(max(n), 0) FROM t') as [[string, string]];
     assert.equal(count, last, 'no row is missing in between');
     return Number(count);
   } finally {

@@ -152,8 +152,12 @@ export class SqlDump {
     const module = moduleOf(sql);
     if (module === undefined || COMPUTED_MODULES.includes(module)) return undefined;
     if (!Object.hasOwn(COPYABLE_MODULES, module)) return `the virtual table "${name}" uses the module ${module}`;
-    const { fts5Obstacle } = await loadRecovery();
-    return fts5Obstacle({ exec: text => this.#target.exec(text), texts: text => this.#queryStrings(text) }, name, sql);
+    const { fts5CopyProblem } = await loadRecovery();
+    return fts5CopyProblem(
+      { exec: text => this.#target.exec(text), queryStrings: text => this.#queryStrings(text) },
+      name,
+      sql,
+    );
   }
 
   #queryStrings(sql: string): Promise<string[][]> {

@@ -269,7 +269,7 @@ export class Catalog {
           checkSource: () => files.check(),
         });
         for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
-        if (source.texts('SELECT 1 FROM sqlite_schema').length === 0)
+        if (source.queryStrings('SELECT 1 FROM sqlite_schema').length === 0)
           await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
         await this.#client.exec('UPDATE import SET is_done = 1 WHERE database = ?', [database]);
       } catch (error) {

@@ -41,10 +41,10 @@ async function hasRows(file: string): Promise<boolean> {
     const files = openSource(file);
     const source = await SourceDatabase.open(files).catch(() => undefined);
     try {
-      const tables = source?.texts("SELECT name FROM sqlite_schema WHERE rootpage > 0 AND type = 'table'") ?? [];
+      const tables = source?.queryStrings("SELECT name FROM sqlite_schema WHERE rootpage > 0 AND type = 'table'") ?? [];
       return tables
         .flat()
-        .some(name => source!.texts(`SELECT 'row' FROM "${name.replaceAll('"', '""')}" LIMIT 1`).length > 0);
+        .some(name => source!.queryStrings(`SELECT 'row' FROM "${name.replaceAll('"', '""')}" LIMIT 1`).length > 0);
     } finally {
       source?.close();
       files.close();

@@ -35,22 +35,22 @@ const OVERDUE_MS = MINUTE_MS;
 const BUSY_CHECK_MS = OVERDUE_MS / 2;
 const IDLE_CHECK_MS = 10 * MINUTE_MS;
 /** If the archive stays ahead of a writing node for this long, the node reports an error instead of waiting to catch up. */
-const AHEAD_MS = 2 * MINUTE_MS;
+const MAX_AHEAD_MS = 2 * MINUTE_MS;
 /** A follower that has been archiving overdue entries for this long also takes over merging and retention. */
 const FOLLOWER_WRITER_MS = 15 * MINUTE_MS;
 /** Several followers may take turns archiving. A follower assumes that the leader has resumed only after this long without a write. */
-const TURN_MS = 5 * MINUTE_MS;
+const FOLLOWER_IDLE_MS = 5 * MINUTE_MS;
 /** After a failure, the pause before the next attempt doubles up to this time. */
 const MAX_PAUSE_MS = MINUTE_MS;
 /** The archive is unhealthy if a commit has not been restorable for this long. */
 const MAX_LAG_MS = MINUTE_MS;
 /** A request that the writer has waited for this long is reported as an outage. */
-const HUNG_MS = 30_000;
+const HUNG_REQUEST_MS = 30_000;
 /** How long the warning about lost objects stays. Without it, the automatic repair would hide the loss from operators. */
 const LOSS_WARNING_MS = 24 * 60 * MINUTE_MS;
 /** How long a node keeps archiving during shutdown. */
 const LAST_WRITES_MS = 3000;
-const NOT_SHARED =
+const NOT_SHARED_WARNING =
   'this archive location is at least a minute behind, because the leader does not write to it: use the same bucket or shared directory on all nodes';
 
 export class Archiver {
@@ -66,19 +66,20 @@ export class Archiver {
   readonly #role: WriterRole;
   readonly #verifier: Verifier;
   /** Undefined until the cluster has an identity. */
-  #cluster: Readonly<{ writer: ChunkWriter; upkeep: ArchiveMaintenance; check: RestoreCheck }> | undefined = undefined;
+  #cluster: Readonly<{ writer: ChunkWriter; maintenance: ArchiveMaintenance; check: RestoreCheck }> | undefined =
+    undefined;
   #keyCheck: KeyCheck | undefined = undefined;
   #problem: string | undefined = undefined;
   /** The term in which this node has been writing as leader or deputy. */
   #writerTerm: Term | undefined = undefined;
-  #checkedMs = -Infinity;
+  #lastEndCheckMs = -Infinity;
   /** When this node last noticed that objects had disappeared. */
-  #lossMs = -Infinity;
+  #lastLossMs = -Infinity;
   #aheadSinceMs: number | undefined = undefined;
   /** Set while this follower archives overdue entries. `lastMs` and `end` describe its last write. */
   #followerWrites: Readonly<{ sinceMs: number; lastMs: number; end: Index; isLasting: boolean }> | undefined =
     undefined;
-  #roundMs = -Infinity;
+  #lastRoundMs = -Infinity;
   #pauseMs = 0;
   #timer: Timer | undefined = undefined;
   /** Which events start the next round early: any event, only becoming leader, or none. */
@@ -103,10 +104,10 @@ export class Archiver {
       {
         isOnTimeline: () => this.#cluster?.writer.isOnTimeline === true,
         onMissing: () => {
-          this.#cluster?.writer.distrust();
+          this.#cluster?.writer.invalidateEnd();
           this.#wake();
         },
-        onUnreadable: index => this.#cluster?.upkeep.wantSnapshot(index),
+        onUnreadable: index => this.#cluster?.maintenance.wantSnapshot(index),
       },
     );
   }
@@ -143,10 +144,10 @@ export class Archiver {
   }
 
   /** Must be called when entries were applied. */
-  applied(index: Index): void {
+  onApplied(index: Index): void {
     const { node, clock } = this.#options;
-    this.#timestamps.note(index, clock.wallMs());
-    this.#lag.applied(index);
+    this.#timestamps.record(index, clock.wallMs());
+    this.#lag.onApplied(index);
     this.#queue.measure();
     // A leader proposes a cluster identity only after `WriterRole` has queried the members.
     if (node.isLeading && node.clusterId === undefined && !this.#isStopped) this.#role.tick();
@@ -156,7 +157,7 @@ export class Archiver {
 
   get report(): ArchiveReport {
     const { objects, node, clock } = this.#options;
-    const { writer, upkeep } = this.#cluster ?? {};
+    const { writer, maintenance } = this.#cluster ?? {};
     const end = writer?.end;
     const [oldest] =
       end !== undefined && end < node.appliedIndex ? this.#timestamps.between(end + 1, node.appliedIndex) : [];
@@ -172,7 +173,7 @@ export class Archiver {
       gap: writer?.gap,
       proof: this.#verifier.last,
       isDeputy: this.#role.isDeputy || undefined,
-      ...(this.#writerTerm === undefined ? {} : upkeep?.report),
+      ...(this.#writerTerm === undefined ? {} : maintenance?.report),
     };
   }
 
@@ -180,27 +181,27 @@ export class Archiver {
   get findings(): Finding[] {
     const { node, clock } = this.#options;
     const findings: Finding[] = [...(this.#keyCheck?.findings ?? []), ...this.#verifier.findings];
-    findings.push(...(this.#cluster?.upkeep.findings ?? []));
-    if (clock.monotonicMs() - this.#lossMs < LOSS_WARNING_MS) {
+    findings.push(...(this.#cluster?.maintenance.findings ?? []));
+    if (clock.monotonicMs() - this.#lastLossMs < LOSS_WARNING_MS) {
       const message =
         'objects have disappeared from the archive, so earlier restore points may be lost: find out what removed them, and run "dqlite-node restore --list"';
       findings.push({ kind: 'archive-objects-lost', severity: 'warning', message });
     }
     if (this.#followerWrites?.isLasting === true)
-      findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED });
+      findings.push({ kind: 'archive-not-shared', severity: 'warning', message: NOT_SHARED_WARNING });
     // A new leader is responsible for archiving even before it has applied the entries of earlier terms.
     const isResponsible = this.#isWriter || node.leaderId === node.id;
     // A write failure causes every other risk, so report only the failure.
-    const risk = isResponsible && this.#writeProblem === undefined ? this.#risk : undefined;
+    const risk = isResponsible && this.#writeProblem === undefined ? this.#restoreRisk : undefined;
     if (risk !== undefined) findings.push({ ...risk, severity: 'problem' });
     if (this.#writeProblem !== undefined) findings.push(...this.#queue.outageFindings);
     return findings;
   }
 
   get #writeProblem(): string | undefined {
-    const isHung = this.#writerObjects.waitingMs >= HUNG_MS;
+    const isHung = this.#writerObjects.waitingMs >= HUNG_REQUEST_MS;
     const { name } = this.#options.objects;
-    return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_MS / 1000} s` : undefined);
+    return this.#problem ?? (isHung ? `${name} has not responded for ${HUNG_REQUEST_MS / 1000} s` : undefined);
   }
 
   /** The age of the oldest commit after the end of the archive. A gap before that end is reported separately. */
@@ -210,10 +211,10 @@ export class Archiver {
   }
 
   /** Why a restore may not reach a recent state. Only the node that is responsible for archiving can know. */
-  get #risk(): Omit<Finding, 'severity'> | undefined {
+  get #restoreRisk(): Omit<Finding, 'severity'> | undefined {
     const check = this.#cluster?.check;
     if (check === undefined) return { kind: 'archive-unchecked', message: 'archiving has not started yet' };
-    const { first, last } = check.shortfall ?? {};
+    const { first, last } = check.missingRange ?? {};
     if (first !== undefined) {
       const message =
         first === 1
@@ -221,7 +222,7 @@ export class Archiver {
           : `entries ${first} to ${last} are missing from the archive: later commits cannot be restored until it is repaired`;
       return { kind: 'archive-incomplete', message };
     }
-    const doubt = check.doubtIn(this.#options.node.term);
+    const doubt = check.uncheckedReason(this.#options.node.term);
     if (doubt !== undefined) {
       return { kind: 'archive-unchecked', message: `the archive is not known to be restorable: ${doubt}` };
     }
@@ -240,7 +241,7 @@ export class Archiver {
     const written = this.#running.then(() => this.#writeLast()).catch(() => {});
     let limit: Timer | undefined;
     await Promise.race([
-      Promise.all([written, this.#cluster?.upkeep.stop(), this.#verifier.stop()]),
+      Promise.all([written, this.#cluster?.maintenance.stop(), this.#verifier.stop()]),
       new Promise<void>(resolve => (limit = clock.setTimer(LAST_WRITES_MS, resolve, true))),
     ]);
     limit?.cancel();
@@ -253,7 +254,7 @@ export class Archiver {
   /** Archives the remaining entries. Followers do this too, because a log may drop only archived entries at shutdown. */
   async #writeLast(): Promise<void> {
     const { node } = this.#options;
-    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
     if (writer === undefined || this.#problem !== undefined) return;
     const wasOnDuty = this.#writerTerm !== undefined;
     if (writer.isStale || (!wasOnDuty && writer.end! < node.appliedIndex)) await writer.findEnd();
@@ -264,7 +265,7 @@ export class Archiver {
 
   #wake(): void {
     if (this.#wakesOn !== 'anything') return;
-    this.#schedule(Math.max(0, this.#roundMs + INTERVAL_MS - this.#options.clock.monotonicMs()), 'leadership');
+    this.#schedule(Math.max(0, this.#lastRoundMs + INTERVAL_MS - this.#options.clock.monotonicMs()), 'leadership');
   }
 
   #schedule(delayMs: number, wakesOn: 'anything' | 'leadership' | 'nothing'): void {
@@ -273,27 +274,27 @@ export class Archiver {
     this.#wakesOn = wakesOn;
     this.#timer = this.#options.clock.setTimer(delayMs, () => {
       this.#wakesOn = 'nothing';
-      this.#running = this.#round();
+      this.#running = this.#runRound();
     });
   }
 
-  async #round(): Promise<void> {
+  async #runRound(): Promise<void> {
     const { logger, objects, clock } = this.#options;
-    this.#roundMs = clock.monotonicMs();
+    this.#lastRoundMs = clock.monotonicMs();
     try {
-      await this.#work();
+      await this.#archivePending();
       if (this.#problem !== undefined) logger.info({ place: objects.name }, 'the archive is writable again');
       [this.#problem, this.#pauseMs] = [undefined, 0];
     } catch (error) {
-      this.#failed(error);
+      this.#recordFailure(error);
     }
     if (this.#isStopped) return;
-    this.#lag.archived(this.#cluster?.writer.end ?? 0);
+    this.#lag.onArchived(this.#cluster?.writer.end ?? 0);
     this.#cluster?.check.tick();
     const keysMs = this.#keyCheck?.tick() ?? Infinity;
     // Maintenance continues while writes fail, because it frees space on a full disk.
-    const dueMs = Math.min(keysMs, this.#role.tick(), this.#cluster?.upkeep.tick() ?? Infinity, this.#nextWorkMs);
-    const earliestMs = this.#roundMs + INTERVAL_MS;
+    const dueMs = Math.min(keysMs, this.#role.tick(), this.#cluster?.maintenance.tick() ?? Infinity, this.#nextWorkMs);
+    const earliestMs = this.#lastRoundMs + INTERVAL_MS;
     const nowMs = clock.monotonicMs();
     if (this.#problem !== undefined) this.#schedule(Math.max(0, earliestMs - nowMs) + this.#pauseMs, 'leadership');
     else if (this.#isNewLeader) this.#schedule(0, 'nothing');
@@ -309,17 +310,17 @@ export class Archiver {
     return this.#options.node.isLeading || this.#role.isDeputy;
   }
 
-  /** The monotonic time at which `#work` is next due, unless more entries are applied first. */
+  /** The monotonic time at which `#archivePending` is next due, unless more entries are applied first. */
   get #nextWorkMs(): number {
     const { node } = this.#options;
     const writer = this.#cluster?.writer;
-    if (writer === undefined) return node.clusterId === undefined ? this.#roundMs + INTERVAL_MS : 0;
+    if (writer === undefined) return node.clusterId === undefined ? this.#lastRoundMs + INTERVAL_MS : 0;
     if (writer.isStale) return 0;
     if (this.#isWriter) return writer.end === node.appliedIndex && this.#writerTerm === node.term ? Infinity : 0;
-    return this.#checkedMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
+    return this.#lastEndCheckMs + (writer.end! < node.appliedIndex ? BUSY_CHECK_MS : IDLE_CHECK_MS);
   }
 
-  #failed(error: unknown): void {
+  #recordFailure(error: unknown): void {
     if (this.#isStopped) return;
     const { logger, objects } = this.#options;
     const problem = messageOf(error);
@@ -331,17 +332,17 @@ export class Archiver {
     this.#pauseMs = Math.min(MAX_PAUSE_MS, 2 * this.#pauseMs + INTERVAL_MS);
   }
 
-  async #work(): Promise<void> {
+  async #archivePending(): Promise<void> {
     const { node, clock } = this.#options;
-    const writer = this.#writerOf(node.clusterId ?? node.provisionalId);
+    const writer = this.#ensureWriter(node.clusterId ?? node.provisionalId);
     if (writer === undefined) return;
     const term = this.#isWriter ? node.term : undefined;
     // Another node may have written to the archive since the last check, so its end must be looked up again.
     const isCheckDue = term === undefined && (this.#problem !== undefined || clock.monotonicMs() >= this.#nextWorkMs);
-    if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.distrust();
+    if (isCheckDue || (term !== undefined && term !== this.#writerTerm)) writer.invalidateEnd();
     if (term !== this.#writerTerm) {
       this.#aheadSinceMs = undefined;
-      this.#lag.dutyBegan();
+      this.#lag.onBecameWriter();
     }
     this.#cluster!.check.setTerm(term);
     this.#writerTerm = term;
@@ -350,16 +351,17 @@ export class Archiver {
     if (term !== undefined) this.#packer.start();
     if (writer.isStale) {
       await writer.findEnd();
-      this.#checkedMs = clock.monotonicMs();
+      this.#lastEndCheckMs = clock.monotonicMs();
     }
     const isRelieved =
-      writer.end !== this.#followerWrites?.end && clock.monotonicMs() - (this.#followerWrites?.lastMs ?? 0) >= TURN_MS;
+      writer.end !== this.#followerWrites?.end &&
+      clock.monotonicMs() - (this.#followerWrites?.lastMs ?? 0) >= FOLLOWER_IDLE_MS;
     if (term !== undefined || isRelieved) this.#followerWrites = undefined;
     if (term === undefined) return this.#writeOverdue(writer);
     const isAhead = !(await writer.write());
     this.#aheadSinceMs = isAhead ? (this.#aheadSinceMs ?? clock.monotonicMs()) : undefined;
-    if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < AHEAD_MS) return;
-    writer.distrust();
+    if (clock.monotonicMs() - (this.#aheadSinceMs ?? Infinity) < MAX_AHEAD_MS) return;
+    writer.invalidateEnd();
     throw new DqliteError('CONFIGURATION', 'the archive has entries that this node does not have', {
       hint: 'if the cluster was restored from an older copy of its data, transfer leadership to a node that runs with --archive',
     });
@@ -368,49 +370,49 @@ export class Archiver {
   /** Archives overdue entries on a follower. If each node has a separate archive directory, this is how followers fill theirs. */
   async #writeOverdue(writer: ChunkWriter): Promise<void> {
     const { clock, logger, objects } = this.#options;
-    if (this.#timestamps.lastBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
+    if (this.#timestamps.lastCommittedBy(clock.wallMs() - OVERDUE_MS) <= writer.end! || !(await writer.write())) return;
     const { sinceMs = clock.monotonicMs(), isLasting: wasLasting = false } = this.#followerWrites ?? {};
     const isLasting = clock.monotonicMs() - sinceMs >= FOLLOWER_WRITER_MS;
     this.#followerWrites = { sinceMs, lastMs: clock.monotonicMs(), end: writer.end!, isLasting };
     if (!isLasting || wasLasting) return;
-    logger.warn({ place: objects.name }, NOT_SHARED);
+    logger.warn({ place: objects.name }, NOT_SHARED_WARNING);
   }
 
   /** Returns the writer for `cluster`. It creates a new one if the provisional identity has changed. */
-  #writerOf(cluster: string | undefined): ChunkWriter | undefined {
+  #ensureWriter(cluster: string | undefined): ChunkWriter | undefined {
     if (cluster !== undefined && cluster !== this.#cluster?.writer.cluster) {
-      void this.#cluster?.upkeep.stop();
+      void this.#cluster?.maintenance.stop();
       this.#cluster?.check.setTerm(undefined);
       const options = { ...this.#options, objects: this.#writerObjects };
       const run = this.#packer.runPromptly;
       const writer: ChunkWriter = new ChunkWriter(options, cluster, this.#timestamps, run, index => {
-        check.skipped({ first: writer.end! + 1, last: index });
-        upkeep.wantSnapshot(index);
+        check.recordSkipped({ first: writer.end! + 1, last: index });
+        maintenance.wantSnapshot(index);
       });
       const check: RestoreCheck = new RestoreCheck(options, writer, {
         run,
-        isSnapshotWanted: () => upkeep.isSnapshotWanted,
-        wantSnapshot: index => upkeep.wantSnapshot(index),
-        distrust: suspect => {
-          writer.distrust(suspect);
+        isSnapshotWanted: () => maintenance.isSnapshotWanted,
+        wantSnapshot: index => maintenance.wantSnapshot(index),
+        invalidateEnd: suspect => {
+          writer.invalidateEnd(suspect);
           this.#wake();
         },
         onLoss: () => {
-          this.#lossMs = options.clock.monotonicMs();
-          upkeep.checkRecord();
+          this.#lastLossMs = options.clock.monotonicMs();
+          maintenance.checkRecord();
         },
       });
-      const upkeep: ArchiveMaintenance = new ArchiveMaintenance(
+      const maintenance: ArchiveMaintenance = new ArchiveMaintenance(
         { ...this.#options, objects: this.#maintenanceObjects },
         writer,
         {
-          onSnapshot: () => check.again(),
+          onSnapshot: () => check.recheck(),
           formats: this.#formats,
           isOnDuty: () => this.#isWriter || this.#followerWrites?.isLasting === true,
           wake: () => this.#wake(),
         },
       );
-      this.#cluster = { writer, upkeep, check };
+      this.#cluster = { writer, maintenance, check };
       this.#keyCheck = new KeyCheck(this.#options, writer, () => this.#wake());
     }
     return this.#cluster?.writer;

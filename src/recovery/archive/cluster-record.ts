@@ -5,7 +5,7 @@
 
 import type { Objects } from '../../base/host/types.ts';
 import type { RestoredFrom } from './archived-node.ts';
-import { Records } from './records.ts';
+import { VersionedRecord } from './records.ts';
 
 export type Origin = { readonly kind: 'bootstrapped' } | ({ readonly kind: 'restored' } & RestoredFrom);
 
@@ -22,12 +22,12 @@ export interface ClusterRecord {
   readonly copies?: readonly string[] | undefined;
 }
 
-const recordsOf = (objects: Objects, cluster: string): Records<ClusterRecord> =>
-  new Records(objects, `${cluster}/about/`, validate);
+const clusterRecords = (objects: Objects, cluster: string): VersionedRecord<ClusterRecord> =>
+  new VersionedRecord(objects, `${cluster}/about/`, validate);
 
 /** Returns the newest readable record, or undefined if there is none, as in archives written by version 0.3.0. */
 export function readRecord(objects: Objects, cluster: string): Promise<ClusterRecord | undefined> {
-  return recordsOf(objects, cluster).read();
+  return clusterRecords(objects, cluster).read();
 }
 
 /** Updates the record with `next` and writes it if it changed. */
@@ -36,7 +36,7 @@ export async function updateRecord(
   cluster: string,
   next: (record: ClusterRecord | undefined) => Promise<ClusterRecord>,
 ): Promise<void> {
-  await recordsOf(objects, cluster).update(next);
+  await clusterRecords(objects, cluster).update(next);
 }
 
 function validate({ addresses, beganMs, origin, originEnd, copies }: ClusterRecord): ClusterRecord | undefined {

@@ -9,12 +9,12 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { RaftEntry, Index, Term } from '../../core/raft/index.ts';
 import { commitTimes, decodeChunk, termInChunk, type Chunk } from './format/chunk.ts';
-import { joined, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
+import { concatParts, MergedBuilder, type BuiltObject } from './format/merged-builder.ts';
 import { MergedContent } from './format/merged-content.ts';
 import { termIn, type TermRanges } from './format/merged-index.ts';
 import type { ChunkName, MergedName } from './format/names.ts';
 import { BLOCK_SLOTS, blockRanges, packPart, pagesOfBlock, PART_SLOTS } from './format/snapshot.ts';
-import { commandSums, sumOf, type CommandSums } from './page-sums.ts';
+import { commandSums, pageChecksum, type CommandSums } from './page-sums.ts';
 
 export interface PackedObject {
   /** The origin of the bytes, for error messages. */
@@ -54,14 +54,14 @@ export class Jobs {
 
   /** Returns the pages of a snapshot part. */
   unpackPart(packed: PackedObject, number: number): Uint8Array {
-    return decoding(packed.source, () => joined([...this.#blocks(packed, number)]));
+    return reportingDamage(packed.source, () => concatParts([...this.#unpackBlocks(packed, number)]));
   }
 
   /** Returns whether an object is readable and equals `content`. Pass `part`, the part number, for a format 2 snapshot part. */
   hasContent(packed: PackedObject, content: Uint8Array, part: number | undefined): boolean {
     let offset = 0;
     try {
-      for (const piece of part === undefined ? [this.unpack(packed)] : this.#blocks(packed, part)) {
+      for (const piece of part === undefined ? [this.unpack(packed)] : this.#unpackBlocks(packed, part)) {
         for (let i = 0; i < piece.length; i++) if (piece[i] !== content[offset++]) return false;
       }
     } catch (error) {
@@ -73,11 +73,11 @@ export class Jobs {
 
   /** Returns the page checksums of a snapshot part, unpacking one block at a time. `pages` has the page number of each slot. */
   sumPart(packed: PackedObject, number: number, pages: readonly number[]): number[] {
-    return decoding(packed.source, () => {
+    return reportingDamage(packed.source, () => {
       const sums: number[] = [];
-      for (const block of this.#blocks(packed, number)) {
+      for (const block of this.#unpackBlocks(packed, number)) {
         for (let offset = 0; offset < block.length; offset += PAGE_SIZE)
-          sums.push(sumOf(pages[sums.length] ?? 0, block.subarray(offset, offset + PAGE_SIZE)));
+          sums.push(pageChecksum(pages[sums.length] ?? 0, block.subarray(offset, offset + PAGE_SIZE)));
       }
       if (sums.length === pages.length) return sums;
       throw new DecodeError(`it has ${sums.length} pages instead of ${pages.length}`, 0);
@@ -86,7 +86,7 @@ export class Jobs {
 
   /** Returns entries that have the same effect on the databases as the requested range. */
   replay(packed: PackedObject, wanted: WantedRange): ReplayResult {
-    return decoding(packed.source, () => {
+    return reportingDamage(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
       return { ...terms, entries: [...entries] };
     });
@@ -94,7 +94,7 @@ export class Jobs {
 
   /** Like `replay`, but returns checksums instead of pages, which can be thousands of times the size of the object. */
   sumLog(packed: PackedObject, wanted: WantedRange): ReplayResult<CommandSums[]> {
-    return decoding(packed.source, () => {
+    return reportingDamage(packed.source, () => {
       const { entries, ...terms } = this.#replay(packed, wanted);
       const commands: CommandSums[] = [];
       for (const { type, term, data } of entries) {
@@ -107,9 +107,9 @@ export class Jobs {
 
   /** Decodes every entry of a merged object, verifies them against the source checksum, and returns their terms. */
   verify(packed: PackedObject, object: MergedName): TermRanges {
-    return decoding(packed.source, () => {
+    return reportingDamage(packed.source, () => {
       const blocks: Uint8Array[] = [];
-      const content = this.#merged(packed, object, blocks);
+      const content = this.#decodeMerged(packed, object, blocks);
       content.verify();
       freeBuffers(largeBuffers(blocks));
       return content.index.terms;
@@ -123,7 +123,7 @@ export class Jobs {
   merge(packed: PackedObject, wanted: WantedRange): Index {
     const { object, first } = wanted;
     const unpacked: Uint8Array[] = [];
-    const { previousTerm, timeOf, entries } = decoding(packed.source, () =>
+    const { previousTerm, timeOf, entries } = reportingDamage(packed.source, () =>
       this.#exactEntries(packed, wanted, unpacked),
     );
     const builder = (this.#builder ??= new MergedBuilder(first, previousTerm));
@@ -143,7 +143,7 @@ export class Jobs {
     return builder?.finish(key);
   }
 
-  *#blocks(packed: PackedObject, number: number): Generator<Uint8Array> {
+  *#unpackBlocks(packed: PackedObject, number: number): Generator<Uint8Array> {
     for (const [block, { offset, size }] of blockRanges(packed.bytes).entries()) {
       const content = this.unpack({ ...packed, bytes: packed.bytes.subarray(offset, offset + size) });
       yield pagesOfBlock(content, (number - 1) * PART_SLOTS + block * BLOCK_SLOTS);
@@ -152,12 +152,12 @@ export class Jobs {
 
   #replay(packed: PackedObject, { object, first, last }: WantedRange): ReplayResult<Iterable<RaftEntry>> {
     if (object.kind === 'merged') {
-      const content = this.#merged(packed, object);
+      const content = this.#decodeMerged(packed, object);
       const { terms } = content.index;
       const entries = content.combined(first, last);
       return { previousTerm: termIn(terms, first - 1), term: termIn(terms, last), entries };
     }
-    const chunk = checkedChunk(object, this.unpack(packed));
+    const chunk = decodeAndCheckChunk(object, this.unpack(packed));
     const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
     return { previousTerm: termInChunk(chunk, first - 1), term: termInChunk(chunk, last), entries };
   }
@@ -169,20 +169,20 @@ export class Jobs {
   ): { previousTerm: Term; timeOf: (index: Index) => number; entries: Iterable<RaftEntry> } {
     if (object.kind === 'chunk') {
       unpacked.push(this.unpack(packed));
-      const chunk = checkedChunk(object, unpacked[0]!);
+      const chunk = decodeAndCheckChunk(object, unpacked[0]!);
       const entries = chunk.entries.slice(first - chunk.first, last + 1 - chunk.first);
-      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.moments), entries };
+      return { previousTerm: termInChunk(chunk, first - 1)!, timeOf: commitTimes(chunk.times), entries };
     }
-    const content = this.#merged(packed, object, unpacked);
+    const content = this.#decodeMerged(packed, object, unpacked);
     // Verify the source first, or the new object's checksum could make incorrectly decoded entries look valid.
     content.verify();
-    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.moments)];
+    const [previousTerm, timeOf] = [termIn(content.index.terms, first - 1)!, commitTimes(content.commits.times)];
     return { previousTerm, timeOf, entries: content.entries(first, last) };
   }
 
   /** `unpacked` receives the buffers that the result uses. */
-  #merged(packed: PackedObject, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
-    return MergedContent.whole(name, packed.bytes, bytes => {
+  #decodeMerged(packed: PackedObject, name: MergedName, unpacked: Uint8Array[] = []): MergedContent {
+    return MergedContent.decode(name, packed.bytes, bytes => {
       unpacked.push(this.unpack({ ...packed, bytes }));
       return unpacked.at(-1)!;
     });
@@ -202,7 +202,7 @@ export function localRunner(): RunJob {
 }
 
 /** Decodes a chunk. Throws DecodeError if it is invalid or does not match its name. */
-export function checkedChunk({ first, last }: ChunkName, content: Uint8Array): Chunk {
+export function decodeAndCheckChunk({ first, last }: ChunkName, content: Uint8Array): Chunk {
   const chunk = decodeChunk(content);
   if (chunk.first !== first || chunk.entries.length !== last - first + 1) {
     throw new DecodeError(
@@ -214,7 +214,7 @@ export function checkedChunk({ first, last }: ChunkName, content: Uint8Array): C
 }
 
 /** Turns a DecodeError into DqliteError DAMAGED. */
-export function decoding<Result>(source: string, decode: () => Result): Result {
+export function reportingDamage<Result>(source: string, decode: () => Result): Result {
   try {
     return decode();
   } catch (error) {

@@ -11,7 +11,7 @@ import { ARCHIVE_FORMAT } from './format/names.ts';
 export interface MemberSurvey {
   readonly members: readonly MemberResponse[];
   /** A member that prevents the upgrade to format 2. For a member that does not respond, its previous response counts. */
-  readonly behind: MemberResponse | undefined;
+  readonly outdatedMember: MemberResponse | undefined;
 }
 
 export class MemberFormats {
@@ -44,6 +44,6 @@ export class MemberFormats {
     );
     // Do not remember a C dqlite member as upgraded: it may restart as any version of dqlite-node, including 0.3.0.
     this.#upgraded = new Set(upgraded.filter(({ format }) => format !== 'other').map(({ id }) => id));
-    return { members, behind: members.find(member => !upgraded.includes(member)) };
+    return { members, outdatedMember: members.find(member => !upgraded.includes(member)) };
   }
 }

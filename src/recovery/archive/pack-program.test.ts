@@ -5,7 +5,7 @@ import { PAGE_SIZE } from '../../core/pages/index.ts';
 import { packPart } from './format/snapshot.ts';
 import { Jobs } from './jobs.ts';
 import { main } from './pack-program.ts';
-import { sumOf } from './page-sums.ts';
+import { pageChecksum } from './page-sums.ts';
 
 test('the worker frees the large arguments of a job, whether it succeeds or fails', async () => {
   const rpc: Rpc<Jobs> = new Rpc({
@@ -21,6 +21,6 @@ test('the worker frees the large arguments of a job, whether it succeeds or fail
 test('rejects a snapshot part that does not contain the pages listed in the index', () => {
   const page = new Uint8Array(PAGE_SIZE).fill(7);
   const packed = { source: 'x', bytes: packPart(1, page, 1, undefined), keys: [] };
-  assert.deepEqual(new Jobs().sumPart(packed, 1, [1]), [sumOf(1, page)]);
+  assert.deepEqual(new Jobs().sumPart(packed, 1, [1]), [pageChecksum(1, page)]);
   for (const pages of [[], [1, 2]]) assert.throws(() => new Jobs().sumPart(packed, 1, pages), { code: 'DAMAGED' });
 });

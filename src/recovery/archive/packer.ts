@@ -39,12 +39,12 @@ export class Packer {
 
   /** Throws DqliteError CLOSED after `close`. */
   start(): Thread {
-    if (this.#isClosed) throw ended('it was stopped');
+    if (this.#isClosed) throw workerExitedError('it was stopped');
     return (this.#thread ??= this.#threads.start(PROGRAM, {
       received: this.#rpc.receive,
       ended: error => {
         this.#thread = undefined;
-        this.#rpc.rejectAll(ended(error === undefined ? 'it was stopped' : messageOf(error)));
+        this.#rpc.rejectAll(workerExitedError(error === undefined ? 'it was stopped' : messageOf(error)));
       },
     }));
   }
@@ -56,6 +56,6 @@ export class Packer {
   }
 }
 
-function ended(reason: string): DqliteError {
+function workerExitedError(reason: string): DqliteError {
   return new DqliteError('CLOSED', `the archive's worker thread exited: ${reason}`);
 }

@@ -13,7 +13,7 @@ import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../../core/pag
  * Each node changes these bytes of page 1 locally: the file format, the change counter and size, and the
  * version-valid-for and SQLite version numbers.
  */
-const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
+const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
   [18, 20],
   [24, 32],
   [92, 100],
@@ -21,7 +21,7 @@ const OWN_BYTES: readonly (readonly [start: number, end: number])[] = [
 
 const ZERO_SUM = crc32(new Uint8Array(PAGE_SIZE));
 /** The placeholder checksum of a page that a sample skipped. The one page in 2^32 that really has this checksum is not compared. */
-export const UNREAD = 0;
+export const UNREAD_SUM = 0;
 
 /** A command with checksums in place of its pages. It is plain data, so another thread can compute it. */
 export interface CommandSums extends Pick<FramesCommand, 'part'> {
@@ -31,14 +31,14 @@ export interface CommandSums extends Pick<FramesCommand, 'part'> {
   readonly numbers: readonly number[];
   readonly sums: readonly number[];
   /** Set if the command writes page 1. */
-  readonly header: { readonly stated: number | undefined; readonly isZero: boolean } | undefined;
+  readonly header: { readonly statedSize: number | undefined; readonly isZero: boolean } | undefined;
 }
 
-export function sumOf(page: number, bytes: Uint8Array): number {
+export function pageChecksum(page: number, bytes: Uint8Array): number {
   if (page === LOCK_BYTE_PAGE) return ZERO_SUM;
   if (page !== 1) return crc32(bytes);
   const first = new Uint8Array(bytes);
-  for (const [start, end] of OWN_BYTES) first.fill(0, start, end);
+  for (const [start, end] of NODE_LOCAL_RANGES) first.fill(0, start, end);
   return crc32(first);
 }
 
@@ -47,7 +47,7 @@ interface UnfinishedTransaction {
   readonly numbers: IntTable;
   readonly sums: IntTable;
   highest: number;
-  stated: number | undefined;
+  statedSize: number | undefined;
   isZero: boolean;
 }
 
@@ -74,7 +74,7 @@ class DatabaseSums {
 
 export class PageSums implements SnapshotSink {
   readonly #databases = new Map<string, DatabaseSums>();
-  #reading = new DatabaseSums();
+  #currentDatabase = new DatabaseSums();
   #term: Term = 0;
 
   /** The number of pages of all databases. */
@@ -83,21 +83,21 @@ export class PageSums implements SnapshotSink {
   }
 
   beginDatabase(name: Uint8Array): void {
-    this.#reading = new DatabaseSums();
-    this.#databases.set(keyOf(name), this.#reading);
+    this.#currentDatabase = new DatabaseSums();
+    this.#databases.set(databaseKey(name), this.#currentDatabase);
   }
 
   page(page: number, bytes: Uint8Array): void {
-    this.pageSum(page, sumOf(page, bytes));
+    this.pageSum(page, pageChecksum(page, bytes));
   }
 
   pageSum(page: number, sum: number): void {
-    if (page > this.#reading.pageCount) this.#reading.resize(page);
-    this.#reading.set(page, sum);
+    if (page > this.#currentDatabase.pageCount) this.#currentDatabase.resize(page);
+    this.#currentDatabase.set(page, sum);
   }
 
   endDatabase(pageCount: number): void {
-    this.#reading.resize(pageCount);
+    this.#currentDatabase.resize(pageCount);
   }
 
   /** Applies the data of a command, as `Database.apply` does. Throws DecodeError. */
@@ -121,17 +121,17 @@ export class PageSums implements SnapshotSink {
       numbers: new IntTable(),
       sums: new IntTable(),
       highest: 0,
-      stated: undefined,
+      statedSize: undefined,
       isZero: false,
     };
-    gather(pages, command);
+    addToTransaction(pages, command);
     database.unfinished = part?.isLast === false ? pages : undefined;
     if (database.unfinished !== undefined) return;
     if (pages.isZero && pages.highest === 1) {
       this.#databases.delete(key);
       return;
     }
-    const size = pages.stated ?? Math.max(database.pageCount, pages.highest);
+    const size = pages.statedSize ?? Math.max(database.pageCount, pages.highest);
     database.resize(size);
     for (let i = 0; i < pages.numbers.length; i++) {
       const page = pages.numbers.get(i) >>> 0;
@@ -158,10 +158,10 @@ export class PageSums implements SnapshotSink {
       }
       if (mine.pageCount !== others.pageCount)
         return `the page count of ${name} differs: ${mine.pageCount} on this node, ${others.pageCount} in the archive`;
-      const place = others.sums
+      const mismatch = others.sums
         .subarray(0, mine.pageCount)
-        .findIndex((sum, position) => sum !== UNREAD && sum !== mine.sums[position]);
-      if (place !== -1) return `page ${place + 1} of ${name} differs`;
+        .findIndex((sum, position) => sum !== UNREAD_SUM && sum !== mine.sums[position]);
+      if (mismatch !== -1) return `page ${mismatch + 1} of ${name} differs`;
     }
     return undefined;
   }
@@ -179,14 +179,14 @@ export function commandSums(term: Term, data: Uint8Array): CommandSums | undefin
     if (page === LOCK_BYTE_PAGE) continue;
     const bytes = command.pageData(i);
     numbers.push(page);
-    sums.push(sumOf(page, bytes));
-    if (page === 1) header = { stated: statedSize(bytes), isZero: sizeField(bytes) === 0 };
+    sums.push(pageChecksum(page, bytes));
+    if (page === 1) header = { statedSize: statedSize(bytes), isZero: sizeField(bytes) === 0 };
   }
   const { name, source, part } = command;
-  return { term, key: keyOf(name), sourceKey: source && keyOf(source), part, numbers, sums, header };
+  return { term, key: databaseKey(name), sourceKey: source && databaseKey(source), part, numbers, sums, header };
 }
 
-function gather(pages: UnfinishedTransaction, { numbers, sums, header }: CommandSums): void {
+function addToTransaction(pages: UnfinishedTransaction, { numbers, sums, header }: CommandSums): void {
   for (const [i, page] of numbers.entries()) {
     pages.numbers.set(pages.numbers.length, page);
     pages.sums.set(pages.sums.length, sums[i]!);
@@ -196,6 +196,6 @@ function gather(pages: UnfinishedTransaction, { numbers, sums, header }: Command
 }
 
 /** Returns a database name as a byte string, because a name need not be valid UTF-8. */
-function keyOf(name: Uint8Array): string {
+function databaseKey(name: Uint8Array): string {
   return String.fromCharCode(...name);
 }

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Objects } from '../../base/host/types.ts';
-import { Records } from './records.ts';
+import { VersionedRecord } from './records.ts';
 
 test('updating an archive record takes into account newer versions that the listing does not show yet', async () => {
   const stored = new Map<string, Uint8Array>();
@@ -15,7 +15,7 @@ test('updating an archive record takes into account newer versions that the list
     create: () => assert.fail('records are written unconditionally'),
     remove: async paths => paths.forEach(path => stored.delete(path)),
   };
-  const records = new Records<number>(objects, 'about/', content => content);
+  const records = new VersionedRecord<number>(objects, 'about/', content => content);
   await records.update(() => 5);
   listed = [...stored.keys()];
   await records.update(() => 3);

@@ -14,7 +14,7 @@ type StoredVersion = Pick<StoredObject<Version>, 'number' | 'path'>;
 const parseName = (name: string): Version | undefined =>
   /^\d{16}\.json$/.test(name) ? { number: Number.parseInt(name, 10) } : undefined;
 
-export class Records<Content> {
+export class VersionedRecord<Content> {
   readonly #objects: Objects;
   readonly #directory: SortedListing<Version>;
   readonly #validate: (content: Content) => Content | undefined;
@@ -28,7 +28,7 @@ export class Records<Content> {
 
   /** Returns the newest readable version. */
   async read(): Promise<Content | undefined> {
-    return this.#newestOf(await this.#directory.around(() => true));
+    return this.#readNewest(await this.#directory.around(() => true));
   }
 
   /** Writes the result of `next` if it differs, and returns it. Keeps the previous version in case listings lag. */
@@ -41,7 +41,7 @@ export class Records<Content> {
       names.push(added);
       added = this.#versionAfter(names);
     }
-    const before = await this.#newestOf(names);
+    const before = await this.#readNewest(names);
     const after = await next(before);
     const text = JSON.stringify(after);
     if (text === JSON.stringify(before)) return after;
@@ -55,7 +55,7 @@ export class Records<Content> {
     return { number, path: `${this.#directory.path}${sortKey(number)}.json` };
   }
 
-  async #newestOf(names: readonly StoredVersion[]): Promise<Content | undefined> {
+  async #readNewest(names: readonly StoredVersion[]): Promise<Content | undefined> {
     for (const { path } of names.slice(-2).toReversed()) {
       const bytes = await this.#objects.read(path);
       try {

@@ -55,12 +55,12 @@ export class WatchedObjects implements Objects {
   /** Rejects all pending and future requests with DqliteError CLOSED. */
   abandon(): void {
     this.#isAbandoned = true;
-    for (const { abandon } of this.#pending) abandon(stopped());
+    for (const { abandon } of this.#pending) abandon(stoppingError());
   }
 
   #watch<Result>(send: () => Promise<Result>): Promise<Result> {
     return new Promise((resolve, reject) => {
-      if (this.#isAbandoned) throw stopped();
+      if (this.#isAbandoned) throw stoppingError();
       const response = send();
       const forget = (): void => {
         this.#pending.delete(request);
@@ -83,4 +83,4 @@ export class WatchedObjects implements Objects {
   }
 }
 
-const stopped = (): DqliteError => new DqliteError('CLOSED', 'the node is stopping');
+const stoppingError = (): DqliteError => new DqliteError('CLOSED', 'the node is stopping');

@@ -61,7 +61,11 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
     try {
       const { snapshot, lastIndex } = salvaged;
       const { message, hint = '' } = error;
-      const highestIndex = Math.max(lastIndex, ...report.segments.map(highestOf), ...report.snapshots.map(highestOf));
+      const highestIndex = Math.max(
+        lastIndex,
+        ...report.segments.map(highestIndexIn),
+        ...report.snapshots.map(highestIndexIn),
+      );
       const snapshotIndex = snapshot?.index ?? 0;
       const mayHaveMore = report.segments.some(segment => segment.kind === 'open' && isBadEnd(segment.end));
       return {
@@ -80,7 +84,7 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
 }
 
 /** Returns the last entry that a file contains, or should contain according to its name. */
-function highestOf(file: { readonly file: string; readonly lastIndex?: number }): number {
+function highestIndexIn(file: { readonly file: string; readonly lastIndex?: number }): number {
   const name = parseFileName(file.file);
   if (name?.kind === 'closed') return Math.max(name.last, file.lastIndex ?? 0);
   return name?.kind === 'snapshot' ? name.index : (file.lastIndex ?? 0);

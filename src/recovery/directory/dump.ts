@@ -12,7 +12,7 @@ import {
   type LogContent,
 } from '../../core/log/index.ts';
 import { checkOutput, writeOutput } from '../output-file.ts';
-import { OneDatabase } from './one-database.ts';
+import { SingleDatabaseLog } from './one-database.ts';
 import { replay } from './replay.ts';
 import { SalvagedLog } from './salvage.ts';
 import { survey } from './survey.ts';
@@ -64,12 +64,12 @@ async function dumpLog(
   log: LogContent,
   scratch: TemporaryFile | undefined,
 ): Promise<DumpedDatabase> {
-  const one = await OneDatabase.of(log, database);
+  const one = await SingleDatabaseLog.of(log, database);
   const engine = await replay(host, one, (done, total) => onProgress('replaying', done, total), scratch);
   try {
     const image = engine.image(bytesKey(encodeUtf8(database)), NODE);
     if (image === undefined) {
-      const names = [...one.others].map(name => `"${name}"`);
+      const names = [...one.otherDatabases].map(name => `"${name}"`);
       throw new DqliteError('CONFIGURATION', `${directory} has no database "${database}"`, {
         hint: names.length === 0 ? 'it has no databases' : `available databases: ${names.join(', ')}`,
       });

@@ -9,21 +9,21 @@ import type { RaftEntry, Index } from '../../core/raft/index.ts';
 
 const READ_BYTES = 4 * 1024 * 1024;
 
-export class OneDatabase implements LogContent {
+export class SingleDatabaseLog implements LogContent {
   readonly snapshot: Snapshot | undefined;
   readonly lastIndex: Index;
   /** The names of the other databases that were read so far, unless they were deleted. */
-  readonly others: Set<string> = new Set();
+  readonly otherDatabases: Set<string> = new Set();
   readonly #log: LogContent;
   readonly #key: string;
   /** The requested database, and the databases that it was forked from. */
   readonly #needed: ReadonlySet<string>;
 
-  static async of(log: LogContent, database: string): Promise<OneDatabase> {
+  static async of(log: LogContent, database: string): Promise<SingleDatabaseLog> {
     const forks: (readonly [target: string, source: string])[] = [];
     for (let index = (log.snapshot?.index ?? 0) + 1; index <= log.lastIndex;) {
       for (const entry of await log.readEntries(index, log.lastIndex, READ_BYTES)) {
-        const fork = isFork(entry.data) ? framesOf(entry) : undefined;
+        const fork = isFork(entry.data) ? tryDecodeFrames(entry) : undefined;
         if (fork !== undefined) forks.push([bytesKey(fork.name), bytesKey(fork.source!)]);
         index++;
       }
@@ -32,7 +32,7 @@ export class OneDatabase implements LogContent {
     const needed = new Set([key]);
     // Iterating a Set also visits added elements, so this finds the sources of sources too.
     for (const known of needed) for (const [target, source] of forks) if (target === known) needed.add(source);
-    return new OneDatabase(log, key, needed);
+    return new SingleDatabaseLog(log, key, needed);
   }
 
   private constructor(log: LogContent, key: string, needed: ReadonlySet<string>) {
@@ -48,7 +48,7 @@ export class OneDatabase implements LogContent {
     return this.#log.readSnapshot({
       beginDatabase: (name, pages) => {
         current = this.#needed.has(bytesKey(name)) ? sink : undefined;
-        if (bytesKey(name) !== this.#key) this.others.add(decodeUtf8(name));
+        if (bytesKey(name) !== this.#key) this.otherDatabases.add(decodeUtf8(name));
         current?.beginDatabase(name, pages);
       },
       page: (page, bytes) => current?.page(page, bytes),
@@ -59,23 +59,23 @@ export class OneDatabase implements LogContent {
   /** Returns barriers in place of the entries that the database does not depend on. */
   async readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {
     const entries = await this.#log.readEntries(first, last, maxBytes);
-    return entries.map(entry => (this.#isOther(entry) ? { ...entry, type: 'barrier' } : entry));
+    return entries.map(entry => (this.#isUnneeded(entry) ? { ...entry, type: 'barrier' } : entry));
   }
 
   bytesAfter(index: Index): number {
     return this.#log.bytesAfter(index);
   }
 
-  #isOther(entry: RaftEntry): boolean {
-    const command = framesOf(entry);
+  #isUnneeded(entry: RaftEntry): boolean {
+    const command = tryDecodeFrames(entry);
     if (command === undefined || bytesKey(command.name) === this.#key) return false;
     const isDeletion = command.count === 1 && command.pageNumber(0) === 1 && sizeField(command.pageData(0)) === 0;
-    this.others[isDeletion ? 'delete' : 'add'](decodeUtf8(command.name));
+    this.otherDatabases[isDeletion ? 'delete' : 'add'](decodeUtf8(command.name));
     return !this.#needed.has(bytesKey(command.name));
   }
 }
 
-function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
+function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | undefined {
   try {
     const command = type === 'command' ? decodeCommand(data) : undefined;
     return command?.kind === 'frames' ? command : undefined;

@@ -25,7 +25,7 @@ export function replay(
   onProgress: (done: number, total: number) => void = () => {},
   scratch?: TemporaryFile,
 ): Promise<Engine> {
-  return filledEngine(host, async engine => {
+  return createFilledEngine(host, async engine => {
     if (scratch !== undefined) engine.usePageFile(pageFileOn(scratch), () => Promise.resolve());
     let applied = log.snapshot?.index ?? 0;
     if (log.snapshot !== undefined) await log.readSnapshot(engine.restorer());
@@ -41,7 +41,7 @@ export function replay(
   });
 }
 
-async function filledEngine(host: Host, fill: (engine: Engine) => Promise<void>): Promise<Engine> {
+async function createFilledEngine(host: Host, fill: (engine: Engine) => Promise<void>): Promise<Engine> {
   const { clock, random, sameBytes } = host;
   const environment = {
     wallMs: () => clock.wallMs(),

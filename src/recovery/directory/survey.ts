@@ -103,7 +103,7 @@ export interface DatabaseReport {
   readonly snapshotPages?: number;
 }
 
-interface ObstacleReport {
+interface IncompatibleEntryReport {
   readonly index: number;
   readonly database: string;
 }
@@ -117,13 +117,13 @@ export interface Survey {
   readonly configurations: readonly { readonly index: number; readonly configuration: Configuration }[];
   readonly databases: readonly DatabaseReport[];
   /** The last log entry that shrinks a database. While it is in the log, C dqlite 1.11.1 must not use the directory. */
-  readonly shrink?: ObstacleReport;
+  readonly shrink?: IncompatibleEntryReport;
   /**
    * The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory.
    */
-  readonly part?: ObstacleReport;
+  readonly part?: IncompatibleEntryReport;
   /** The last fork in the log. While it is in the log, C dqlite and versions before 0.5.0 cannot use the directory. */
-  readonly fork?: ObstacleReport;
+  readonly fork?: IncompatibleEntryReport;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
 }
 
@@ -163,7 +163,11 @@ class DirectoryInspector {
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
-  readonly #obstacles: { shrink?: ObstacleReport; part?: ObstacleReport; fork?: ObstacleReport } = {};
+  readonly #incompatibleEntries: {
+    shrink?: IncompatibleEntryReport;
+    part?: IncompatibleEntryReport;
+    fork?: IncompatibleEntryReport;
+  } = {};
   #total = 0;
   #done = 0;
 
@@ -175,17 +179,20 @@ class DirectoryInspector {
   async survey(allNames: readonly string[]): Promise<Survey> {
     const { directory } = this.#options;
     const names = (await this.#frozen.list(directory)).sort();
-    for (const name of names) if (isLong(name)) this.#total += await this.#sizeOf(name);
+    for (const name of names) if (isSegmentOrSnapshot(name)) this.#total += await this.#sizeOf(name);
     const metadata: MetadataReport[] = [];
-    for (const file of ['metadata1', 'metadata2']) if (names.includes(file)) metadata.push(await this.#metadata(file));
-    const snapshots = await this.#snapshots(names);
+    for (const file of ['metadata1', 'metadata2'])
+      if (names.includes(file)) metadata.push(await this.#inspectMetadata(file));
+    const snapshots = await this.#inspectSnapshots(names);
     const segments: SegmentReport[] = [];
-    for (const { report, index } of await surveySegments(this.#frozen, directory, names, size => this.#read(size))) {
+    for (const { report, index } of await surveySegments(this.#frozen, directory, names, size =>
+      this.#reportProgress(size),
+    )) {
       segments.push(report);
-      await this.#entries(index, report.file, snapshots);
+      await this.#inspectEntries(index, report.file, snapshots);
     }
     const newest = snapshots.findLast(({ damage, damagedPages }) => damage === undefined || damagedPages !== undefined);
-    for (const { name } of newest?.databases ?? []) this.#database(name);
+    for (const { name } of newest?.databases ?? []) this.#ensureDatabase(name);
     return {
       directory,
       metadata,
@@ -196,7 +203,7 @@ class DirectoryInspector {
         const pages = newest?.databases.find(database => database.name === name)?.pages;
         return { name, ...counts, ...(pages === undefined ? {} : { snapshotPages: pages }) };
       }),
-      ...this.#obstacles,
+      ...this.#incompatibleEntries,
       otherFiles: [...allNames].sort().flatMap(file => {
         const what = purposeOf(file, names);
         return what === undefined ? [] : [{ file, what }];
@@ -204,12 +211,12 @@ class DirectoryInspector {
     };
   }
 
-  #read(size: number): void {
+  #reportProgress(size: number): void {
     this.#done += size;
     this.#options.onProgress?.(this.#done, this.#total);
   }
 
-  async #metadata(file: string): Promise<MetadataReport> {
+  async #inspectMetadata(file: string): Promise<MetadataReport> {
     const bytes = (await readSmallFile(this.#frozen, this.#path(file))) ?? new Uint8Array(0);
     try {
       return { file, ...decodeMetadata(bytes) };
@@ -219,7 +226,7 @@ class DirectoryInspector {
     }
   }
 
-  async #snapshots(names: readonly string[]): Promise<SnapshotReport[]> {
+  async #inspectSnapshots(names: readonly string[]): Promise<SnapshotReport[]> {
     const found: SnapshotFileName[] = [];
     for (const name of names) {
       const parsed = parseFileName(name);
@@ -230,11 +237,14 @@ class DirectoryInspector {
     for (const database of roots.flat()) this.#total += (database?.stored.size ?? 0) * PAGE_SIZE;
     const reports: SnapshotReport[] = [];
     // Read the newest snapshot first, because a running node replaces it soon.
-    for (let i = found.length - 1; i >= 0; i--) reports.unshift(await this.#snapshot(found[i]!, roots[i]));
+    for (let i = found.length - 1; i >= 0; i--) reports.unshift(await this.#inspectSnapshot(found[i]!, roots[i]));
     return reports;
   }
 
-  async #snapshot(snapshot: SnapshotFileName, roots: readonly StoredDatabase[] | undefined): Promise<SnapshotReport> {
+  async #inspectSnapshot(
+    snapshot: SnapshotFileName,
+    roots: readonly StoredDatabase[] | undefined,
+  ): Promise<SnapshotReport> {
     const { clock, directory, logger } = this.#options;
     const file = `snapshot-${snapshot.term}-${snapshot.index}-${snapshot.timestampMs}`;
     const size = await this.#sizeOf(file);
@@ -257,7 +267,7 @@ class DirectoryInspector {
       if (isSnapshotReplaced(error)) return { ...report, isReplaced: true };
       return { ...report, damage: messageOf(error).replace(`${directory}: `, '') };
     } finally {
-      this.#read(size);
+      this.#reportProgress(size);
     }
   }
 
@@ -265,7 +275,7 @@ class DirectoryInspector {
     snapshot: SnapshotFileName,
     roots: readonly StoredDatabase[],
   ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
-    const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#read(PAGE_SIZE), endDatabase() {} };
+    const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#reportProgress(PAGE_SIZE), endDatabase() {} };
     const damagedPages = await readPastDamage(this.#frozen, snapshot, roots, sink);
     const count = damagedPages.reduce((sum, { first, last }) => sum + last - first + 1, 0);
     return count === 0
@@ -273,22 +283,22 @@ class DirectoryInspector {
       : { damage: `${counted(count, 'page')} in the file "${PAGES}" cannot be read`, damagedPages };
   }
 
-  async #entries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
+  async #inspectEntries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
     if (segment.isEmpty) return;
     const file = await this.#frozen.open(this.#path(name), { mode: 'read' });
     for (let index = segment.firstIndex; index <= segment.lastIndex; index++) {
       const { term, type, offset, size } = segment.locate(index);
       const data = type === 'barrier' ? new Uint8Array(0) : await readExactly(file, offset, size);
-      const content = type === 'barrier' ? {} : contentOf(type, data);
+      const content = type === 'barrier' ? {} : describeEntryData(type, data);
       const before = snapshots.find(snapshot => snapshot.index === index - 1);
       for (const database of before?.databases ?? []) this.#sizes.set(database.name, database.pages);
       const obstacle = this.#sizes.apply({ type, data });
-      if (obstacle !== undefined) this.#obstacles[obstacle.kind] = { index, database: obstacle.database };
+      if (obstacle !== undefined) this.#incompatibleEntries[obstacle.kind] = { index, database: obstacle.database };
       if (content.configuration !== undefined) {
         this.#configurations.push({ index, configuration: content.configuration });
       }
       if (content.pageNumbers !== undefined) {
-        const database = this.#database(content.database!);
+        const database = this.#ensureDatabase(content.database!);
         if (content.part?.isLast !== false) database.transactions++;
         database.pageImages += content.pageNumbers.length;
       }
@@ -296,7 +306,7 @@ class DirectoryInspector {
     }
   }
 
-  #database(name: string): { transactions: number; pageImages: number } {
+  #ensureDatabase(name: string): { transactions: number; pageImages: number } {
     let database = this.#databases.get(name);
     if (database === undefined) {
       database = { transactions: 0, pageImages: 0 };
@@ -315,7 +325,7 @@ class DirectoryInspector {
 }
 
 /** Returns whether a file can be large: a snapshot or a segment. */
-function isLong(name: string): boolean {
+function isSegmentOrSnapshot(name: string): boolean {
   const kind = parseFileName(name)?.kind;
   return kind === 'closed' || kind === 'open' || kind === 'snapshot';
 }
@@ -398,7 +408,7 @@ async function surveySegment(
 }
 
 /** Describes the data of an entry. */
-function contentOf(
+function describeEntryData(
   type: RaftEntryType,
   data: Uint8Array,
 ): Pick<EntryReport, 'command' | 'database' | 'pageNumbers' | 'part' | 'source' | 'configuration' | 'damage'> {

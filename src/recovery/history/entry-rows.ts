@@ -28,17 +28,18 @@ export interface OpenedStep {
 /** Rejects with DqliteError CONFIGURATION if the archive has no such commit. The caller must close the result. */
 export async function openStep({ archive, database, spool }: HistorySource, entry: number): Promise<OpenedStep> {
   for await (const [timeline, change] of archive.locatedChangesUpTo(entry, database)) {
-    if (change.entry !== entry) throw notChanged(entry, database, `the last change before it is entry ${change.entry}`);
+    if (change.entry !== entry)
+      throw notChangedError(entry, database, `the last change before it is entry ${change.entry}`);
     const point = { timeline, lastIndex: entry - 1 };
     const steps = archive.stepsIn(point, entry, database, spool);
     const { done, value: step } = await steps.next();
     if (done !== true) return { step, point, close: async () => void (await steps.return(undefined)) };
     throw new DqliteError('CONFIGURATION', `the state before entry ${entry} is older than the archive`);
   }
-  throw notChanged(entry, database, 'the archive has no earlier change either: check the name of the database');
+  throw notChangedError(entry, database, 'the archive has no earlier change either: check the name of the database');
 }
 
-const notChanged = (entry: number, database: string, hint: string): DqliteError =>
+const notChangedError = (entry: number, database: string, hint: string): DqliteError =>
   new DqliteError('CONFIGURATION', `entry ${entry} did not change the database "${database}"`, { hint });
 
 /** Yields rows by table. Rejects with DqliteError. */
@@ -61,7 +62,7 @@ const rowOf = (row: DiffRow): Record<string, Value> =>
   );
 
 const recordOf = (names: readonly string[], values: readonly Value[]): Record<string, Value> =>
-  Object.fromEntries(names.map((name, position) => [name, narrowed(values[position]!)]));
+  Object.fromEntries(names.map((name, position) => [name, narrowBigInt(values[position]!)]));
 
-const narrowed = (value: Value): Value =>
+const narrowBigInt = (value: Value): Value =>
   typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;

@@ -1,6 +1,14 @@
 /** Lists the commits of some databases with their row counts, newest first. */
 
-import type { Archive, Change, Moment, RestorePoint, Selection, SpoolOptions, VersionStep } from '../archive/index.ts';
+import type {
+  Archive,
+  Change,
+  RestoreTarget,
+  RestorePoint,
+  DatabaseSelector,
+  SpoolOptions,
+  VersionStep,
+} from '../archive/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { fold } from '../../base/sql/quote.ts';
 import { byPrimaryKey } from '../../core/row-diff/index.ts';
@@ -47,7 +55,7 @@ export interface HistoryWindow {
  */
 const FIRST_COMMITS = 256;
 const MAX_COMMITS = 32_768;
-const GROWTH = 8;
+const WINDOW_GROWTH = 8;
 /** The average pages per commit that a window may hold. A commit that exceeds the budget starts a new window, which may never be read. */
 const PAGES_PER_COMMIT = 16;
 /** A window also ends before a commit of more than this many pages (16 MiB) that would triple its work. */
@@ -56,7 +64,7 @@ const LARGE_PAGES = FIRST_COMMITS * PAGES_PER_COMMIT;
 const STEPS_PER_PAGE = 3;
 const MAX_DIFFERS = 1000;
 
-export interface HistorySource<Databases extends Selection = string> {
+export interface HistorySource<Databases extends DatabaseSelector = string> {
   readonly archive: Archive;
   readonly database: Databases;
   readonly spool: SpoolOptions;
@@ -65,9 +73,9 @@ export interface HistorySource<Databases extends Selection = string> {
 }
 
 /** Covers the commits from `since` up to `until`, both inclusive. Rejects with DqliteError. */
-export async function* historyOf(
-  source: HistorySource<Selection>,
-  { since, until }: { readonly since: Moment; readonly until: Moment },
+export async function* readHistory(
+  source: HistorySource<DatabaseSelector>,
+  { since, until }: { readonly since: RestoreTarget; readonly until: RestoreTarget },
   filter: HistoryFilter,
 ): AsyncGenerator<HistoryWindow> {
   const { minRows = 0 } = filter;
@@ -82,17 +90,17 @@ export async function* historyOf(
     const isFull = changes.length === limit || pages + change.pages > limit * PAGES_PER_COMMIT;
     const isLarge = change.pages > LARGE_PAGES;
     if (current !== undefined && (isFull || (isLarge && change.pages > 2 * pages) || timeline !== current)) {
-      const window = await windowOf(source, current, changes, filter);
+      const window = await readWindow(source, current, changes, filter);
       yield isLarge && window.examined === changes.length ? { ...window, nextLarge: change } : window;
       // Stop if retention has removed the state before some of these commits.
       if (window.examined < changes.length) return;
-      [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * GROWTH)];
+      [changes, pages, limit] = [[], 0, Math.min(MAX_COMMITS, limit * WINDOW_GROWTH)];
     }
     current = timeline;
     changes.push(change);
     pages += change.pages;
   }
-  if (current !== undefined) yield windowOf(source, current, changes, filter);
+  if (current !== undefined) yield readWindow(source, current, changes, filter);
 }
 
 /** Throws DqliteError USAGE. */
@@ -106,8 +114,8 @@ export function tableFilter(tables: readonly string[] | undefined): (name: strin
 }
 
 /** `changes` are newest first. */
-async function windowOf(
-  { archive, database, spool, onProgress }: HistorySource<Selection>,
+async function readWindow(
+  { archive, database, spool, onProgress }: HistorySource<DatabaseSelector>,
   timeline: RestorePoint['timeline'],
   changes: readonly Change[],
   { tables, minRows = 0 }: HistoryFilter,
@@ -127,7 +135,7 @@ async function windowOf(
     // A differ holds a parsed schema, so keep only those of the databases that changed last.
     differs.delete(step.database);
     if (differs.set(step.database, differ).size > MAX_DIFFERS) differs.delete(differs.keys().next().value!);
-    const { names, ...summary } = await summaryOf(differ, { ...step, after: { ...step.after, page } }, isWanted);
+    const { names, ...summary } = await summarizeStep(differ, { ...step, after: { ...step.after, page } }, isWanted);
     const rows = summary.tables.reduce((sum, { inserted, updated, deleted }) => sum + inserted + updated + deleted, 0);
     const isRelevant = tables === undefined || Object.values(summary).some(({ length }) => length > 0);
     if (isRelevant && rows >= minRows) entries.push({ ...byEntry.get(step.entry)!, ...summary });
@@ -140,7 +148,7 @@ async function windowOf(
 
 const COUNTER = { insert: 'inserted', update: 'updated', delete: 'deleted' } as const;
 
-async function summaryOf(
+async function summarizeStep(
   differ: StepDiffer,
   step: VersionStep,
   isWanted: (name: string) => boolean,

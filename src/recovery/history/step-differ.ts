@@ -24,7 +24,7 @@ export interface VersionDiff {
   rows(tables?: (table: DiffTable) => boolean): AsyncGenerator<RowDelta[]>;
 }
 
-interface KnownSchema {
+interface CachedSchema {
   readonly schema: Version['schema'];
   readonly firstPage: Uint8Array;
   /** The pages other than page 1 that hold the schema table. */
@@ -37,13 +37,13 @@ const BATCH_BYTES = 16 * 1024 * 1024;
 /** Compares consecutive versions of one database. Methods reject with DqliteError. */
 export class StepDiffer {
   readonly #hints = new PageHints();
-  #known: KnownSchema | undefined = undefined;
+  #cachedSchema: CachedSchema | undefined = undefined;
 
   /** `pair.before` must be the `after` of the previous call, if there was one. */
   async of(pair: VersionPair): Promise<VersionDiff> {
-    const earlier = this.#known ?? (await schemaOf(pair.before, pair));
-    const isKept = earlier !== undefined && (await keepsSchema(pair, earlier));
-    const later = (this.#known = isKept ? earlier : await schemaOf(pair.after, pair));
+    const earlier = this.#cachedSchema ?? (await loadSchema(pair.before, pair));
+    const isKept = earlier !== undefined && (await isSchemaUnchanged(pair, earlier));
+    const later = (this.#cachedSchema = isKept ? earlier : await loadSchema(pair.after, pair));
     const before = earlier === undefined ? EMPTY : { view: pair.before, schema: earlier.schema };
     const after = later === undefined ? EMPTY : { view: pair.after, schema: later.schema };
     return {
@@ -65,7 +65,10 @@ async function firstPageOf(view: ArchivedVersionPages): Promise<Uint8Array> {
 }
 
 /** Whether the schema is unchanged. Comparing schema cookies is not enough, because a replacement database can have the same cookie. */
-async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }: KnownSchema): Promise<boolean> {
+async function isSchemaUnchanged(
+  { after, changed }: VersionPair,
+  { firstPage, pages }: CachedSchema,
+): Promise<boolean> {
   if (after.size === 0 || pages.some(page => changed.has(page))) return false;
   if (!changed.has(1)) return true;
   const now = await firstPageOf(after);
@@ -74,7 +77,7 @@ async function keepsSchema({ after, changed }: VersionPair, { firstPage, pages }
 }
 
 /** Returns undefined if the database does not exist. */
-async function schemaOf(view: ArchivedVersionPages, pair: VersionPair): Promise<KnownSchema | undefined> {
+async function loadSchema(view: ArchivedVersionPages, pair: VersionPair): Promise<CachedSchema | undefined> {
   if (view.size === 0) return undefined;
   const pages = new Set<number>();
   const reading = readSchema({ size: view.size, page: page => (pages.add(page), view.page(page)) });

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Moment } from '../archive/index.ts';
+import type { RestoreTarget } from '../archive/index.ts';
 import { Scheduler, SimulatedClock } from '../../base/simulation/index.ts';
 import { whenArchived } from './archive-wait.ts';
 
 type Report = (seconds: number) => { entry: number; lagMs: number };
 
 /** Returns the whole seconds that the wait takes. */
-async function secondsWaited(at: Moment | 'now', report: Report): Promise<number> {
+async function secondsWaited(at: RestoreTarget | 'now', report: Report): Promise<number> {
   const scheduler = new Scheduler();
   const clock = new SimulatedClock(scheduler);
   const startMs = clock.monotonicMs();

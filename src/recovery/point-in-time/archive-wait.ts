@@ -1,11 +1,11 @@
 /** Waits until the archive of a running cluster has a restore point. */
 
-import type { Moment } from '../archive/index.ts';
+import type { RestoreTarget } from '../archive/index.ts';
 import type { ArchiveReport } from '../../client/cluster/index.ts';
 import { sleep, type Clock } from '../../base/host/index.ts';
 
 /** Entries are normally archived within a second. After this long, the archive is reported as lagging. */
-export const ARCHIVED_MS = 5000;
+export const ARCHIVE_WAIT_MS = 5000;
 /** The longer timeout for a lagging archive that is making progress, as it does after a VACUUM or an import. */
 const CATCH_UP_MS = 30_000;
 const POLL_MS = 200;
@@ -17,12 +17,12 @@ interface Status {
 /** Returns the status once the restore point has been archived, or after a timeout. */
 export async function whenArchived<S extends Status>(
   clock: Clock,
-  moment: Moment,
+  target: RestoreTarget,
   poll: () => Promise<S>,
   onTimeout?: (entry: number | undefined) => void,
 ): Promise<S> {
   const isReached = (entry: number, lagMs: number): boolean =>
-    moment === undefined || (typeof moment === 'number' ? entry >= moment : clock.wallMs() - lagMs >= moment.getTime());
+    target === undefined || (typeof target === 'number' ? entry >= target : clock.wallMs() - lagMs >= target.getTime());
   const startMs = clock.monotonicMs();
   let [progressMs, previous] = [startMs, Infinity];
   for (;;) {
@@ -36,8 +36,8 @@ export async function whenArchived<S extends Status>(
     previous = entry ?? previous;
     // Progress alone is not enough to keep waiting: an up-to-date archive advances too, and the requested entry may not
     // exist.
-    const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVED_MS;
-    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVED_MS)) {
+    const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVE_WAIT_MS;
+    if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVE_WAIT_MS)) {
       onTimeout?.(entry);
       return status;
     }

@@ -1,4 +1,4 @@
-/** Computes the events of a change feed from the archive, on the thread of `past-program.ts` (`core/feed/replay.ts`). */
+/** Computes the events of a change feed from the archive, on the thread of `restore-point-program.ts` (`core/feed/replay.ts`). */
 
 import { StepDiffer } from '../index.ts';
 import type { Archive } from '../archive/index.ts';
@@ -14,8 +14,8 @@ import {
 import { realClock } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { PageHints } from '../../core/row-diff/index.ts';
-import { spoolFor } from './history.ts';
-import { archiveOf, type PastOptions } from './locate.ts';
+import { spoolOptionsFor } from './history.ts';
+import { locateArchive, type PastOptions } from './locate.ts';
 
 const BATCH_BYTES = 256 * 1024;
 const BATCH_PARTS = 200;
@@ -24,12 +24,12 @@ const BATCH_MS = 1000;
 
 export class FeedReplays {
   /** The open replays by task ID, least recently used first. An evicted replay is reopened at the position in its next task. */
-  readonly #open = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
+  readonly #openReplays = new Map<number, AsyncGenerator<ArchivedPart, ReplayEnd>>();
 
   /** Rejects with DqliteError. */
   async next(options: PastOptions, task: FeedTask): Promise<ReplayBatch> {
-    const replay = this.#open.get(task.id) ?? replayOf(options, task);
-    this.#open.delete(task.id);
+    const replay = this.#openReplays.get(task.id) ?? replayFeed(options, task);
+    this.#openReplays.delete(task.id);
     const parts: ArchivedPart[] = [];
     const endMs = realClock.monotonicMs() + BATCH_MS;
     for (let bytes = 0; bytes < BATCH_BYTES && parts.length < BATCH_PARTS; bytes += parts.at(-1)!.bytes) {
@@ -38,29 +38,29 @@ export class FeedReplays {
       parts.push(value);
       if (realClock.monotonicMs() > endMs) break;
     }
-    this.#open.set(task.id, replay);
-    for (const [id, oldest] of this.#open) {
-      if (this.#open.size <= MAX_REPLAYS) break;
-      this.#open.delete(id);
+    this.#openReplays.set(task.id, replay);
+    for (const [id, oldest] of this.#openReplays) {
+      if (this.#openReplays.size <= MAX_REPLAYS) break;
+      this.#openReplays.delete(id);
       await oldest.return({ entry: 0, term: undefined });
     }
     return { parts };
   }
 }
 
-const unusable = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
+const cannotReplayError = (reason: string): DqliteError => new DqliteError('CONFIGURATION', reason);
 
 /** Yields the feed events of a task. Returns the entry up to which the replay is complete. */
-async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
+async function* replayFeed(options: PastOptions, task: FeedTask): AsyncGenerator<ArchivedPart, ReplayEnd> {
   const { database, after, term } = task;
   let { inside } = task;
-  const { archive } = await archiveOf({ ...options, at: task.last });
+  const { archive } = await locateArchive({ ...options, at: task.last });
   const end = Math.min(task.last, (await archive.logsAt(undefined)).at(-1)!.lastIndex);
-  if (end <= after) throw unusable(`the archive ends at entry ${end}`);
+  if (end <= after) throw cannotReplayError(`the archive ends at entry ${end}`);
   if (term !== undefined && term !== ((await termAt(archive, inside?.to ?? after)) ?? term))
-    throw unusable('the position belongs to an earlier timeline');
+    throw cannotReplayError('the position belongs to an earlier timeline');
   const [differ, hints, filter] = [new StepDiffer(), new PageHints(), TableFilter.of(task.tables)];
-  for await (const step of archive.stepsAfter(after, database, spoolFor(options), end)) {
+  for await (const step of archive.stepsAfter(after, database, spoolOptionsFor(options), end)) {
     const { entry, changed } = step;
     if (inside !== undefined && inside.to !== entry) break;
     const { before, after: now } = await differ.of(step);
@@ -71,7 +71,7 @@ async function* replayOf(options: PastOptions, task: FeedTask): AsyncGenerator<A
     }
     if (number > (inside?.parts ?? 0)) inside = undefined;
   }
-  if (inside !== undefined) throw unusable('the position is inside a step that the archive cannot reproduce');
+  if (inside !== undefined) throw cannotReplayError('the position is inside a step that the archive cannot reproduce');
   return { entry: end, term: await termAt(archive, end) };
 }
 

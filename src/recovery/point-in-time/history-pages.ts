@@ -1,7 +1,7 @@
 /** Pages of the history and of an entry's rows, as JSON for the HTTP API. */
 
 import { plainValue, type EntryRow, type HistoryEntry } from '../index.ts';
-import type { HistoryTask, RowsTask } from './past-question.ts';
+import type { HistoryTask, RowsTask } from './restore-point-tasks.ts';
 import { historyWindows, type PastEntry } from './history.ts';
 import type { PastOptions } from './locate.ts';
 

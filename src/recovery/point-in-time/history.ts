@@ -2,11 +2,11 @@
 
 import {
   entryRows,
-  historyOf,
+  readHistory,
   openStep,
   previewRevert,
   revert,
-  spoolOf,
+  createSpoolOptions,
   type EntryRow,
   type HistoryEntry,
   type HistoryFilter,
@@ -19,7 +19,7 @@ import type { SpoolOptions } from '../archive/index.ts';
 import { nodeHost, temporaryDirectory } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
-import { currentArchiveOf, momentOf, undoTarget, type PastOptions } from './locate.ts';
+import { locateCurrentArchive, restoreTargetOf, undoTarget, type PastOptions } from './locate.ts';
 
 /** A database name, or a pattern in which `*` matches any number of characters and `?` matches one. */
 export type HistoryDatabases = string | { readonly match: string };
@@ -46,14 +46,14 @@ export async function* historyWindows(
   options: PastOptions,
   databases: HistoryDatabases,
   filter: HistoryOptions,
-  onProgress?: Parameters<typeof historyOf>[0]['onProgress'],
-): ReturnType<typeof historyOf> {
-  const defect = typeof databases === 'string' ? undefined : patternError(databases?.match);
-  if (defect !== undefined) throw new DqliteError('USAGE', defect);
+  onProgress?: Parameters<typeof readHistory>[0]['onProgress'],
+): ReturnType<typeof readHistory> {
+  const invalidPattern = typeof databases === 'string' ? undefined : patternError(databases?.match);
+  if (invalidPattern !== undefined) throw new DqliteError('USAGE', invalidPattern);
   const database = typeof databases === 'string' ? databases : nameMatcher(databases.match);
-  const range = { since: momentOf({ at: filter.since }, 'since'), until: momentOf(options) };
-  const { archive } = await currentArchiveOf(options);
-  yield* historyOf({ archive, database, spool: spoolFor(options), onProgress }, range, filter);
+  const range = { since: restoreTargetOf({ at: filter.since }, 'since'), until: restoreTargetOf(options) };
+  const { archive } = await locateCurrentArchive(options);
+  yield* readHistory({ archive, database, spool: spoolOptionsFor(options), onProgress }, range, filter);
 }
 
 /** Opens one commit of a database. Rejects with DqliteError CONFIGURATION if that entry did not change the database. */
@@ -61,14 +61,14 @@ export async function openEntry(options: Omit<PastOptions, 'at'>, database: stri
   if (!Number.isSafeInteger(entry) || entry < 1) {
     throw new DqliteError('USAGE', `"entry" must be a log entry number, not ${String(entry)}`);
   }
-  const { access, archive } = await currentArchiveOf({ ...options, at: entry });
-  const spool = spoolFor(options);
+  const { access, archive } = await locateCurrentArchive({ ...options, at: entry });
+  const spool = spoolOptionsFor(options);
   const opened = await openStep({ archive, database, spool }, entry);
   return new PastEntry(opened, () => undoTarget(access, { archive, point: opened.point, spool }, database));
 }
 
-export const spoolFor = ({ scratch }: PastOptions): SpoolOptions =>
-  spoolOf(nodeHost(), scratch ?? { directory: temporaryDirectory() });
+export const spoolOptionsFor = ({ scratch }: PastOptions): SpoolOptions =>
+  createSpoolOptions(nodeHost(), scratch ?? { directory: temporaryDirectory() });
 
 /** One commit of a database. Call `close` to free its memory and temporary files. */
 export class PastEntry implements AsyncDisposable {

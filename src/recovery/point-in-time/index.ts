@@ -21,4 +21,4 @@ export type {
 } from '../index.ts';
 export { listHistory, openEntry, PastEntry, type HistoryDatabases, type HistoryOptions } from './history.ts';
 export type { PastOptions, PastPlace } from './locate.ts';
-export { listChanges, listClusters, listMoments, openPast, Past, type PastClientOptions } from './past.ts';
+export { listChanges, listClusters, listMoments, openPast, Past, type PastClientOptions } from './restore-point.ts';

@@ -3,10 +3,10 @@
 import { openArchive, type UndoTarget } from '../index.ts';
 import {
   commandsOf,
-  effectOf,
+  combinedCommands,
   openLastRewrite,
   type Archive,
-  type Moment,
+  type RestoreTarget,
   type PlaceOptions,
   type RestorePoint,
   type SpoolOptions,
@@ -23,7 +23,7 @@ import {
   type Protection,
 } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { ARCHIVED_MS, whenArchived } from './archive-wait.ts';
+import { ARCHIVE_WAIT_MS, whenArchived } from './archive-wait.ts';
 
 /** An archive location and its credentials. */
 export interface PastPlace extends Omit<PlaceOptions, 'to'> {
@@ -57,12 +57,12 @@ export interface ArchiveAccess {
   readonly cluster?: string | undefined;
 }
 
-export async function archiveOf(
+export async function locateArchive(
   options: PastOptions,
 ): Promise<{ access: ArchiveAccess | undefined; archive: Archive }> {
   const { servers, archive, secret, secretFile, tls } = options;
   const access = servers && { host: hostOfClient(nodeHost(), { secret, secretFile, tls }), servers };
-  const status = access && (await statusWith(momentOf(options), access, options.onLag));
+  const status = access && (await statusWhenArchived(restoreTargetOf(options), access, options.onLag));
   const given = typeof archive === 'string' ? { to: archive } : archive;
   const to = given?.to ?? status?.archive?.place;
   if (to === undefined) {
@@ -81,7 +81,7 @@ export async function archiveOf(
   return { access: access && { ...access, cluster: status?.cluster ?? status?.archive?.cluster }, archive: opened };
 }
 
-export function momentOf({ at }: PastOptions, name = 'at'): Moment {
+export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget {
   if (typeof at === 'string') return parseRestorePoint(at, name, nodeHost().clock.wallMs());
   const value = at instanceof Date ? at.getTime() : at;
   if (value === undefined || (Number.isSafeInteger(value) && value >= 0)) return at;
@@ -93,12 +93,12 @@ export function momentOf({ at }: PastOptions, name = 'at'): Moment {
  * then discard all later writes.
  */
 export async function checkArchived(options: PastOptions): Promise<void> {
-  const [at, { servers, secret, secretFile, tls }] = [momentOf(options), options];
+  const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;
   const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
-  const { entry, lagMs = 0 } = (await statusWith(at, { host, servers })).archive ?? {};
+  const { entry, lagMs = 0 } = (await statusWhenArchived(at, { host, servers })).archive ?? {};
   const end = new Date(host.clock.wallMs() - lagMs);
-  if (entry === undefined || lagMs < ARCHIVED_MS || end >= at) return;
+  if (entry === undefined || lagMs < ARCHIVE_WAIT_MS || end >= at) return;
   throw new DqliteError(
     'CONFIGURATION',
     `${timeText(at)} is not in the archive yet: the archive ends at ${timeText(end)}`,
@@ -108,20 +108,20 @@ export async function checkArchived(options: PastOptions): Promise<void> {
   );
 }
 
-function statusWith(
-  moment: Moment,
+function statusWhenArchived(
+  moment: RestoreTarget,
   { host, servers }: ArchiveAccess,
   onLag?: PastOptions['onLag'],
 ): Promise<ClusterStatus> {
   return whenArchived(host.clock, moment, () => clusterStatus(host, servers), onLag);
 }
 
-/** Like `archiveOf`. Without a restore point, it waits until the latest change has been archived. */
-export function currentArchiveOf(options: PastOptions): ReturnType<typeof archiveOf> {
-  return archiveOf({ ...options, at: momentOf(options) ?? new Date(nodeHost().clock.wallMs()) });
+/** Like `locateArchive`. Without a restore point, it waits until the latest change has been archived. */
+export function locateCurrentArchive(options: PastOptions): ReturnType<typeof locateArchive> {
+  return locateArchive({ ...options, at: restoreTargetOf(options) ?? new Date(nodeHost().clock.wallMs()) });
 }
 
-export function runningCluster(access: ArchiveAccess | undefined): ArchiveAccess {
+export function requireRunningCluster(access: ArchiveAccess | undefined): ArchiveAccess {
   if (access !== undefined) return access;
   throw new DqliteError('USAGE', 'this operation requires a running cluster: specify its servers');
 }
@@ -132,14 +132,14 @@ export function undoTarget(
   { archive, point, spool }: { readonly archive: Archive; readonly point: RestorePoint; readonly spool: SpoolOptions },
   database: string,
 ): UndoTarget {
-  const { host, servers, cluster } = runningCluster(access);
+  const { host, servers, cluster } = requireRunningCluster(access);
   const laterLog: UndoTarget['laterLog'] = async everyCommit => {
     const log = cluster === archive.cluster ? await archive.laterLog(point, database) : undefined;
     if (log === undefined) return undefined;
     const end = { cluster: archive.cluster, index: log.last, term: log.term };
     if (everyCommit) return { commands: commandsOf(log), end };
     const rewrite = await openLastRewrite(archive, log, spool);
-    const commands = effectOf({ ...log, after: rewrite?.entry ?? log.after });
+    const commands = combinedCommands({ ...log, after: rewrite?.entry ?? log.after });
     return { rewrite, commands, end };
   };
   return { host, servers, database, spool, laterLog };

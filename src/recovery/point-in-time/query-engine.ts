@@ -16,7 +16,7 @@ import {
   type Threads,
 } from '../../base/host/index.ts';
 import { Writer } from '../../base/lib/bytes.ts';
-import type { RestorePointText } from './past-question.ts';
+import type { RestorePointText } from './restore-point-tasks.ts';
 import { SQLITE_READONLY } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, setValidSize, setSchemaCookie } from '../../core/pages/index.ts';
 import type { Configuration } from '../../core/raft/index.ts';
@@ -39,7 +39,7 @@ export interface QuerySetup {
 }
 
 /** Returns the pages of a database, given its 1-based number. Returns undefined for 0. */
-type SourceOf = (database: number) => PageSource | undefined;
+type PageSourceLookup = (database: number) => PageSource | undefined;
 
 /** A placeholder address that only the clients' host can resolve. */
 export const ADDRESS = '@past';
@@ -69,7 +69,11 @@ export class QueryEngine {
   readonly #net: ChannelNet;
   readonly #acceptor: Acceptor;
 
-  static async start({ clock, random, sameBytes }: Host, setup: QuerySetup, sourceOf: SourceOf): Promise<QueryEngine> {
+  static async start(
+    { clock, random, sameBytes }: Host,
+    setup: QuerySetup,
+    sourceOf: PageSourceLookup,
+  ): Promise<QueryEngine> {
     const environment = {
       wallMs: () => clock.wallMs(),
       monotonicMs: () => clock.monotonicMs(),
@@ -82,7 +86,7 @@ export class QueryEngine {
     return started;
   }
 
-  private constructor(engine: Engine, { index, at, keys }: QuerySetup, sourceOf: SourceOf) {
+  private constructor(engine: Engine, { index, at, keys }: QuerySetup, sourceOf: PageSourceLookup) {
     const { clock } = engine;
     this.#engine = engine;
     engine.start(REPLICATOR);
@@ -90,7 +94,10 @@ export class QueryEngine {
     const message = `a restore point (entry ${index}) is read-only: use "dqlite-node fork --at ${at}" to make a writable copy`;
     engine.writeFailed(() => new SqlError(SQLITE_READONLY, message));
     const net = (this.#net = new ChannelNet(() => Promise.reject(new Error(message)), clock));
-    const node = { ...pastNode(engine, clock, index, message), archived: archivedDatabases(engine, keys, sourceOf) };
+    const node = {
+      ...historicalQueryNode(engine, clock, index, message),
+      archived: archivedDatabases(engine, keys, sourceOf),
+    };
     this.#acceptor = new Acceptor({
       ...{ net, clock, maxConnections: MAX_CONNECTIONS },
       ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
@@ -123,7 +130,7 @@ export class QueryEngine {
 function archivedDatabases(
   engine: Engine,
   keys: readonly string[],
-  sourceOf: SourceOf,
+  sourceOf: PageSourceLookup,
 ): NonNullable<GatewayNode['archived']> {
   const numbers = new Map(keys.map((key, position) => [key, position + 1]));
   const prepared = new Set<string>();
@@ -156,7 +163,7 @@ function archivedDatabases(
 }
 
 /** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
-function pastNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
+function historicalQueryNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
   const refuse = (connection: Connection): ProtocolHandler => {
     connection.destroy();
     return { received() {}, close() {} };

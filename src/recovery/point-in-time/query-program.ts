@@ -1,4 +1,4 @@
-/** The thread that serves the clients of a restore point (`past-server.ts`). It blocks while pages are fetched. */
+/** The thread that serves the clients of a restore point (`restore-point-server.ts`). It blocks while pages are fetched. */
 
 import { runnerMain } from '../../core/engine/index.ts';
 import {

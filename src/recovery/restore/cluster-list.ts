@@ -8,10 +8,10 @@ export const shortId = (cluster: string): string => cluster.slice(0, 8);
 
 /** Describes each cluster in a few lines. The most recently written cluster must come first. */
 export function clusterListText(clusters: readonly ArchivedCluster[]): string {
-  return clusters.flatMap((cluster, position) => linesOf(cluster, position === 0)).join('\n');
+  return clusters.flatMap((cluster, position) => describeCluster(cluster, position === 0)).join('\n');
 }
 
-function linesOf(
+function describeCluster(
   { cluster, extent, approximateBytes, addresses, origin }: ArchivedCluster,
   isFirst: boolean,
 ): string[] {

@@ -32,9 +32,9 @@ export async function fileNamesFor(
     return name;
   };
   const plain = databases.map(name => decodeUtf8(name).replaceAll(/[/\\:\0]/g, '_'));
-  const all = new Set(plain.map(folded));
+  const all = new Set(plain.map(foldFileName));
   const isUsable = (name: string): boolean =>
-    !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(folded(name.replace(SIDE_FILE, ''))));
+    !/^\.\.?$/.test(name) && !(SIDE_FILE.test(name) && all.has(foldFileName(name.replace(SIDE_FILE, ''))));
   const isUnchanged = (i: number): boolean => Buffer.compare(encodeUtf8(plain[i]!), databases[i]!) === 0;
   // Sort the databases, so that the winner of a name collision does not depend on their order in the snapshot.
   const order = [...databases.keys()].toSorted(
@@ -47,7 +47,7 @@ export async function fileNamesFor(
         names[i] = await claim(plain[i]!).catch(() => undefined);
     for (const i of order) {
       for (let attempt = 0; names[i] === undefined; attempt++) {
-        names[i] = await claim(substitute(databases[i]!, attempt)).catch((error: unknown) =>
+        names[i] = await claim(portableFileName(databases[i]!, attempt)).catch((error: unknown) =>
           error instanceof FileError && error.code === 'EEXIST' ? undefined : Promise.reject(error),
         );
       }
@@ -58,10 +58,10 @@ export async function fileNamesFor(
   }
 }
 
-export const folded = (name: string): string => name.normalize('NFC').toLowerCase();
+export const foldFileName = (name: string): string => name.normalize('NFC').toLowerCase();
 
 /** Returns a name that is valid on every file system, and the same in every restore. */
-function substitute(database: Uint8Array, attempt: number): string {
+function portableFileName(database: Uint8Array, attempt: number): string {
   const stem = decodeUtf8(database)
     .replaceAll(/^\.|[^\w.-]/g, '_')
     .slice(0, STEM_CHARACTERS);

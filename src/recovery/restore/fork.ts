@@ -5,7 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { importDatabase } from '../transfer/import-database.ts';
 import { connectServer, type DatabaseAddress } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
-import { isSendable, upload } from '../transfer/upload.ts';
+import { isUploadable, upload } from '../transfer/upload.ts';
 
 /** How many attempts to make if the leader changes before it has proposed the fork. */
 const ATTEMPTS = 5;
@@ -49,6 +49,6 @@ export async function forkInstantly(source: string, target: DatabaseAddress): Pr
 export async function fork(source: SourceDatabase, sourceName: string, target: DatabaseAddress): Promise<void> {
   await checkForkTarget(target);
   // Prefer a plain upload, because `importDatabase` would also count the rows and reject unknown virtual table modules.
-  if (isSendable(source) && (await upload(target, { source, replaces: false }))) return;
+  if (isUploadable(source) && (await upload(target, { source, replaces: false }))) return;
   await importDatabase({ source, target, sourceName, replace: false, add: false, restart: false });
 }

@@ -6,7 +6,7 @@ import {
   listClusters,
   openLocation,
   PageReader,
-  type Moment,
+  type RestoreTarget,
   type PlaceOptions,
   type RestoredFrom,
   type RestorePoint,
@@ -77,7 +77,7 @@ export interface RestoreOptions {
 /** Holds two windows of `ArchivePageCache.stream`, so a restore needs a temporary file only for scattered changes. */
 const SPOOL_MEMORY_BYTES = 36 * 1024 * 1024;
 
-export function spoolOf(
+export function createSpoolOptions(
   { temporaryFile }: Host,
   { directory, maxSpoolBytes = Infinity }: RestoreOptions,
 ): SpoolOptions {
@@ -89,12 +89,12 @@ export function spoolOf(
 export async function restore(
   host: Host,
   archive: Archive,
-  moment: Moment,
+  moment: RestoreTarget,
   { onProgress, ...scratch }: RestoreOptions,
 ): Promise<RestoredState> {
   const logs = await archive.logsAt(moment);
   const { timeline, lastIndex } = logs.at(-1)!;
-  const spool = spoolOf(host, scratch);
+  const spool = createSpoolOptions(host, scratch);
   const pages = await PageReader.open(logs, spool, ({ entry, share }) => onProgress?.(entry, lastIndex, share));
   return { pages, point: { timeline, lastIndex } };
 }
@@ -109,7 +109,7 @@ export function databaseNames({ keys }: PageReader): string[] {
 }
 
 /** Returns a database's name as a byte string. Throws DqliteError CONFIGURATION if there was no such database. */
-export function keyOf(pages: PageReader, database: string): string {
+export function requireDatabaseKey(pages: PageReader, database: string): string {
   const key = bytesKey(encodeUtf8(database));
   if (pages.keys.includes(key)) return key;
   const names = databaseNames(pages);

@@ -16,7 +16,7 @@ import {
 import type { RaftPeer } from '../../core/raft/index.ts';
 import { fileNamesFor } from './file-names.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
-import { keyOf, type RestoredState } from './restore.ts';
+import { requireDatabaseKey, type RestoredState } from './restore.ts';
 
 export interface SavedDatabase {
   readonly database: string;
@@ -40,7 +40,7 @@ export async function writeDatabase(
   options: FileOptions,
 ): Promise<void> {
   await checkOutput({ files: host.files, path, force: options.force });
-  await writeFiles(host, pages, [keyOf(pages, database)], [path], options);
+  await writeFiles(host, pages, [requireDatabaseKey(pages, database)], [path], options);
 }
 
 /** Writes each database to its own file, after checking all paths. Rejects like `writeDatabase`. */
@@ -69,7 +69,7 @@ async function writeFiles(
   { force, onProgress }: FileOptions,
 ): Promise<void> {
   const sizes = await pages.sizesOf(keys);
-  const pieces = rangesOf(pages, keys, onProgress);
+  const pieces = streamPageRanges(pages, keys, onProgress);
   try {
     for (const [i, size] of sizes.entries()) {
       await createOutput({ files, random, path: paths[i]!, force }, async file => {
@@ -86,7 +86,7 @@ async function writeFiles(
   }
 }
 
-async function* rangesOf(
+async function* streamPageRanges(
   pages: PageReader,
   keys: readonly string[],
   onProgress: OnProgress,
@@ -104,11 +104,11 @@ export async function checkDirectory({ files }: Host, directory: string): Promis
   const names = await files.list(directory).catch(() => undefined);
   if (names === undefined) return;
   const hasData = names.some(name => ['closed', 'snapshot'].includes(parseFileName(name)?.kind ?? ''));
-  if (hasData) throw hasDataAlready(directory);
+  if (hasData) throw directoryNotEmptyError(directory);
   await (await files.lock(directory)).release();
 }
 
-const hasDataAlready = (directory: string): DqliteError =>
+const directoryNotEmptyError = (directory: string): DqliteError =>
   new DqliteError('CONFIGURATION', `${directory} already contains data`, { hint: 'specify an empty directory' });
 
 /**
@@ -129,7 +129,7 @@ export async function writeDirectory(
   await checkDirectory(host, directory);
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
-    if (!log.isNew) throw hasDataAlready(directory);
+    if (!log.isNew) throw directoryNotEmptyError(directory);
     const marker = files.join(directory, UNFINISHED);
     if (!(await files.list(directory)).includes(UNFINISHED))
       await (await files.open(marker, { mode: 'create' })).close();
@@ -163,7 +163,7 @@ export async function stageSnapshot(
     await log.storeTermAndVote(1, undefined);
     staged = await log.receiveSnapshot({ term: 1, index, configuration, configurationIndex: index }, size);
     await staged.push(encodeSnapshotHeader(keys.length));
-    for await (const { key, first, bytes } of rangesOf(pages, keys, onProgress)) {
+    for await (const { key, first, bytes } of streamPageRanges(pages, keys, onProgress)) {
       if (first === 1) await staged.push(encodeDatabaseHeader(extents.get(key)!));
       await staged.push(bytes);
     }

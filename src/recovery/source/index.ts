@@ -57,7 +57,7 @@ class DescriptorFile implements SyncFile {
 export function openSource(path: string): SourceFiles {
   const main = openFile(path);
   try {
-    refuseJournal(path);
+    rejectHotJournal(path);
     const walPath = `${path}-wal`;
     const wal = fs.existsSync(walPath) ? openFile(walPath) : undefined;
     const walHeader = wal?.header();
@@ -91,7 +91,7 @@ function openFile(path: string): DescriptorFile {
 }
 
 /** Rejects a file with a hot journal: it contains a partial transaction, or another process is writing to it. */
-function refuseJournal(path: string): void {
+function rejectHotJournal(path: string): void {
   const journal = `${path}-journal`;
   if (!fs.existsSync(journal)) return;
   const start = new Uint8Array(8);

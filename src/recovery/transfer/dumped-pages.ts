@@ -10,16 +10,16 @@ import { inMemory, readWal } from './wal-overlay.ts';
 type PageConsumer = (first: number, bytes: Uint8Array, mainSize: number | undefined) => Promise<void>;
 
 /** Returns the page count, or 0 if the database does not exist (C dqlite 1.11). Rejects with DqliteError. */
-export async function dumpedPages(dump: Dump, use: PageConsumer): Promise<number> {
+export async function readDumpedPages(dump: Dump, use: PageConsumer): Promise<number> {
   const mainSize = (await dump.nextFile())?.size ?? 0;
   const invalid = (): DqliteError =>
     new DqliteError('PROTOCOL', `the server sent an invalid database file of ${mainSize} bytes`);
   if (mainSize % PAGE_SIZE !== 0) throw invalid();
   for (let offset = 0; offset < mainSize; offset += WRITE_BYTES) {
-    await use(offset / PAGE_SIZE + 1, await bytesOf(dump, Math.min(WRITE_BYTES, mainSize - offset)), mainSize);
+    await use(offset / PAGE_SIZE + 1, await readDumpBytes(dump, Math.min(WRITE_BYTES, mainSize - offset)), mainSize);
   }
   // Only C dqlite 1.11 sends a non-empty WAL. It is small, because the server checkpoints regularly.
-  const log = await bytesOf(dump, (await dump.nextFile())?.size ?? 0);
+  const log = await readDumpBytes(dump, (await dump.nextFile())?.size ?? 0);
   const overlay = log.length === 0 ? undefined : readWal(inMemory(log));
   if (overlay === undefined) return mainSize / PAGE_SIZE;
   if (overlay.pageSize !== PAGE_SIZE) throw invalid();
@@ -33,7 +33,7 @@ export async function dumpedPages(dump: Dump, use: PageConsumer): Promise<number
   return overlay.pageCount;
 }
 
-async function bytesOf(dump: Dump, size: number): Promise<Uint8Array> {
+async function readDumpBytes(dump: Dump, size: number): Promise<Uint8Array> {
   const bytes = new Uint8Array(size);
   for (let done = 0; done < size;) {
     const piece = await dump.read(size - done);

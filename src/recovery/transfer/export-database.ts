@@ -16,8 +16,8 @@ import { missingText } from '../../base/lib/name-pattern.ts';
 import { DQLITE_NOTFOUND, SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import { checkOutput, createOutput } from '../output-file.ts';
-import { fileNamesFor, folded } from '../restore/file-names.ts';
-import { dumpedPages } from './dumped-pages.ts';
+import { fileNamesFor, foldFileName } from '../restore/file-names.ts';
+import { readDumpedPages } from './dumped-pages.ts';
 import type { DatabaseAddress } from './server-connection.ts';
 
 /** The stall timeout for each database, so that one hung server cannot hold up the export of all other databases. */
@@ -42,7 +42,7 @@ export async function exportDatabase(options: ExportOptions): Promise<number> {
     new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
       hint: 'database names are case-sensitive',
     });
-  return save(await access.connect(), options, noDatabase);
+  return dumpToFile(await access.connect(), options, noDatabase);
 }
 
 export interface ExportedDatabase {
@@ -74,12 +74,12 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
   const fileNames = await fileNamesFor(host, directory, names.map(encodeUtf8), true);
   // If the file system ignores case, an existing file may belong to a database whose name differs only in case.
   const spellings = new Map<string, number>();
-  for (const name of names.map(folded)) spellings.set(name, (spellings.get(name) ?? 0) + 1);
+  for (const name of names.map(foldFileName)) spellings.set(name, (spellings.get(name) ?? 0) + 1);
   const paths = new Map(names.map((name, i) => [name, files.join(directory, fileNames[i]!)]));
   if (!resume) for (const path of paths.values()) await checkOutput({ files, path, force });
   return eachDatabase(names, options, async (database, signal) => {
     const path = paths.get(database)!;
-    const isAmbiguous = spellings.get(folded(database))! > 1;
+    const isAmbiguous = spellings.get(foldFileName(database))! > 1;
     if (resume && !isAmbiguous && (await files.kindOf?.(path)) === 'file') return { file: path, isKept: true };
     const missing = async (): Promise<DqliteError> =>
       new DqliteError('SQLITE', missingText(database), { sqliteCode: SQLITE_CANTOPEN });
@@ -87,7 +87,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
     const abort = (): void => connection.close(abortError(signal));
     signal.addEventListener('abort', abort);
     try {
-      await save(
+      await dumpToFile(
         connection,
         { host, database, path, force: force || (resume && isAmbiguous), onProgress() {}, stallMs: STALL_MS },
         missing,
@@ -100,7 +100,7 @@ export async function exportMatching(host: Host, options: ExportManyOptions): Pr
 }
 
 /** Dumps a database to a file and closes the connection. Returns the number of pages. */
-async function save(
+async function dumpToFile(
   connection: WireConnection,
   { host, database, path, ...options }: Omit<ExportOptions, 'servers'>,
   noDatabase: () => Promise<DqliteError>,
@@ -120,7 +120,7 @@ async function save(
     });
     let pageCount = 0;
     await createOutput(output, async file => {
-      pageCount = await write(dump, file, (written, total) => {
+      pageCount = await writeDump(dump, file, (written, total) => {
         progressed();
         options.onProgress(written, total);
       });
@@ -134,9 +134,9 @@ async function save(
 }
 
 /** Writes a database as it arrives. Returns its page count, or 0 if it does not exist (C dqlite 1.11). */
-async function write(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
+async function writeDump(dump: Dump, file: File, onProgress: ExportOptions['onProgress']): Promise<number> {
   let first: Uint8Array | undefined;
-  const pageCount = await dumpedPages(dump, async (page, bytes, mainSize) => {
+  const pageCount = await readDumpedPages(dump, async (page, bytes, mainSize) => {
     if (page === 1) first = bytes.slice(0, PAGE_SIZE);
     await file.write([bytes], (page - 1) * PAGE_SIZE);
     if (mainSize !== undefined) onProgress((page - 1) * PAGE_SIZE + bytes.length, mainSize);

@@ -13,7 +13,7 @@ import { SQLITE_CORRUPT, SQLITE_ERROR, SQLITE_READONLY } from '../../base/lib/sq
 export interface TextQueries {
   exec(sql: string): Promise<void>;
   /** For queries that return only text. */
-  texts(sql: string): Promise<string[][]>;
+  queryStrings(sql: string): Promise<string[][]>;
 }
 
 const VERIFICATION = 'dqlite-node index';
@@ -32,7 +32,7 @@ export function indexedRows(name: string, sql: string): string {
 }
 
 /** Returns why inserting the `indexedRows` would not reproduce the table, or undefined if it would. */
-export async function fts5Obstacle(db: TextQueries, name: string, sql: string): Promise<string | undefined> {
+export async function fts5CopyProblem(db: TextQueries, name: string, sql: string): Promise<string | undefined> {
   const table = `the FTS5 table "${name}"`;
   const content = optionOf(sql, 'content');
   if (content === '') return `${table} is contentless`;
@@ -54,12 +54,14 @@ export async function fts5Obstacle(db: TextQueries, name: string, sql: string): 
 }
 
 async function matchesContent(db: TextQueries, name: string, sql: string): Promise<boolean> {
-  const columns = (await db.texts(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(([column]) => column!);
+  const columns = (await db.queryStrings(`SELECT name FROM pragma_table_info(${quoteText(name)})`)).map(
+    ([column]) => column!,
+  );
   const list = ['rowid', ...columns.map(quoteName)].join(', ');
   const kept = fts5Arguments(sql).filter(({ option }) => option !== 'content' && option !== 'content_rowid');
-  const trial = quoteName(VERIFICATION);
+  const verificationTable = quoteName(VERIFICATION);
   await db.exec(
-    `CREATE VIRTUAL TABLE temp.${trial} USING fts5(${kept.map(({ text }) => text).join(', ')}, content='')`,
+    `CREATE VIRTUAL TABLE temp.${verificationTable} USING fts5(${kept.map(({ text }) => text).join(', ')}, content='')`,
   );
   await db.exec(
     `CREATE VIRTUAL TABLE ${VERIFICATION_TERMS} USING fts5vocab(temp, ${quoteText(VERIFICATION)}, instance)`,
@@ -68,11 +70,11 @@ async function matchesContent(db: TextQueries, name: string, sql: string): Promi
   let difference = await checksumOf(db, STORED_TERMS, columns);
   for (let after = ''; ;) {
     const batch = `FROM ${indexedRows(name, sql)} ${after} ORDER BY rowid LIMIT ${BATCH_ROWS}`;
-    const last = (await db.texts(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
+    const last = (await db.queryStrings(`SELECT CAST(rowid AS TEXT) ${batch}`)).at(-1);
     if (last === undefined) return difference === 0n;
-    await db.exec(`INSERT INTO temp.${trial} (${list}) SELECT ${list} ${batch}`);
+    await db.exec(`INSERT INTO temp.${verificationTable} (${list}) SELECT ${list} ${batch}`);
     difference -= await checksumOf(db, VERIFICATION_TERMS, columns);
-    await db.exec(`INSERT INTO temp.${trial} (${trial}) VALUES ('delete-all')`);
+    await db.exec(`INSERT INTO temp.${verificationTable} (${verificationTable}) VALUES ('delete-all')`);
     after = `AND rowid > ${BigInt(last[0]!)}`;
   }
 }
@@ -80,7 +82,7 @@ async function matchesContent(db: TextQueries, name: string, sql: string): Promi
 /** Returns a sum over all occurrences of all terms, so the checksums of the batches add up to that of the index. */
 async function checksumOf(db: TextQueries, vocabulary: string, columns: readonly string[]): Promise<bigint> {
   const termsOf = (rest: string): Promise<string[][]> =>
-    db.texts(
+    db.queryStrings(
       `SELECT hex(term), CAST(${positionChecksum(columns)} AS TEXT)
        FROM (SELECT * FROM ${vocabulary} ${rest}) GROUP BY term ORDER BY term`,
     );

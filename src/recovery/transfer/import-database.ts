@@ -15,20 +15,20 @@ import { SQLITE_BUSY, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
 import { CANNOT_SHRINK } from '../../core/sqlite/index.ts';
 import { convertPages } from './convert-pages.ts';
-import { fts5Obstacle } from './fts5-rows.ts';
+import { fts5CopyProblem } from './fts5-rows.ts';
 import {
   hasAutoVacuum,
   layoutNotes,
   planImport,
-  rejectedDefinition,
+  findRejectedDefinition,
   type ImportPlan,
   type RowCopy,
   type ImportedObject,
 } from './import-plan.ts';
-import { inserts } from './insert.ts';
+import { buildInserts } from './insert.ts';
 import { connectServer, type DatabaseAddress, type TransferConnection } from './server-connection.ts';
 import type { SourceDatabase } from './source-database.ts';
-import { acceptsUploads, isSendable, upload } from './upload.ts';
+import { acceptsUploads, isUploadable, upload } from './upload.ts';
 
 export interface DatabaseImportOptions {
   readonly source: SourceDatabase;
@@ -59,7 +59,7 @@ interface Progress {
   readonly table?: string;
 }
 
-export interface Imported {
+export interface ImportResult {
   readonly tables: number;
   readonly rows: number;
   readonly notes: readonly string[];
@@ -78,13 +78,13 @@ export const MARKER = 'dqlite-node import, unfinished';
 const BUSY_MS = 10_000;
 const BUSY_RETRY_MS = 20;
 /** How long to look for a leader in order to clean up after a failure. */
-const LEADER_MS = 10_000;
+const FIND_LEADER_MS = 10_000;
 const LEADER_RETRY_MS = 100;
 const NOTHING_CHANGED = 'nothing was imported';
 const OUTCOME_UNKNOWN = 'the outcome of the import is unknown';
 
 /** Rejects with DqliteError. Its message describes the state of the database. */
-export async function importDatabase(options: DatabaseImportOptions): Promise<Imported> {
+export async function importDatabase(options: DatabaseImportOptions): Promise<ImportResult> {
   const plan = planImport(options.source);
   const server = await connectServer(options.target);
   const run = new ImportRun(options, plan, server);
@@ -101,13 +101,13 @@ class ImportRun {
   readonly #plan: ImportPlan;
   readonly #isOneTransaction: boolean;
   /** The objects created so far, in order. The newest may not be committed yet. */
-  readonly #made: ImportedObject[] = [];
+  readonly #createdObjects: ImportedObject[] = [];
   #rows = 0;
   #bytes = 0;
   #pendingBytes = 0;
   #pendingRows = 0;
   #committing = false;
-  #isMarked = false;
+  #hasMarkerTable = false;
 
   constructor(options: DatabaseImportOptions, plan: ImportPlan, server: TransferConnection) {
     this.#options = options;
@@ -116,25 +116,25 @@ class ImportRun {
     this.#isOneTransaction = options.source.size <= ONE_TRANSACTION_BYTES;
   }
 
-  async load(): Promise<Imported> {
+  async load(): Promise<ImportResult> {
     const { source, add, replace, restart } = this.#options;
     // Rows are copied as they are, even if they violate a constraint.
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.server.exec('PRAGMA ignore_check_constraints = ON');
     if (restart) await this.#removeUnfinished();
     const mayUpload = !add && (await acceptsUploads(this.#options.target));
-    if (mayUpload && isSendable(source) && (await this.#mayKeepLayout())) {
-      const imported = await this.#sendUnchanged();
+    if (mayUpload && isUploadable(source) && (await this.#mayKeepLayout())) {
+      const imported = await this.#uploadUnchanged();
       if (imported !== undefined) return imported;
     }
     const isTooLarge = replace && !this.#isOneTransaction;
-    const obstacle = isTooLarge ? undefined : await this.#obstacle();
+    const obstacle = isTooLarge ? undefined : await this.#sqlCopyProblem();
     if (mayUpload && (isTooLarge || obstacle !== undefined || this.#failsWithSql())) {
-      const imported = await this.#sendConverted();
+      const imported = await this.#uploadConverted();
       if (imported !== undefined) return imported;
     }
-    if (isTooLarge) throw this.#cannotReplace();
-    if (obstacle !== undefined) throw this.#cannotCopy(obstacle);
+    if (isTooLarge) throw this.#cannotReplaceError();
+    if (obstacle !== undefined) throw this.#cannotCopyError(obstacle);
     await this.#begin();
     try {
       if (replace) await this.#removeAll();
@@ -142,10 +142,10 @@ class ImportRun {
       await this.#loadAll();
       return { tables: this.#plan.tables.length, rows: this.#rows, notes: this.#plan.notes };
     } catch (error) {
-      const failure = await this.#failed(error);
+      const failure = await this.#cleanUpAfterFailure(error);
       // SQLite can reject a row that it has stored, for example if a generated column was added later.
       const isRejected = !this.#committing && error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
-      const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#sendConverted() : undefined;
+      const imported = mayUpload && isRejected && this.#isOneTransaction ? await this.#uploadConverted() : undefined;
       if (imported === undefined) throw failure;
       return imported;
     }
@@ -159,7 +159,7 @@ class ImportRun {
   }
 
   /** Returns why SQL statements would produce a different database, or undefined. Reads all external-content indexes. */
-  async #obstacle(): Promise<string | undefined> {
+  async #sqlCopyProblem(): Promise<string | undefined> {
     const { source, target, isStopped } = this.#options;
     const exec = async (sql: string): Promise<void> => {
       // Let signal handlers and lease renewals run between the batches.
@@ -168,7 +168,11 @@ class ImportRun {
       source.exec(sql);
     };
     for (const { name, sql } of this.#plan.tables) {
-      const obstacle = await fts5Obstacle({ exec, texts: async query => source.texts(query) }, name, sql);
+      const obstacle = await fts5CopyProblem(
+        { exec, queryStrings: async query => source.queryStrings(query) },
+        name,
+        sql,
+      );
       if (obstacle !== undefined) return obstacle;
     }
     return undefined;
@@ -176,16 +180,16 @@ class ImportRun {
 
   #failsWithSql(): boolean {
     const { hasReadOnlyTable, tables, indexes } = this.#plan;
-    return hasReadOnlyTable || rejectedDefinition([...tables, ...indexes]) !== undefined;
+    return hasReadOnlyTable || findRejectedDefinition([...tables, ...indexes]) !== undefined;
   }
 
   /** Uploads the file as is. Returns undefined if the import must use SQL instead. */
-  async #sendUnchanged(): Promise<Imported | undefined> {
+  async #uploadUnchanged(): Promise<ImportResult | undefined> {
     const { source, replace } = this.#options;
     if (!replace) await this.#checkTarget();
     const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: [] };
     try {
-      return (await this.#send(source)) ? imported : undefined;
+      return (await this.#upload(source)) ? imported : undefined;
     } catch (error) {
       if (hasAutoVacuum(source) && messageOf(error).includes(CANNOT_SHRINK)) return undefined;
       throw error;
@@ -193,23 +197,23 @@ class ImportRun {
   }
 
   /** Uploads a converted copy of the file. Returns undefined if the file cannot be converted or uploaded. */
-  async #sendConverted(): Promise<Imported | undefined> {
+  async #uploadConverted(): Promise<ImportResult | undefined> {
     const { source, target, replace, temporaryDirectory } = this.#options;
     if (temporaryDirectory === undefined) return undefined;
     if (!replace) await this.#checkTarget();
     const imported = { tables: this.#plan.tables.length, rows: this.#countRows(), notes: layoutNotes(source) };
     const copy = await convertPages(source, target.host, temporaryDirectory).catch((error: unknown) => {
-      throw withState(error, NOTHING_CHANGED);
+      throw appendOutcome(error, NOTHING_CHANGED);
     });
     try {
-      return copy !== undefined && (await this.#send(copy)) ? imported : undefined;
+      return copy !== undefined && (await this.#upload(copy)) ? imported : undefined;
     } finally {
       copy?.close();
     }
   }
 
   /** Uploads a file. Returns false if the server does not support uploads. */
-  async #send(source: SourceDatabase): Promise<boolean> {
+  async #upload(source: SourceDatabase): Promise<boolean> {
     const { target, isStopped, checkSource, onProgress, replace } = this.#options;
     try {
       return await upload(target, {
@@ -221,17 +225,17 @@ class ImportRun {
       });
     } catch (error) {
       const isUnknown = error instanceof DqliteError && error.committed === 'unknown';
-      throw withState(error, isUnknown ? OUTCOME_UNKNOWN : NOTHING_CHANGED);
+      throw appendOutcome(error, isUnknown ? OUTCOME_UNKNOWN : NOTHING_CHANGED);
     }
   }
 
   #countRows(): number {
-    const { tables, ownTables } = this.#plan;
-    const copies = [...tables.flatMap(table => table.copies), ...ownTables.map(({ copy }) => copy)];
+    const { tables, internalTables } = this.#plan;
+    const copies = [...tables.flatMap(table => table.copies), ...internalTables.map(({ copy }) => copy)];
     let rows = 0;
     for (const { count } of copies) {
       try {
-        rows += Number(this.#options.source.texts(count)[0]![0]);
+        rows += Number(this.#options.source.queryStrings(count)[0]![0]);
       } catch (error) {
         // Skip an FTS5 table whose content table is missing or needs an application-defined function.
         if (!(error instanceof DqliteError) || error.code !== 'UNSUPPORTED') throw error;
@@ -240,14 +244,14 @@ class ImportRun {
     return rows;
   }
 
-  #cannotReplace(): DqliteError {
+  #cannotReplaceError(): DqliteError {
     const { source } = this.#options;
     const message = `the file is ${source.size} bytes, but --replace is limited to ${ONE_TRANSACTION_BYTES} bytes when the import uses SQL statements`;
     const hint = 'the leader does not support file uploads: upgrade it, or import the file under a new name';
     return new DqliteError('LIMIT', `${message}; ${NOTHING_CHANGED}`, { hint });
   }
 
-  #cannotCopy(obstacle: string): DqliteError {
+  #cannotCopyError(obstacle: string): DqliteError {
     const upload = this.#options.add
       ? 'import the file into a new database without --add'
       : 'the leader does not support file uploads: upgrade it';
@@ -258,31 +262,31 @@ class ImportRun {
   }
 
   async #loadAll(): Promise<void> {
-    const { tables, indexes, viewsAndTriggers, ownTables, pragmas } = this.#plan;
+    const { tables, indexes, viewsAndTriggers, internalTables, pragmas } = this.#plan;
     const large = !this.#isOneTransaction;
     if (large && !this.#options.add) {
-      this.#isMarked = true;
-      await this.#make({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoteName(MARKER)} (file TEXT)` });
+      this.#hasMarkerTable = true;
+      await this.#createObject({ type: 'table', name: MARKER, sql: `CREATE TABLE ${quoteName(MARKER)} (file TEXT)` });
       await this.server.exec(`INSERT INTO ${quoteName(MARKER)} VALUES (${quoteText(this.#options.sourceName)})`);
       await this.#commitAndBegin();
     }
     for (const table of tables) {
-      await this.#make(table);
+      await this.#createObject(table);
       if (large) await this.#commitAndBegin();
     }
     // Create indexes before inserting rows, because indexing a large table would exceed the time limit for one step.
-    if (large) for (const index of indexes) await this.#make(index);
+    if (large) for (const index of indexes) await this.#createObject(index);
     for (const { copies } of tables) for (const copy of copies) await this.#copy(copy);
-    if (!large) for (const index of indexes) await this.#make(index);
-    for (const object of viewsAndTriggers) await this.#make(object);
-    for (const { make, copy } of ownTables) {
-      if (make !== undefined) await this.server.exec(make);
-      else if (!(await this.#has(copy.table))) continue;
+    if (!large) for (const index of indexes) await this.#createObject(index);
+    for (const object of viewsAndTriggers) await this.#createObject(object);
+    for (const { createSql, copy } of internalTables) {
+      if (createSql !== undefined) await this.server.exec(createSql);
+      else if (!(await this.#hasTable(copy.table))) continue;
       // Replace only the rows that describe imported tables, and keep those that describe existing tables.
       for (const [name] of this.#options.source.query(
         `SELECT DISTINCT ${firstColumn(copy)} FROM ${quoteName(copy.table)}`,
       )) {
-        const [insert] = inserts({ ...copy, columnCount: 1 }, [[name!]]);
+        const [insert] = buildInserts({ ...copy, columnCount: 1 }, [[name!]]);
         await this.server.exec(
           `DELETE FROM ${quoteName(copy.table)} WHERE ${firstColumn(copy)} IS ?`,
           insert!.parameters,
@@ -293,12 +297,12 @@ class ImportRun {
     // If the database already has tables, keep its version numbers.
     if (!this.#options.add) for (const pragma of pragmas) await this.server.exec(pragma);
     this.#options.checkSource?.();
-    if (this.#isMarked) await this.server.exec(`DROP TABLE ${quoteName(MARKER)}`);
+    if (this.#hasMarkerTable) await this.server.exec(`DROP TABLE ${quoteName(MARKER)}`);
     await this.#commit();
   }
 
   async #copy(copy: RowCopy): Promise<void> {
-    for (const { sql, parameters, bytes, rows } of inserts(copy, this.#options.source.query(copy.select))) {
+    for (const { sql, parameters, bytes, rows } of buildInserts(copy, this.#options.source.query(copy.select))) {
       if (this.#options.isStopped?.() === true) throw new DqliteError('CLOSED', 'interrupted');
       await this.#run(sql, copy.table, parameters);
       this.#rows += rows;
@@ -312,9 +316,9 @@ class ImportRun {
     }
   }
 
-  async #make(object: ImportedObject): Promise<void> {
+  async #createObject(object: ImportedObject): Promise<void> {
     await this.#run(object.sql, object.name);
-    this.#made.push(object);
+    this.#createdObjects.push(object);
   }
 
   /** Runs a statement, and prefixes its error message with the object name `about`. */
@@ -381,13 +385,13 @@ class ImportRun {
     });
   }
 
-  async #has(table: string): Promise<boolean> {
+  async #hasTable(table: string): Promise<boolean> {
     return (await this.server.rows(`SELECT 1 FROM sqlite_schema WHERE name = ${quoteText(table)}`)).length > 0;
   }
 
   /** Removes the objects created so far. Returns the error to throw, which describes the state of the database. */
-  async #failed(error: unknown): Promise<unknown> {
-    const isOver = this.#isOneTransaction || this.#made.length === 0;
+  async #cleanUpAfterFailure(error: unknown): Promise<unknown> {
+    const isOver = this.#isOneTransaction || this.#createdObjects.length === 0;
     try {
       await this.server.exec('ROLLBACK');
     } catch {
@@ -395,26 +399,26 @@ class ImportRun {
     }
     if (isOver) {
       const state = this.#committing ? OUTCOME_UNKNOWN : NOTHING_CHANGED;
-      return withState(error, state);
+      return appendOutcome(error, state);
     }
     try {
       await this.#dropCreated();
-      return withState(error, 'the partially imported data was removed');
+      return appendOutcome(error, 'the partially imported data was removed');
     } catch (second) {
-      const what = this.#isMarked
+      const what = this.#hasMarkerTable
         ? 'the partially imported data remains: import again with --restart'
-        : `the partially imported data remains: ${this.#made.map(({ name }) => name).join(', ')}`;
-      return withState(error, `${what} (the cleanup failed: ${messageOf(second)})`);
+        : `the partially imported data remains: ${this.#createdObjects.map(({ name }) => name).join(', ')}`;
+      return appendOutcome(error, `${what} (the cleanup failed: ${messageOf(second)})`);
     }
   }
 
   async #dropCreated(): Promise<void> {
     this.server.close();
-    this.server = await this.#retry(LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
+    this.server = await this.#retry(FIND_LEADER_MS, LEADER_RETRY_MS, () => connectServer(this.#options.target));
     await this.server.exec('PRAGMA foreign_keys = OFF');
     await this.#begin();
     // The marker was created first, so it is dropped last.
-    await this.#drop(this.#made.toReversed());
+    await this.#drop(this.#createdObjects.toReversed());
     // A transaction with an unknown outcome may have created more objects.
     if (this.#committing) await this.#drop([...this.#plan.viewsAndTriggers.toReversed(), ...this.#plan.tables]);
     await this.#commit();
@@ -433,7 +437,7 @@ class ImportRun {
   /** Removes everything if the marker shows an unfinished import. */
   async #removeUnfinished(): Promise<void> {
     await this.#begin();
-    if (await this.#has(MARKER)) await this.#removeAll();
+    if (await this.#hasTable(MARKER)) await this.#removeAll();
     await this.#commit();
   }
 
@@ -456,7 +460,7 @@ function firstColumn(copy: RowCopy): string {
   return copy.table === 'sqlite_sequence' ? 'name' : 'tbl';
 }
 
-function withState(error: unknown, state: string): unknown {
+function appendOutcome(error: unknown, state: string): unknown {
   if (!(error instanceof DqliteError)) return error;
   const { code, message, hint, sqliteCode } = error;
   return new DqliteError(code, `${message}; ${state}`, { cause: error, hint, sqliteCode });

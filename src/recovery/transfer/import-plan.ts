@@ -38,7 +38,7 @@ export interface ImportPlan {
   readonly indexes: readonly ImportedObject[];
   readonly viewsAndTriggers: readonly ImportedObject[];
   /** SQLite's internal tables, which are filled last. */
-  readonly ownTables: readonly InternalTable[];
+  readonly internalTables: readonly InternalTable[];
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
   readonly notes: readonly string[];
@@ -49,7 +49,7 @@ export interface ImportPlan {
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
 export interface InternalTable {
   /** The statement that creates the table, if one is needed. */
-  readonly make?: string;
+  readonly createSql?: string;
   readonly copy: RowCopy;
 }
 
@@ -58,24 +58,27 @@ const ROWID_NAMES = ['_rowid_', 'rowid', 'oid'];
 /** Throws DqliteError UNSUPPORTED or DAMAGED. */
 export function planImport(source: SourceDatabase): ImportPlan {
   const objects = schemaObjects(source);
-  refuseUnknownModules(objects);
+  rejectUnknownModules(objects);
   const kinds = new Map<string, { kind: string; withoutRowid: boolean }>();
-  for (const [name, kind, withoutRowid] of source.texts(
+  for (const [name, kind, withoutRowid] of source.queryStrings(
     "SELECT name, type, wr FROM pragma_table_list WHERE schema = 'main'",
   )) {
     kinds.set(name!, { kind: kind!, withoutRowid: withoutRowid === '1' });
   }
   const shadows = new Set(objects.flatMap(({ name, sql }) => shadowTables(name, sql)));
   const tables: TablePlan[] = [];
-  const ownTables: InternalTable[] = [];
+  const internalTables: InternalTable[] = [];
   const notes: string[] = [];
   for (const { type, name, sql } of objects) {
     if (type !== 'table') continue;
     const kind = kinds.get(name);
     if (name.startsWith('sqlite_')) {
-      if (name === 'sqlite_sequence') ownTables.push({ copy: copyOf(name, ['name', 'seq'].map(quoteName)) });
+      if (name === 'sqlite_sequence') internalTables.push({ copy: planRowCopy(name, ['name', 'seq'].map(quoteName)) });
       else if (name === 'sqlite_stat1') {
-        ownTables.push({ make: 'ANALYZE sqlite_schema', copy: copyOf(name, ['tbl', 'idx', 'stat'].map(quoteName)) });
+        internalTables.push({
+          createSql: 'ANALYZE sqlite_schema',
+          copy: planRowCopy(name, ['tbl', 'idx', 'stat'].map(quoteName)),
+        });
       } else notes.push(`${name} is not imported; run ANALYZE to regenerate the statistics`);
     } else if (kind?.kind === 'virtual') {
       tables.push({ type, name, sql, copies: virtualCopies(source, name, sql) });
@@ -84,7 +87,7 @@ export function planImport(source: SourceDatabase): ImportPlan {
       tables.push({ type, name, sql, copies: [copy] });
     }
   }
-  const number = (pragma: string): string => source.texts(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
+  const number = (pragma: string): string => source.queryStrings(`PRAGMA ${pragma}`)[0]?.[0] ?? '0';
   return {
     tables,
     indexes: objects.filter(({ type }) => type === 'index'),
@@ -92,18 +95,19 @@ export function planImport(source: SourceDatabase): ImportPlan {
       ...objects.filter(({ type }) => type === 'view'),
       ...objects.filter(({ type }) => type === 'trigger'),
     ],
-    ownTables,
+    internalTables,
     pragmas: ['user_version', 'application_id'].map(pragma => `PRAGMA ${pragma} = ${number(pragma)}`),
     notes: [...notes, ...layoutNotes(source)],
     hasReadOnlyTable: tables.some(({ name }) => kinds.get(name)?.kind === 'shadow'),
   };
 }
 
-export const hasAutoVacuum = (source: SourceDatabase): boolean => source.texts('PRAGMA auto_vacuum')[0]![0] !== '0';
+export const hasAutoVacuum = (source: SourceDatabase): boolean =>
+  source.queryStrings('PRAGMA auto_vacuum')[0]![0] !== '0';
 
 /** Returns notes on the settings (page size, `auto_vacuum`) that change unless the file is uploaded as is. */
 export function layoutNotes(source: SourceDatabase): string[] {
-  const pageSize = source.texts('PRAGMA page_size')[0]![0];
+  const pageSize = source.queryStrings('PRAGMA page_size')[0]![0];
   return [
     ...(pageSize === '4096' ? [] : [`the page size will change from ${pageSize} to 4096 bytes`]),
     ...(hasAutoVacuum(source) ? ['the auto_vacuum setting is not imported'] : []),
@@ -111,7 +115,7 @@ export function layoutNotes(source: SourceDatabase): string[] {
 }
 
 /** Returns the first definition that plain SQLite rejects, for example because it calls a function of the application. */
-export function rejectedDefinition(objects: readonly ImportedObject[]): string | undefined {
+export function findRejectedDefinition(objects: readonly ImportedObject[]): string | undefined {
   const scratch = SourceDatabase.scratch();
   try {
     for (const { name, sql } of objects) {
@@ -131,7 +135,7 @@ export function rejectedDefinition(objects: readonly ImportedObject[]): string |
 /** Returns the objects in the order of the schema table. */
 function schemaObjects(source: SourceDatabase): ImportedObject[] {
   const sql = 'SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL ORDER BY rowid';
-  return source.texts(sql).map(([type, name, text]) => {
+  return source.queryStrings(sql).map(([type, name, text]) => {
     if (type !== 'table' && type !== 'index' && type !== 'view' && type !== 'trigger') {
       throw new DqliteError('DAMAGED', `the file's schema contains "${name}" of unknown type "${type}"`);
     }
@@ -140,7 +144,7 @@ function schemaObjects(source: SourceDatabase): ImportedObject[] {
 }
 
 /** Rejects virtual tables that no query could use after the import. */
-function refuseUnknownModules(objects: readonly ImportedObject[]): void {
+function rejectUnknownModules(objects: readonly ImportedObject[]): void {
   const modules = [...Object.keys(COPYABLE_MODULES), ...COMPUTED_MODULES];
   const remedy = 'copy the file, drop the table from the copy, and import the copy';
   for (const { name, sql } of objects) {
@@ -151,33 +155,35 @@ function refuseUnknownModules(objects: readonly ImportedObject[]): void {
     });
   }
   const tokenized = objects.filter(({ sql }) => optionOf(sql, 'tokenize') !== undefined);
-  const rejected = tokenized.length === 0 ? undefined : rejectedDefinition(tokenized);
+  const rejected = tokenized.length === 0 ? undefined : findRejectedDefinition(tokenized);
   if (rejected !== undefined) throw new DqliteError('UNSUPPORTED', `the FTS5 table ${rejected}`, { hint: remedy });
 }
 
 /** Omits generated columns and the hidden columns of virtual tables. */
 function columnsOf(source: SourceDatabase, table: string): string[] {
   return source
-    .texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)}) WHERE hidden = 0`)
+    .queryStrings(`SELECT name FROM pragma_table_xinfo(${quoteText(table)}) WHERE hidden = 0`)
     .map(([name]) => name!);
 }
 
 function tableCopy(source: SourceDatabase, table: string, withoutRowid: boolean): RowCopy {
   const columns = columnsOf(source, table);
-  const all = source.texts(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`).map(([name]) => fold(name!));
+  const all = source
+    .queryStrings(`SELECT name FROM pragma_table_xinfo(${quoteText(table)})`)
+    .map(([name]) => fold(name!));
   // Copy the rowid, because other tables can refer to it. It is inaccessible if columns shadow all three of its names.
   const rowid = withoutRowid ? undefined : ROWID_NAMES.find(name => !all.includes(name));
-  return copyOf(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
+  return planRowCopy(table, rowid === undefined ? columns.map(quoteName) : [rowid, ...columns.map(quoteName)]);
 }
 
 function virtualCopies(source: SourceDatabase, table: string, sql: string): RowCopy[] {
   const module = moduleOf(sql)!;
   if (COMPUTED_MODULES.includes(module) || optionOf(sql, 'content') === '') return [];
   const columns = columnsOf(source, table).map(quoteName);
-  if (module !== 'fts5') return [copyOf(table, columns)];
+  if (module !== 'fts5') return [planRowCopy(table, columns)];
   const config = quoteName(`${table}_config`);
   return [
-    copyOf(table, ['rowid', ...columns], indexedRows(table, sql)),
+    planRowCopy(table, ['rowid', ...columns], indexedRows(table, sql)),
     {
       table,
       select: `SELECT k, v FROM ${config} WHERE k <> 'version'`,
@@ -188,7 +194,7 @@ function virtualCopies(source: SourceDatabase, table: string, sql: string): RowC
   ];
 }
 
-function copyOf(table: string, columns: readonly string[], from = quoteName(table)): RowCopy {
+function planRowCopy(table: string, columns: readonly string[], from = quoteName(table)): RowCopy {
   const list = columns.join(', ');
   return {
     table,

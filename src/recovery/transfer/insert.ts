@@ -23,7 +23,7 @@ export interface Insert {
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** Returns the statements in the order of the rows. */
-export function* inserts(
+export function* buildInserts(
   copy: Pick<RowCopy, 'insert' | 'columnCount'>,
   rows: Iterable<SourceValue[]>,
 ): Generator<Insert> {

@@ -116,7 +116,7 @@ export class SourceDatabase {
     const file = new VirtualFile(main, wal, overlay, onRead);
     const source = new SourceDatabase(file, rest);
     try {
-      await source.fetching(() => source.texts('SELECT count(*) FROM sqlite_schema'));
+      await source.withFetchRetry(() => source.queryStrings('SELECT count(*) FROM sqlite_schema'));
     } catch (error) {
       source.close();
       throw error;
@@ -132,11 +132,11 @@ export class SourceDatabase {
 
   /** Runs a statement that writes to temporary tables or to a scratch database. The source file is never written. */
   exec(sql: string): void {
-    this.texts('PRAGMA query_only = OFF');
+    this.queryStrings('PRAGMA query_only = OFF');
     try {
-      this.texts(sql);
+      this.queryStrings(sql);
     } finally {
-      this.texts('PRAGMA query_only = ON');
+      this.queryStrings('PRAGMA query_only = ON');
     }
   }
 
@@ -167,7 +167,7 @@ export class SourceDatabase {
   }
 
   /** Runs `work`. If it needed pages that had not been fetched, fetches them and runs it again. */
-  async fetching<Result>(work: () => Result): Promise<Result> {
+  async withFetchRetry<Result>(work: () => Result): Promise<Result> {
     for (;;) {
       let fetched: Promise<void> | undefined;
       try {
@@ -207,7 +207,7 @@ export class SourceDatabase {
   }
 
   /** Returns the rows of a query as strings. The values must be small and not blobs. */
-  texts(sql: string): string[][] {
+  queryStrings(sql: string): string[][] {
     return [...this.query(sql)].map(row => row.map(value => textOf(value)));
   }
 
@@ -315,9 +315,9 @@ class VirtualFile {
 
   /** Rejects a UTF-16 database, which this build of SQLite would misreport as having a malformed schema. */
   #checkEncoding(mainHeader: Uint8Array | undefined): void {
-    const place = this.#overlay?.pages.get(1);
+    const walOffset = this.#overlay?.pages.get(1);
     const header = new Uint8Array(HEADER_SIZE);
-    if (place !== undefined) this.#wal!.read(header, place);
+    if (walOffset !== undefined) this.#wal!.read(header, walOffset);
     else if (mainHeader !== undefined) header.set(mainHeader);
     if (header[ENCODING_OFFSET + 3]! < 2) return;
     throw new DqliteError('UNSUPPORTED', 'the database is encoded in UTF-16, but dqlite supports only UTF-8', {
@@ -333,9 +333,10 @@ class VirtualFile {
       const page = Math.floor(position / this.pageSize) + 1;
       const within = position % this.pageSize;
       const piece = target.subarray(done, done + Math.min(target.length - done, this.pageSize - within));
-      const place = position < this.size ? this.#overlay?.pages.get(page) : undefined;
-      const file = place === undefined ? this.#main : this.#wal!;
-      const count = position < this.size ? file.read(piece, place === undefined ? position : place + within) : 0;
+      const walOffset = position < this.size ? this.#overlay?.pages.get(page) : undefined;
+      const file = walOffset === undefined ? this.#main : this.#wal!;
+      const count =
+        position < this.size ? file.read(piece, walOffset === undefined ? position : walOffset + within) : 0;
       piece.fill(0, count);
       if (page === 1) {
         for (let i = FORMAT_VERSIONS_OFFSET; i <= FORMAT_VERSIONS_OFFSET + 1; i++) {
@@ -362,7 +363,7 @@ interface FileAccess {
 }
 
 /** A no-op file for the journal of `vacuumInto`. A failed copy is discarded, so the journal is never needed for a rollback. */
-const DISCARDED: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
+const NULL_FILE: FileAccess = { read: target => (target.fill(0), false), write: () => true, size: () => 0 };
 
 const outputAccess = (output: Output): FileAccess => ({
   read(target, offset) {
@@ -428,7 +429,7 @@ function installVfs(instance: WasmInstance, file: VirtualFile, output: Output | 
       const isDatabase = (flags & OPEN_MAIN_DB) !== 0;
       if (isDatabase && (flags & OPEN_READONLY) !== 0) heap.setUint32(pointer, methods);
       else if (output === undefined) return SQLITE_CANTOPEN;
-      else heap.setUint32(pointer, fileMethods(instance, isDatabase ? outputAccess(output) : DISCARDED, 0));
+      else heap.setUint32(pointer, fileMethods(instance, isDatabase ? outputAccess(output) : NULL_FILE, 0));
       if (out !== 0) heap.setUint32(out, flags);
       return SQLITE_OK;
     },

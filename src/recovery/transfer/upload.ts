@@ -24,10 +24,10 @@ export interface PageUploadOptions {
 /** How many attempts to make if the leader changes. An upload has no effect until its last chunk. */
 const ATTEMPTS = 5;
 /** These errors indicate that the leader has changed or restarted. */
-const LEADER_GONE: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
+const LEADER_CHANGE_CODES: readonly unknown[] = ['NOT_LEADER', 'LEADERSHIP_LOST', 'CONNECTION'];
 
 /** Returns whether the pages of a file can be used unchanged in a replicated database. */
-export function isSendable(source: SourceDatabase): boolean {
+export function isUploadable(source: SourceDatabase): boolean {
   const first = new Uint8Array(PAGE_SIZE);
   return source.size > 0 && source.read(first, 0) && headerError(first) === undefined;
 }
@@ -57,7 +57,7 @@ export async function upload(
       return true;
     } catch (error) {
       const isUnchanged = error instanceof DqliteError && error.committed !== 'unknown';
-      if (!isUnchanged || attempt === ATTEMPTS || !LEADER_GONE.includes(error.code)) throw error;
+      if (!isUnchanged || attempt === ATTEMPTS || !LEADER_CHANGE_CODES.includes(error.code)) throw error;
     } finally {
       connection.close();
     }
@@ -70,7 +70,7 @@ async function send(
   database: string,
   { source, replaces, isStopped, onProgress, checkSource }: PageUploadOptions,
 ): Promise<void> {
-  const size = Number(source.texts('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
+  const size = Number(source.queryStrings('PRAGMA page_count')[0]![0]) * PAGE_SIZE;
   // Read the next chunk while the previous one is in flight.
   let sent: Promise<unknown> = Promise.resolve();
   for (let offset = 0; offset < size; offset += UPLOAD_CHUNK_BYTES) {

@@ -2,7 +2,7 @@
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { quoteName, quoteText } from '../../base/sql/quote.ts';
-import { inserts } from '../transfer/insert.ts';
+import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import { isUnchanged } from './comparison.ts';
 import { hasInternalTable } from './counters.ts';
@@ -13,7 +13,7 @@ import type { UndoSchema, UndoSchemaObject, UndoTable, Trigger } from './schema.
 import { SchemaCheck } from './schema-check.ts';
 import { tablesRead, TriggerReplay } from './trigger-replay.ts';
 import { isFilledByTriggers, type IndexStep } from './virtual-tables.ts';
-import { removeRows, writeRows, type Written } from './write-rows.ts';
+import { removeRows, writeRows, type WrittenRows } from './write-rows.ts';
 
 export interface ApplyOptions {
   readonly missing: boolean;
@@ -23,7 +23,7 @@ export interface ApplyOptions {
   readonly onIndex: (index: UndoSchemaObject | undefined) => void;
 }
 
-/** Adds any problems to the plan's notes and objections. Rejects with DqliteError. */
+/** Adds any problems to the plan's notes and blockers. Rejects with DqliteError. */
 export async function applyPlan(server: TransferConnection, plan: UndoPlan, options: ApplyOptions): Promise<void> {
   const { comparison, scope } = plan;
   const { created, dropped, result } = scope;
@@ -32,7 +32,7 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
 
   // Recreate all triggers of a table, because creation order determines firing order.
   const touched = new Set([...(await tablesWithWrites(plan)), ...[...created].map(({ owner }) => owner)]);
-  const suspended = comparison.present.schema.triggers.filter(({ owner }) => touched.has(owner));
+  const suspended = comparison.live.schema.triggers.filter(({ owner }) => touched.has(owner));
   const isVirtual = (object: UndoSchemaObject): boolean => object.type === 'table' && object.kind !== 'ordinary';
   for (const { type, name } of [...suspended, ...[...dropped].filter(isVirtual), ...dropped]) {
     await server.exec(`DROP ${type} IF EXISTS ${quoteName(name)}`);
@@ -51,20 +51,28 @@ export async function applyPlan(server: TransferConnection, plan: UndoPlan, opti
   // Recreate the triggers on views first, because a replayed statement may write to an index through a view.
   for (const { owner, sql } of triggers) if (result.table(owner) === undefined) await server.exec(sql);
   for (const [replay, source] of replays) {
-    const hasGap = result.feeders(replay.index).some(trigger => trigger.owner === source && created.has(trigger));
+    const hasGap = result
+      .writingTriggers(replay.index)
+      .some(trigger => trigger.owner === source && created.has(trigger));
     await replay[hasGap && replay.index.kind === 'stored' ? 'resync' : 'run'](written.get(source) ?? new RowIds());
   }
   for (const step of plan.indexes) {
     if (step.method === 'rebuild') await rebuild(server, plan, step);
-    else if (step.method === 'copy' && !step.isExact) await catchUp(server, plan, step.table, written);
+    else if (step.method === 'copy' && !step.isExact) await reindexChangedRows(server, plan, step.table, written);
   }
   for (const { owner, sql } of triggers) if (result.table(owner) !== undefined) await server.exec(sql);
   await check.after(plan);
 }
 
-async function tablesWithWrites({ copied, completed, reverted, comparison, missingRows }: UndoPlan): Promise<string[]> {
-  const names = completed.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
-  for (const { owner } of copied) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
+async function tablesWithWrites({
+  exactTables,
+  missingRowTables,
+  reverted,
+  comparison,
+  missingRows,
+}: UndoPlan): Promise<string[]> {
+  const names = missingRowTables.filter(table => missingRows.restorable(table).length > 0).map(({ owner }) => owner);
+  for (const { owner } of exactTables) if (!isUnchanged(await comparison.changes(owner))) names.push(owner);
   return [...names, ...reverted.map(({ table }) => table.owner)];
 }
 
@@ -101,25 +109,25 @@ async function writeCounters(server: TransferConnection, { sequences, pragmas }:
 /** Restores the ANALYZE statistics of recreated tables and indexes, which DROP has removed. */
 async function writeStatistics(
   server: TransferConnection,
-  { comparison: { past, present }, scope }: UndoPlan,
+  { comparison: { historical, live }, scope }: UndoPlan,
 ): Promise<void> {
   const names = [...scope.created].map(({ name }) => quoteText(name)).join(', ');
-  for (const { reader } of [past, present])
+  for (const { reader } of [historical, live])
     if (names === '' || !(await hasInternalTable(reader, 'sqlite_stat1'))) return;
   const from = `FROM sqlite_stat1 WHERE tbl IN (${names}) OR idx IN (${names})`;
   await server.exec(`DELETE ${from}`);
-  const rows = await past.reader.select(['tbl', 'idx', 'stat'], from);
-  for (const { sql, parameters } of inserts({ insert: 'INSERT INTO sqlite_stat1', columnCount: 3 }, rows)) {
+  const rows = await historical.reader.select(['tbl', 'idx', 'stat'], from);
+  for (const { sql, parameters } of buildInserts({ insert: 'INSERT INTO sqlite_stat1', columnCount: 3 }, rows)) {
     await server.exec(sql, parameters);
   }
 }
 
-function replaysOf(
+function createReplays(
   server: TransferConnection,
   { comparison, reverted, scope: { result } }: UndoPlan,
   index: UndoTable,
 ): [TriggerReplay, string][] {
-  const feeders = result.feeders(index);
+  const feeders = result.writingTriggers(index);
   // If no foreign key orders the tables, replay first the table whose trigger creates index entries from its own rows.
   const createsEntries = (trigger: Trigger): boolean =>
     trigger.body.event === 'insert' &&
@@ -127,7 +135,7 @@ function replaysOf(
     result.statementsFor(index, trigger).some(({ words }) => /^(?:insert|replace)$/.test(words[0]!.keyword ?? ''));
   const owners = [...feeders.filter(createsEntries), ...feeders].map(({ owner }) => owner);
   const sources = parentsFirst(result, owners);
-  const { reader } = comparison.present;
+  const { reader } = comparison.live;
   const tableOf = (name: string): UndoTable =>
     reverted.find(({ table }) => table.owner === name)?.table ?? result.table(name)!;
   return sources.map(name => [new TriggerReplay(server, reader, result, index, tableOf(name)), name]);
@@ -145,44 +153,51 @@ function parentsFirst(schema: UndoSchema, names: readonly string[]): string[] {
 }
 
 async function prepareReplays(server: TransferConnection, plan: UndoPlan): Promise<[TriggerReplay, string][]> {
-  const { comparison, copied, indexes } = plan;
-  const { reader, schema } = comparison.present;
-  const replays = indexes.flatMap(({ table, method }) => (method === 'replay' ? replaysOf(server, plan, table) : []));
+  const { comparison, exactTables, indexes } = plan;
+  const { reader, schema } = comparison.live;
+  const replays = indexes.flatMap(({ table, method }) =>
+    method === 'replay' ? createReplays(server, plan, table) : [],
+  );
   for (const [replay, source] of replays) {
     const reversal = plan.reverted.find(({ table }) => table.owner === source);
-    if (reversal !== undefined) await replay.remember(reader, reversal.table, reversal.removed);
-    if (!copied.some(({ owner }) => owner === source)) continue;
+    if (reversal !== undefined) await replay.saveOldValues(reader, reversal.table, reversal.removed);
+    if (!exactTables.some(({ owner }) => owner === source)) continue;
     const { inserted, updated } = await comparison.changes(source);
-    await replay.remember(reader, schema.table(source), RowIds.of(inserted, updated));
+    await replay.saveOldValues(reader, schema.table(source), RowIds.of(inserted, updated));
   }
   return replays;
 }
 
 /** After an index was copied from the restore point, reindexes the source rows that have changed since then. */
-async function catchUp(server: TransferConnection, plan: UndoPlan, index: UndoTable, written: Written): Promise<void> {
+async function reindexChangedRows(
+  server: TransferConnection,
+  plan: UndoPlan,
+  index: UndoTable,
+  written: WrittenRows,
+): Promise<void> {
   const { comparison, scope } = plan;
-  const { past } = comparison;
-  for (const [replay, source] of replaysOf(server, plan, index)) {
+  const { historical } = comparison;
+  for (const [replay, source] of createReplays(server, plan, index)) {
     const { inserted, deleted, updated } = await comparison.changesAfter(
       scope.result,
       source,
       written.get(source) ?? [],
     );
-    await replay.remember(past.reader, past.schema.table(source), RowIds.of(deleted, updated));
+    await replay.saveOldValues(historical.reader, historical.schema.table(source), RowIds.of(deleted, updated));
     await replay.run(RowIds.of(inserted, updated));
   }
 }
 
 async function rebuild(server: TransferConnection, plan: UndoPlan, { table, isExact }: IndexStep): Promise<void> {
-  const { past, present } = plan.comparison;
+  const { historical, live } = plan.comparison;
   await clearIndex(server, table);
   if (!isFilledByTriggers(plan.scope.result, table)) await fillFromContent(server, table);
-  else for (const [replay] of replaysOf(server, plan, table)) await replay.fill();
-  if (!isExact || (await isSameIndex(past.reader, present.reader, table))) return;
+  else for (const [replay] of createReplays(server, plan, table)) await replay.fill();
+  if (!isExact || (await isSameIndex(historical.reader, live.reader, table))) return;
   const message = `the rebuilt index ${table.name} differs from the restore point: the index was out of sync with its source tables at that point`;
   if (table.kind === 'external' || plan.scope.created.has(table)) plan.notes.push(message);
   else {
     const hint = 'use the "missing" option or restore the whole database. The "force" option keeps the rebuilt index';
-    plan.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+    plan.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
   }
 }

@@ -11,7 +11,7 @@ import {
 import { shadowOwner } from '../history/step-differ.ts';
 import { SourceText, type SourceValue } from '../transfer/source-database.ts';
 import type { RowId } from './row-ids.ts';
-import { idOf } from './rows.ts';
+import { toRowId } from './rows.ts';
 import type { KeyColumn, UndoTable } from './schema.ts';
 
 /** Returns the case-folded name of a table, or of the virtual table that it belongs to. */
@@ -27,7 +27,7 @@ export function keyValues(row: DiffRow, key: readonly KeyColumn[]): SourceValue[
 }
 
 export const rowIdOf = (row: DiffRow, { key }: UndoTable): RowId =>
-  idOf(row.rowid === undefined ? keyValues(row, key) : [row.rowid]);
+  toRowId(row.rowid === undefined ? keyValues(row, key) : [row.rowid]);
 
 /** An R-Tree node begins with its depth and its number of cells. A cell has a 64-bit id and 32-bit coordinates. */
 const [NODE_COUNT_OFFSET, NODE_HEADER_BYTES, ID_BYTES, COORDINATE_BYTES] = [2, 4, 8, 4];
@@ -47,6 +47,6 @@ function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): G
   const view = new DataView(node.buffer, node.byteOffset, node.length);
   const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);
   for (let cell = 0; cell < view.getUint16(NODE_COUNT_OFFSET); cell++) {
-    yield idOf([view.getBigInt64(NODE_HEADER_BYTES + cell * cellBytes)]);
+    yield toRowId([view.getBigInt64(NODE_HEADER_BYTES + cell * cellBytes)]);
   }
 }

@@ -8,9 +8,9 @@ import { affectedIds, ownerOf, rowIdOf } from './changed-rows.ts';
 import type { KeyEvidence, KeyHistory } from './key-history.ts';
 import type { LivePages } from './live-pages.ts';
 import type { RowReader } from './reader.ts';
-import { addTo, RowIds, type RowId } from './row-ids.ts';
+import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { allIds, batches, isSameRow, rowsById } from './rows.ts';
-import { hasColumn, hasRows, readSchema, type UndoSchema, type Side, type UndoTable } from './schema.ts';
+import { hasColumn, hasRows, readSchema, type UndoSchema, type DatabaseState, type UndoTable } from './schema.ts';
 
 /** How the rows of a table have changed since the restore point. */
 export interface RowChanges {
@@ -26,31 +26,36 @@ export const isUnchanged = ({ inserted, deleted, updated }: RowChanges): boolean
 
 export class Comparison {
   /** The database at the restore point. */
-  readonly past: Side;
+  readonly historical: DatabaseState;
   /** The live database. */
-  readonly present: Side;
-  readonly #live: LivePages;
+  readonly live: DatabaseState;
+  readonly #livePages: LivePages;
   readonly #history: KeyHistory;
   #evidence: Promise<KeyEvidence | undefined> | undefined = undefined;
   readonly #changes = new Map<string, RowChanges>();
-  readonly #commits = new StepDiffer();
+  readonly #commitDiffer = new StepDiffer();
   #diff: VersionDiff | undefined = undefined;
 
-  private constructor(past: Side, present: Side, live: LivePages, history: KeyHistory) {
-    this.past = past;
-    this.present = present;
-    this.#live = live;
+  private constructor(historical: DatabaseState, live: DatabaseState, livePages: LivePages, history: KeyHistory) {
+    this.historical = historical;
+    this.live = live;
+    this.#livePages = livePages;
     this.#history = history;
   }
 
-  static async of(past: RowReader, present: RowReader, live: LivePages, history: KeyHistory): Promise<Comparison> {
-    const side = async (reader: RowReader): Promise<Side> => ({ reader, schema: await readSchema(reader) });
-    return new Comparison(await side(past), await side(present), live, history);
+  static async of(
+    historical: RowReader,
+    live: RowReader,
+    livePages: LivePages,
+    history: KeyHistory,
+  ): Promise<Comparison> {
+    const side = async (reader: RowReader): Promise<DatabaseState> => ({ reader, schema: await readSchema(reader) });
+    return new Comparison(await side(historical), await side(live), livePages, history);
   }
 
   /** Resolves with undefined if the commits since the restore point are unavailable. */
   keyEvidence(): Promise<KeyEvidence | undefined> {
-    return (this.#evidence ??= this.#history.read(this.past, this.present));
+    return (this.#evidence ??= this.#history.read(this.historical, this.live));
   }
 
   /** `name` must be case-folded. A table that is missing on one side counts as empty. Results are cached. */
@@ -61,11 +66,11 @@ export class Comparison {
 
   /** Like `changes`, after the open transaction has written rows and changed the schema. */
   async changesAfter(schema: UndoSchema, name: string, written: Iterable<RowId>): Promise<RowChanges> {
-    const [past, present] = [keyedTable(this.past.schema, name), keyedTable(schema, name)];
-    if (!hasSameKey(past, present)) return this.#replaced(past, present);
+    const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(schema, name)];
+    if (!hasSameKey(historical, live)) return this.#allRowsReplaced(historical, live);
     const { inserted, deleted, updated } = await this.changes(name);
-    const newer = hasSameKey(past, keyedTable(this.present.schema, name)) ? inserted : [];
-    return this.#classify(past!, present!, RowIds.of(newer, deleted, updated, written), noChanges());
+    const newer = hasSameKey(historical, keyedTable(this.live.schema, name)) ? inserted : [];
+    return this.#classify(historical!, live!, RowIds.of(newer, deleted, updated, written), noChanges());
   }
 
   /**
@@ -76,29 +81,29 @@ export class Comparison {
     this.#evidence = undefined;
     const touched = new Map<string, RowIds>();
     let [isObsolete, hasWrites] = [false, false];
-    const isFollowed = await this.#live.update(async step => {
+    const isFollowed = await this.#livePages.update(async step => {
       this.#diff = undefined;
       hasWrites ||= tables === undefined;
-      const names = isObsolete ? undefined : await this.#examine(step, tables, touched);
+      const names = isObsolete ? undefined : await this.#changedTablesIn(step, tables, touched);
       if (names === undefined) isObsolete = true;
       else hasWrites ||= names.size > 0;
     });
     if (isObsolete || !isFollowed) return 'obsolete';
     for (const [name, ids] of touched) {
-      const [past, present] = [keyedTable(this.past.schema, name), keyedTable(this.present.schema, name)];
-      if (hasSameKey(past, present)) await this.#classify(past!, present!, ids, this.#changes.get(name)!);
+      const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(this.live.schema, name)];
+      if (hasSameKey(historical, live)) await this.#classify(historical!, live!, ids, this.#changes.get(name)!);
       else this.#changes.delete(name);
     }
     return hasWrites ? 'rows' : 'nothing';
   }
 
   /** Returns which of `tables` a commit has changed, or undefined if it changed the schema. */
-  async #examine(
+  async #changedTablesIn(
     step: VersionPair,
     tables: ReadonlySet<string> | undefined,
     touched: Map<string, RowIds>,
   ): Promise<Set<string> | undefined> {
-    const diff = await this.#commits.of(step);
+    const diff = await this.#commitDiffer.of(step);
     if (diff.before.schema !== diff.after.schema) return undefined;
     const isWatched = (name: string): boolean => tables?.has(name) ?? true;
     const names = new Set<string>();
@@ -107,11 +112,11 @@ export class Comparison {
       // A change to FTS5 settings counts as a schema change, because the settings are part of the table's definition.
       if (stored.kind === 'shadow' && /_config$/i.test(stored.name)) return undefined;
       const owner = this.#ownerOf(stored);
-      const table = this.#changes.has(owner) ? keyedTable(this.present.schema, owner) : undefined;
+      const table = this.#changes.has(owner) ? keyedTable(this.live.schema, owner) : undefined;
       for (const change of batch) {
         const name = owner === 'sqlite_sequence' ? fold(String(valuesOf((change.after ?? change.before)!)[0])) : owner;
         if (isWatched(name)) names.add(name);
-        if (table !== undefined) for (const id of affectedIds(change, table)) addTo(touched, name, id);
+        if (table !== undefined) for (const id of affectedIds(change, table)) addToGroup(touched, name, id);
       }
     }
     return names;
@@ -119,25 +124,25 @@ export class Comparison {
 
   /** Undo treats the shadow tables of a module that it does not know, such as FTS4, as ordinary tables. */
   #ownerOf(stored: StoredTable): string {
-    const isOrdinary = [this.past, this.present].some(({ schema }) => schema.table(stored.name) !== undefined);
+    const isOrdinary = [this.historical, this.live].some(({ schema }) => schema.table(stored.name) !== undefined);
     return isOrdinary ? fold(stored.name) : ownerOf(stored);
   }
 
   async #compare(name: string): Promise<RowChanges> {
-    const [past, present] = [keyedTable(this.past.schema, name), keyedTable(this.present.schema, name)];
-    const table = past ?? present;
-    const isInBoth = [this.past, this.present].every(({ schema }) => schema.table(name) !== undefined);
-    if (table === undefined || (isInBoth ? !hasSameKey(past, present) : table.kind !== 'ordinary')) {
-      return this.#replaced(past, present);
+    const [historical, live] = [keyedTable(this.historical.schema, name), keyedTable(this.live.schema, name)];
+    const table = historical ?? live;
+    const isInBoth = [this.historical, this.live].every(({ schema }) => schema.table(name) !== undefined);
+    if (table === undefined || (isInBoth ? !hasSameKey(historical, live) : table.kind !== 'ordinary')) {
+      return this.#allRowsReplaced(historical, live);
     }
     const changes = noChanges();
-    if (isInBoth && !hasSameLayout(past!, present!)) {
-      const { inserted, deleted } = await this.#replaced(past, present);
-      return this.#classify(past!, present!, RowIds.of(deleted, inserted), changes);
+    if (isInBoth && !hasSameLayout(historical!, live!)) {
+      const { inserted, deleted } = await this.#allRowsReplaced(historical, live);
+      return this.#classify(historical!, live!, RowIds.of(deleted, inserted), changes);
     }
-    const isDirect = table.kind === 'ordinary' && (!isInBoth || past!.sql === present!.sql);
+    const isDirect = table.kind === 'ordinary' && (!isInBoth || historical!.sql === live!.sql);
     const unclear = new RowIds();
-    this.#diff ??= await new StepDiffer().of(this.#live.versions);
+    this.#diff ??= await new StepDiffer().of(this.#livePages.versions);
     for await (const batch of this.#diff.rows(stored => this.#ownerOf(stored) === name)) {
       for (const change of batch) {
         const { before, after } = change;
@@ -150,24 +155,29 @@ export class Comparison {
         }
       }
     }
-    return isDirect ? changes : this.#classify(past!, present!, unclear, changes);
+    return isDirect ? changes : this.#classify(historical!, live!, unclear, changes);
   }
 
   /** Reports every old row as deleted and every live row as inserted. Used for tables whose rows cannot be paired by key. */
-  async #replaced(past: UndoTable | undefined, present: UndoTable | undefined): Promise<RowChanges> {
+  async #allRowsReplaced(historical: UndoTable | undefined, live: UndoTable | undefined): Promise<RowChanges> {
     return {
-      inserted: present === undefined ? new RowIds() : await allIds(this.present.reader, present),
-      deleted: past === undefined ? new RowIds() : await allIds(this.past.reader, past),
+      inserted: live === undefined ? new RowIds() : await allIds(this.live.reader, live),
+      deleted: historical === undefined ? new RowIds() : await allIds(this.historical.reader, historical),
       updated: new RowIds(),
     };
   }
 
   /** Reads the given rows in both states, and records in `changes` how they differ in the columns that both states have. */
-  async #classify(past: UndoTable, present: UndoTable, ids: Iterable<RowId>, changes: RowChanges): Promise<RowChanges> {
-    const columns = past.columns.filter(name => hasColumn(present, name));
+  async #classify(
+    historical: UndoTable,
+    live: UndoTable,
+    ids: Iterable<RowId>,
+    changes: RowChanges,
+  ): Promise<RowChanges> {
+    const columns = historical.columns.filter(name => hasColumn(live, name));
     for (const batch of batches(ids)) {
-      const then = await rowsById(this.past.reader, past, columns, batch);
-      const now = await rowsById(this.present.reader, present, columns, batch);
+      const then = await rowsById(this.historical.reader, historical, columns, batch);
+      const now = await rowsById(this.live.reader, live, columns, batch);
       for (const id of batch) {
         for (const set of [changes.inserted, changes.deleted, changes.updated]) set.delete(id);
         const [a, b] = [then.get(id), now.get(id)];
@@ -184,14 +194,14 @@ function keyedTable(schema: UndoSchema, name: string): UndoTable | undefined {
   return table !== undefined && hasRows(table) && table.key.length > 0 ? table : undefined;
 }
 
-const hasSameKey = (past: UndoTable | undefined, present: UndoTable | undefined): boolean =>
-  past !== undefined && JSON.stringify(past.key) === JSON.stringify(present?.key);
+const hasSameKey = (historical: UndoTable | undefined, live: UndoTable | undefined): boolean =>
+  historical !== undefined && JSON.stringify(historical.key) === JSON.stringify(live?.key);
 
 /** Returns whether equal records mean equal rows, as after ADD COLUMN or RENAME COLUMN. */
-function hasSameLayout(past: UndoTable, present: UndoTable): boolean {
-  if (past.sql === present.sql) return true;
+function hasSameLayout(historical: UndoTable, live: UndoTable): boolean {
+  if (historical.sql === live.sql) return true;
   const isInPlace = (name: string, position: number): boolean =>
-    !hasColumn(present, name) || fold(present.columns[position] ?? '') === fold(name);
-  const isComparable = past.kind === 'ordinary' && present.kind === 'ordinary';
-  return isComparable && past.hasHiddenKey === present.hasHiddenKey && past.columns.every(isInPlace);
+    !hasColumn(live, name) || fold(live.columns[position] ?? '') === fold(name);
+  const isComparable = historical.kind === 'ordinary' && live.kind === 'ordinary';
+  return isComparable && historical.hasHiddenKey === live.hasHiddenKey && historical.columns.every(isInPlace);
 }

@@ -2,7 +2,7 @@
 
 import { fold, quoteText } from '../../base/sql/quote.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { countOf, type RowReader } from './reader.ts';
+import { countRows, type RowReader } from './reader.ts';
 
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 
@@ -13,7 +13,7 @@ export interface AutoincrementCounters {
 }
 
 export const hasInternalTable = async (reader: RowReader, name: string): Promise<boolean> =>
-  (await countOf(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
+  (await countRows(reader, `sqlite_schema WHERE name = ${quoteText(name)}`)) > 0;
 
 export async function readCounters(reader: RowReader): Promise<AutoincrementCounters> {
   const sequences = (await hasInternalTable(reader, 'sqlite_sequence'))

@@ -3,7 +3,7 @@
 import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';
 import type { UndoPlan } from './plan.ts';
-import { countOf } from './reader.ts';
+import { countRows } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { hasRows, type UndoSchemaObject, type UndoTable } from './schema.ts';
 
@@ -35,43 +35,47 @@ const NO_ROWS = { added: 0, removed: 0, changed: 0 };
 
 export async function differencesOf(plan: UndoPlan): Promise<TableDifference[]> {
   const { scope, comparison, indexes, sequences, pragmas } = plan;
-  const { past, present } = comparison;
+  const { historical, live } = comparison;
   const found = plan.reversals
     .map(differenceOf)
     .filter(one => one.added + one.removed + one.changed + one.conflicts! > 0);
-  const rowsOf = async ({ reader }: typeof past, object: UndoSchemaObject | undefined): Promise<number> =>
-    object?.type === 'table' && hasRows(object) ? countOf(reader, quoteName(object.name)) : 0;
+  const rowsOf = async ({ reader }: typeof historical, object: UndoSchemaObject | undefined): Promise<number> =>
+    object?.type === 'table' && hasRows(object) ? countRows(reader, quoteName(object.name)) : 0;
   const typeOf = (object: UndoSchemaObject): Pick<TableDifference, 'type'> => {
     if (object.type !== 'table') return { type: object.type };
     return object.kind === 'external' || object.kind === 'contentless' ? { type: 'fts5' } : {};
   };
   /** Indexes and triggers are not listed if their table is created or dropped. */
-  const isImplied = (object: UndoSchemaObject, all: ReadonlySet<UndoSchemaObject>, { schema }: typeof past): boolean =>
-    schema.named(object.owner) !== object && all.has(schema.named(object.owner)!);
+  const isImplied = (
+    object: UndoSchemaObject,
+    all: ReadonlySet<UndoSchemaObject>,
+    { schema }: typeof historical,
+  ): boolean => schema.objectByName(object.owner) !== object && all.has(schema.objectByName(object.owner)!);
 
-  for (const object of past.schema.objects) {
-    const now = present.schema.counterpart(object);
+  for (const object of historical.schema.objects) {
+    const now = live.schema.counterpart(object);
     if (!scope.created.has(object)) {
       if (object.type === 'table') found.push(...(await rowDifference(plan, object)));
-    } else if (!isImplied(object, scope.created, past)) {
-      const leftOut =
-        object.type === 'table' && plan.completed.includes(object) ? plan.missingRows.leftOutCount(object) : 0;
+    } else if (!isImplied(object, scope.created, historical)) {
+      const skipped =
+        object.type === 'table' && plan.missingRowTables.includes(object) ? plan.missingRows.skippedCount(object) : 0;
       found.push({
         ...{ table: object.name, ...typeOf(object), state: now === undefined ? 'gone' : 'other' },
-        ...{ added: await rowsOf(present, now), removed: (await rowsOf(past, object)) - leftOut, changed: leftOut },
+        ...{ added: await rowsOf(live, now), removed: (await rowsOf(historical, object)) - skipped, changed: skipped },
       });
     }
   }
   for (const object of scope.dropped) {
     const isReplaced = scope.result.counterpart(object) !== undefined;
-    const goesWithTable = isImplied(object, scope.dropped, present) && scope.result.named(object.owner) === undefined;
+    const goesWithTable =
+      isImplied(object, scope.dropped, live) && scope.result.objectByName(object.owner) === undefined;
     if (isReplaced || goesWithTable) continue;
     found.push({
       table: object.name,
       ...typeOf(object),
       state: 'new',
       ...NO_ROWS,
-      added: await rowsOf(present, object),
+      added: await rowsOf(live, object),
     });
   }
   const changed = (table: string, type: NonNullable<TableDifference['type']>): number =>
@@ -96,14 +100,14 @@ function differenceOf({ table, inserted, deleted, updated, conflicts }: Reversal
 
 async function rowDifference(plan: UndoPlan, table: UndoTable): Promise<TableDifference[]> {
   const same = { table: table.name, state: 'same' } as const;
-  if (plan.copied.includes(table)) {
+  if (plan.exactTables.includes(table)) {
     const changes = await plan.comparison.changes(table.owner);
     if (isUnchanged(changes)) return [];
     return [
       { ...same, added: changes.inserted.length, removed: changes.deleted.length, changed: changes.updated.length },
     ];
   }
-  if (!plan.completed.includes(table)) return [];
-  const [removed, changed] = [plan.missingRows.restorable(table).length, plan.missingRows.leftOutCount(table)];
+  if (!plan.missingRowTables.includes(table)) return [];
+  const [removed, changed] = [plan.missingRows.restorable(table).length, plan.missingRows.skippedCount(table)];
   return removed + changed === 0 ? [] : [{ ...same, added: 0, removed, changed }];
 }

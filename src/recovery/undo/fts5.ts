@@ -7,7 +7,7 @@ import { literal } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { isSameRow } from './rows.ts';
-import type { UndoTable, Side } from './schema.ts';
+import type { UndoTable, DatabaseState } from './schema.ts';
 
 const VOCABULARY = 'temp."dqlite-node undo terms"';
 const PAGE_TERMS = 5000;
@@ -27,16 +27,16 @@ async function withTerms<T>(readers: readonly RowReader[], { name }: UndoTable, 
 }
 
 /** Compares a checksum of the positions of each term. The shadow tables of equal indexes can differ in every byte. */
-export function isSameIndex(past: RowReader, present: RowReader, table: UndoTable): Promise<boolean> {
+export function isSameIndex(historical: RowReader, live: RowReader, table: UndoTable): Promise<boolean> {
   const page = (reader: RowReader, after: UndoRow | undefined): Promise<UndoRow[]> =>
     reader.select(
       ['term', 'checksum'],
       `FROM (SELECT term, ${positionChecksum(table.columns)} AS checksum FROM ${VOCABULARY}
        ${after === undefined ? '' : `WHERE term > ${literal(after[0]!)}`} GROUP BY term ORDER BY term LIMIT ${PAGE_TERMS})`,
     );
-  return withTerms([past, present], table, async () => {
+  return withTerms([historical, live], table, async () => {
     for (let last: UndoRow | undefined; ;) {
-      const [then, now] = [await page(past, last), await page(present, last)];
+      const [then, now] = [await page(historical, last), await page(live, last)];
       if (then.length !== now.length || !then.every((row, i) => isSameRow(row, now[i]!))) return false;
       if (then.length < PAGE_TERMS) return true;
       last = then.at(-1);
@@ -63,7 +63,7 @@ async function selectTogether(reader: RowReader, queries: readonly string[]): Pr
 
 /** Returns whether an external-content index has one document per table row; undefined if that is unknown. */
 export async function isCompleteIndex(
-  { reader, schema }: Side,
+  { reader, schema }: DatabaseState,
   { name, sql }: UndoTable,
 ): Promise<boolean | undefined> {
   const content = optionOf(sql, 'content')!;
@@ -76,7 +76,7 @@ export async function isCompleteIndex(
  * Returns whether an index has entries of rows that were overwritten or deleted. REPLACE leaves them behind, because it
  * does not fire delete triggers. FTS5 then counts a row twice, or has more documents than its content table has rows.
  */
-export async function hasStaleEntries({ reader, schema }: Side, { name, sql }: UndoTable): Promise<boolean> {
+export async function hasStaleEntries({ reader, schema }: DatabaseState, { name, sql }: UndoTable): Promise<boolean> {
   // With `contentless_delete`, FTS5 handles REPLACE itself, and does not count deletions.
   if (optionOf(sql, 'columnsize') === '0' || optionOf(sql, 'contentless_delete') === '1') return false;
   const content = schema.table(optionOf(sql, 'content')!);

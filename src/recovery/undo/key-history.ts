@@ -10,9 +10,9 @@ import { StepDiffer, tableOf, type VersionDiff } from '../history/step-differ.ts
 import { keyValues } from './changed-rows.ts';
 import { readCounters } from './counters.ts';
 import type { LivePages } from './live-pages.ts';
-import { addTo, RowIds } from './row-ids.ts';
-import { idOf, isSameRow, rowsById } from './rows.ts';
-import type { KeyColumn, UndoTable, Side } from './schema.ts';
+import { addToGroup, RowIds } from './row-ids.ts';
+import { toRowId, isSameRow, rowsById } from './rows.ts';
+import type { KeyColumn, UndoTable, DatabaseState } from './schema.ts';
 
 export interface TableHistory {
   /** The rowids that may have been unused at some point, so that a commit could have reused a lower rowid. */
@@ -25,7 +25,7 @@ export interface KeyEvidence {
   /** The parent tables that have rowids, by case-folded name. */
   readonly tables: ReadonlyMap<string, TableHistory>;
   /** The tables whose AUTOINCREMENT counter has at some point dropped below its value at the restore point. */
-  readonly lowered: ReadonlySet<string>;
+  readonly loweredCounters: ReadonlySet<string>;
 }
 
 /** Diffing every commit is expensive, so this class reads nothing until a plan needs it. The caller must call `close`. */
@@ -34,7 +34,7 @@ export class KeyHistory {
   readonly #entry: VersionPair | undefined;
   readonly #differ = new StepDiffer();
   readonly #tables = new Map<string, TableHistory>();
-  readonly #lowered = new Set<string>();
+  readonly #loweredCounters = new Set<string>();
   #counters: ReadonlyMap<string, bigint> | undefined = undefined;
 
   /** `entry` is the commit to revert, if any. */
@@ -44,18 +44,18 @@ export class KeyHistory {
   }
 
   /** Examines all commits so far. Resolves with undefined if a commit is unavailable. Rejects with DqliteError. */
-  async read(past: Side, present: Side): Promise<KeyEvidence | undefined> {
+  async read(historical: DatabaseState, live: DatabaseState): Promise<KeyEvidence | undefined> {
     if (this.#counters === undefined) {
-      this.#counters = (await readCounters(past.reader)).sequences;
-      const parents = [past, present].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
-      for (const { owner } of past.schema.tables.filter(hasRowid)) {
+      this.#counters = (await readCounters(historical.reader)).sequences;
+      const parents = [historical, live].flatMap(({ schema }) => schema.tables.flatMap(table => table.foreignKeys));
+      for (const { owner } of historical.schema.tables.filter(hasRowid)) {
         if (parents.some(({ parent }) => parent === owner))
           this.#tables.set(owner, { vacated: new RowIds(), reused: new RowIds() });
       }
       if (this.#entry !== undefined) await this.#addEntry(this.#entry);
     }
-    const isComplete = await this.#pages.walk(step => this.#add(step, past, present));
-    return isComplete ? { tables: this.#tables, lowered: this.#lowered } : undefined;
+    const isComplete = await this.#pages.walk(step => this.#add(step, historical, live));
+    return isComplete ? { tables: this.#tables, loweredCounters: this.#loweredCounters } : undefined;
   }
 
   close(): void {
@@ -67,11 +67,11 @@ export class KeyHistory {
     const diff = await new StepDiffer().of(entry);
     for await (const batch of diff.rows(({ name }) => this.#tables.has(fold(name)))) {
       const { vacated } = this.#tables.get(fold(tableOf(batch[0]!).name))!;
-      for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(idOf([before.rowid]));
+      for (const { before } of batch) if (before?.rowid !== undefined) vacated.add(toRowId([before.rowid]));
     }
   }
 
-  async #add(step: VersionPair, past: Side, present: Side): Promise<void> {
+  async #add(step: VersionPair, historical: DatabaseState, live: DatabaseState): Promise<void> {
     const diff = await this.#differ.of(step);
     const updated = new Map<string, RowIds>();
     for await (const batch of diff.rows(({ name }) => name === 'sqlite_sequence' || this.#tables.has(fold(name)))) {
@@ -81,22 +81,22 @@ export class KeyHistory {
         for (const change of batch) this.#addCounter(change, table => diff.after.schema.tables.has(table));
         continue;
       }
-      const original = past.schema.table(name)!;
+      const original = historical.schema.table(name)!;
       const returned: DiffRow[] = [];
       for (const { before, after } of batch) {
         const rowid = before?.rowid ?? after?.rowid;
         if (rowid === undefined) continue;
-        const id = idOf([rowid]);
+        const id = toRowId([rowid]);
         if (before === undefined && history.vacated.has(id)) returned.push(after!);
         if (before === undefined || after === undefined) history.vacated.add(id);
-        else if (!hasSameColumns(before, after, original)) addTo(updated, name, id);
+        else if (!hasSameColumns(before, after, original)) addToGroup(updated, name, id);
       }
-      if (returned.length > 0) await findReused(past, original, returned, history.reused);
+      if (returned.length > 0) await findReused(historical, original, returned, history.reused);
     }
     // Within one commit, a delete plus an insert looks like an update. Only two or more such rows can have freed a
     // lower rowid.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
-    if (suspects.length === 0 || !(await removesReference(diff, past, present))) return;
+    if (suspects.length === 0 || !(await removesReference(diff, historical, live))) return;
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);
   }
 
@@ -106,7 +106,7 @@ export class KeyHistory {
     const value = after && valuesOf(after)[1];
     // Ignore a counter that DROP TABLE removed. A new table with that name is detected by its low counter.
     const isLowered = after === undefined ? exists(table) : typeof value !== 'bigint' || value < (original ?? value);
-    if (isLowered && original !== undefined) this.#lowered.add(fold(table));
+    if (isLowered && original !== undefined) this.#loweredCounters.add(fold(table));
   }
 }
 
@@ -118,7 +118,7 @@ const storedColumns = (row: DiffRow, columns: readonly KeyColumn[]): KeyColumn[]
   columns.filter(({ name }) => row.table.columns.some(column => fold(column.name) === fold(name)));
 
 /** Whether a commit deleted a child row or changed its foreign key, as it must when it deletes a referenced parent row. */
-async function removesReference(diff: VersionDiff, ...sides: Side[]): Promise<boolean> {
+async function removesReference(diff: VersionDiff, ...sides: DatabaseState[]): Promise<boolean> {
   const referencesOf = ({ name: table }: { readonly name: string }): KeyColumn[] =>
     sides
       .flatMap(({ schema }) => schema.table(table)?.foreignKeys ?? [])
@@ -150,10 +150,15 @@ function hasSameColumns(before: DiffRow, after: DiffRow, original: UndoTable): b
 }
 
 /** Adds to `reused` the reinserted rowids whose values differ from the restore point. Identical rows come from an earlier undo. */
-async function findReused({ reader }: Side, table: UndoTable, rows: readonly DiffRow[], reused: RowIds): Promise<void> {
+async function findReused(
+  { reader }: DatabaseState,
+  table: UndoTable,
+  rows: readonly DiffRow[],
+  reused: RowIds,
+): Promise<void> {
   const columns = storedColumns(rows[0]!, keyColumnsOf(table));
   const names = columns.map(({ name }) => name);
-  const ids = rows.map(({ rowid }) => idOf([rowid!]));
+  const ids = rows.map(({ rowid }) => toRowId([rowid!]));
   const originals = await rowsById(reader, table, names, ids);
   for (const [position, id] of ids.entries()) {
     const original = originals.get(id);

@@ -2,7 +2,7 @@
 
 import {
   PageOverlay,
-  wholePair,
+  fullyChangedPair,
   type Rewrite,
   type SpoolOptions,
   type ArchivedVersionPages,
@@ -13,7 +13,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { DQLITE_NOTFOUND } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../../core/pages/index.ts';
 import type { FramesCommand } from '../../core/disk-format/index.ts';
-import { dumpedPages } from '../transfer/dumped-pages.ts';
+import { readDumpedPages } from '../transfer/dumped-pages.ts';
 import type { DatabaseAddress, LogPosition, TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
 import { sleep } from '../../base/host/index.ts';
@@ -64,7 +64,7 @@ export class LivePages {
   /** The restore point, and the live database as of the last update. */
   get versions(): VersionPair {
     const { total } = this.#overlay;
-    return this.#rewrite === undefined ? total : wholePair(this.#source, total.after);
+    return this.#rewrite === undefined ? total : fullyChangedPair(this.#source, total.after);
   }
 
   /** Whether `update` reports single commits. */
@@ -73,7 +73,7 @@ export class LivePages {
   }
 
   async start(): Promise<void> {
-    this.#position = await this.#replay().catch((error: unknown) => {
+    this.#position = await this.#replayArchivedLog().catch((error: unknown) => {
       // A gap or damage after the restore point does not prevent an undo.
       if (!isDamage(error)) throw error;
       return undefined;
@@ -84,7 +84,7 @@ export class LivePages {
   /** Applies all commits made so far, and passes each to `onCommit`. Returns false if it had to read a dump instead. */
   async update(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
     try {
-      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+      if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
     } catch (error) {
       if (!this.recoversFrom(error)) throw error;
     }
@@ -99,9 +99,9 @@ export class LivePages {
     try {
       if (!this.#hasWalked) {
         this.#hasWalked = true;
-        this.#position = await this.#replay(onCommit);
+        this.#position = await this.#replayArchivedLog(onCommit);
       }
-      if (this.#position !== undefined && (await this.#follow(onCommit))) return true;
+      if (this.#position !== undefined && (await this.#readLeaderLog(onCommit))) return true;
     } catch (error) {
       if (!isDamage(error)) throw error;
     }
@@ -131,7 +131,7 @@ export class LivePages {
   }
 
   /** Applies the archived log. Returns the entry after which the leader's log continues it, if there is one. */
-  async #replay(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
+  async #replayArchivedLog(onCommit?: (step: VersionPair) => Promise<void>): Promise<LogPosition | undefined> {
     const later = this.#server.hasLog ? await this.#target.laterLog?.(onCommit !== undefined) : undefined;
     if (later?.rewrite !== undefined) this.#rebase(later.rewrite);
     for await (const command of later?.commands ?? []) {
@@ -143,7 +143,7 @@ export class LivePages {
     return later?.end;
   }
 
-  async #follow(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
+  async #readLeaderLog(onCommit: (step: VersionPair) => Promise<void>): Promise<boolean> {
     const overlay = this.#overlay;
     for (let [goal, pauses] = [Infinity, 0]; this.#position!.index < goal;) {
       const piece = await this.#server.readLog(this.#target.database, this.#position!);
@@ -181,7 +181,7 @@ export class LivePages {
           if (mainSize === undefined || Buffer.compare(known.page(page)!, image) !== 0) overlay.stage(page, image);
         }
       };
-      overlay.resize(dump ? await dumpedPages(dump, stageChanged) : 0);
+      overlay.resize(dump ? await readDumpedPages(dump, stageChanged) : 0);
       overlay.commit();
     } finally {
       connection.close();
@@ -207,6 +207,6 @@ function pagesOf(source: SourceDatabase): ArchivedVersionPages {
         return undefined;
       }
     },
-    fetch: async page => void (await source.fetching(() => read(page))),
+    fetch: async page => void (await source.withFetchRetry(() => read(page))),
   };
 }

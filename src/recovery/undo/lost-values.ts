@@ -3,8 +3,8 @@
 import { SourceText, textOf, type SourceValue } from '../transfer/source-database.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
-import { addTo, RowIds, type RowId } from './row-ids.ts';
-import { batches, idOf, isSameValue, rowsById } from './rows.ts';
+import { addToGroup, RowIds, type RowId } from './row-ids.ts';
+import { batches, toRowId, isSameValue, rowsById } from './rows.ts';
 
 /** The states before and after the entry. */
 export interface Versions {
@@ -29,23 +29,26 @@ export class LostValues {
   static async of(reversal: Reversal, ids: Iterable<RowId>, versions: Versions): Promise<LostValues> {
     const lost = new LostValues(reversal.table.name, versions);
     for (const batch of batches(ids)) {
-      const [before, after] = await read(reversal, batch, versions);
-      for (const [id, row] of before) lost.#add(differing(row, after.get(id)));
+      const [before, after] = await readBothVersions(reversal, batch, versions);
+      for (const [id, row] of before) lost.#add(differingValues(row, after.get(id)));
     }
     return lost;
   }
 
   /** Returns the rows into which the entry wrote two values of one lost row, or a lost string that has no more copies than were lost. */
-  async holdersIn(reversal: Reversal): Promise<RowIds> {
+  async findCopiesIn(reversal: Reversal): Promise<RowIds> {
     const holders = new RowIds();
     if (this.#counts.size + this.#pairs.size === 0) return holders;
     const byValue = new Map<string, RowIds>();
     for (const batch of batches(RowIds.of(reversal.original.inserted, reversal.original.updated))) {
-      const [before, after] = await read(reversal, batch, this.#versions);
+      const [before, after] = await readBothVersions(reversal, batch, this.#versions);
       for (const [id, row] of after) {
-        const values = differing(row, before.get(id)).flatMap(value => [comparable(value), ...jsonValues(value)]);
+        const values = differingValues(row, before.get(id)).flatMap(value => [
+          comparisonKey(value),
+          ...jsonValues(value),
+        ]);
         for (const value of values) {
-          if (this.#counts.has(value)) addTo(byValue, value, id);
+          if (this.#counts.has(value)) addToGroup(byValue, value, id);
           const next = this.#pairs.get(value);
           if (next !== undefined && values.some(other => next.has(other))) holders.add(id);
         }
@@ -57,15 +60,15 @@ export class LostValues {
   }
 
   #add(row: UndoRow): void {
-    const strings = new Set(row.filter(value => typeof value === 'object').map(comparable));
+    const strings = new Set(row.filter(value => typeof value === 'object').map(comparisonKey));
     for (const value of strings) this.#counts.set(value, (this.#counts.get(value) ?? 0) + 1);
-    const values = [...new Set(row.map(comparable))];
+    const values = [...new Set(row.map(comparisonKey))];
     for (const [i, next] of values.slice(1).entries())
       this.#pairs.set(values[i]!, (this.#pairs.get(values[i]!) ?? new Set<string>()).add(next));
   }
 }
 
-async function read(
+async function readBothVersions(
   { table }: Reversal,
   ids: readonly RowId[],
   { before, after }: Versions,
@@ -73,12 +76,12 @@ async function read(
   return [await rowsById(before, table, table.columns, ids), await rowsById(after, table, table.columns, ids)];
 }
 
-const differing = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
+const differingValues = (row: UndoRow, other: UndoRow | undefined): UndoRow =>
   row.filter((value, i) => value !== null && (other === undefined || !isSameValue(value, other[i]!)));
 
 /** Converts a value to a string that ignores its type, because a column in another table can have a different affinity. */
-const comparable = (value: SourceValue): string =>
-  value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? idOf([value]) : String(value);
+const comparisonKey = (value: SourceValue): string =>
+  value instanceof SourceText ? textOf(value) : value instanceof Uint8Array ? toRowId([value]) : String(value);
 
 /** Returns the scalar values in a JSON array or object, because an archive table often stores a whole row as JSON. */
 function jsonValues(value: SourceValue): string[] {

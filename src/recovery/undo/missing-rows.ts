@@ -2,9 +2,9 @@
 
 import type { Comparison } from './comparison.ts';
 import { References, unprovenParents } from './references.ts';
-import { TAKEN } from './reversal.ts';
-import { addTo, RowIds, type RowId } from './row-ids.ts';
-import { idOf, lookUp, nameRows, readRows } from './rows.ts';
+import { KEY_IN_USE } from './reversal.ts';
+import { addToGroup, RowIds, type RowId } from './row-ids.ts';
+import { toRowId, lookUp, describeRows, readRows } from './rows.ts';
 import type { UndoTable } from './schema.ts';
 import type { UndoOptions } from './scope.ts';
 
@@ -12,15 +12,15 @@ interface TableRows {
   readonly table: UndoTable;
   readonly restorable: RowIds;
   /** The skipped rows, grouped by reason. */
-  readonly leftOut: Map<string, RowIds>;
+  readonly skipped: Map<string, RowIds>;
   /** The rows whose parent is identified only by an AUTOINCREMENT counter, grouped by parent table. */
   readonly unproven: Map<string, RowIds>;
   /** For each restorable row, the rows that cannot be restored without it. */
   readonly children: Map<RowId, [TableRows, RowId][]>;
 }
 
-export const withoutParent = (parent: string): string => `their parent rows in ${parent} are missing`;
-export const withOtherParent = (parent: string): string =>
+export const missingParentReason = (parent: string): string => `their parent rows in ${parent} are missing`;
+export const changedParentReason = (parent: string): string =>
   `their parent rows in ${parent} have changed and may be different rows with reused keys (if not, use the "trustKeys" option)`;
 
 export class MissingRows {
@@ -48,26 +48,26 @@ export class MissingRows {
     return this.#tables.get(owner)!.restorable;
   }
 
-  leftOutCount({ owner }: UndoTable): number {
-    return [...this.#tables.get(owner)!.leftOut.values()].reduce((sum, ids) => sum + ids.length, 0);
+  skippedCount({ owner }: UndoTable): number {
+    return [...this.#tables.get(owner)!.skipped.values()].reduce((sum, ids) => sum + ids.length, 0);
   }
 
   /** Skips a row that a unique index rejected, and all rows that refer to it. */
   reject({ owner }: UndoTable, id: RowId): void {
-    leaveOut(this.#tables.get(owner)!, id, TAKEN);
+    skipWithDependents(this.#tables.get(owner)!, id, KEY_IN_USE);
   }
 
   async notes(): Promise<string[]> {
     const notes: string[] = [];
-    for (const { table, restorable, leftOut, unproven } of this.#tables.values()) {
-      for (const [reason, ids] of leftOut) {
-        const names = await nameRows(this.#comparison.past.reader, table, ids);
+    for (const { table, restorable, skipped, unproven } of this.#tables.values()) {
+      for (const [reason, ids] of skipped) {
+        const names = await describeRows(this.#comparison.historical.reader, table, ids);
         notes.push(`${table.name}: some rows are skipped because ${reason}: ${names}`);
       }
       for (const [parent, all] of unproven) {
         const ids = [...all].filter(id => restorable.has(id));
         if (ids.length === 0) continue;
-        const names = await nameRows(this.#comparison.past.reader, table, ids);
+        const names = await describeRows(this.#comparison.historical.reader, table, ids);
         notes.push(`${table.name}: some restored rows refer to ${unprovenParents(parent)}: ${names}`);
       }
     }
@@ -75,50 +75,52 @@ export class MissingRows {
   }
 
   async #add(table: UndoTable): Promise<void> {
-    const { past, present } = this.#comparison;
+    const { historical, live } = this.#comparison;
     const candidates = await this.#candidates(table);
     const rows: TableRows = {
       table,
       restorable: RowIds.of(candidates),
-      leftOut: new Map(),
+      skipped: new Map(),
       unproven: new Map(),
       children: new Map(),
     };
     this.#tables.set(table.owner, rows);
-    const now = present.schema.table(table.name);
+    const now = live.schema.table(table.name);
     if (now === undefined) return;
     const { updated } = await this.#comparison.changes(table.owner);
-    if (!table.hasHiddenKey) for (const id of updated) leaveOut(rows, id, TAKEN);
+    if (!table.hasHiddenKey) for (const id of updated) skipWithDependents(rows, id, KEY_IN_USE);
     // Conflicts in partial and expression indexes are detected only when the rows are written.
     const hasKeyIndex = now.hasHiddenKey || now.key[0]?.collation !== undefined;
     for (const key of hasKeyIndex ? now.uniqueKeys : [now.key, ...now.uniqueKeys]) {
       const columns = key.map(({ name }) => name);
-      for await (const batch of readRows(past.reader, table, columns, RowIds.of(rows.restorable))) {
+      for await (const batch of readRows(historical.reader, table, columns, RowIds.of(rows.restorable))) {
         const tuples = batch.map(({ values }) => values);
-        const holders = await lookUp(present.reader, now, key, tuples, []);
-        for (const [position, { id }] of batch.entries()) if (holders[position]!.length > 0) leaveOut(rows, id, TAKEN);
+        const holders = await lookUp(live.reader, now, key, tuples, []);
+        for (const [position, { id }] of batch.entries())
+          if (holders[position]!.length > 0) skipWithDependents(rows, id, KEY_IN_USE);
       }
     }
   }
 
   /** Returns the rows at the restore point that have no identical row in the live database. */
   async #candidates(table: UndoTable): Promise<RowIds> {
-    const { past, present } = this.#comparison;
+    const { historical, live } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
     // Match rows by content, because VACUUM, REPLACE or an earlier undo may have changed their rowids, even in a
     // trigger-filled index.
-    const isIndex = table.kind !== 'ordinary' && past.schema.sources(table).length > 0;
+    const isIndex = table.kind !== 'ordinary' && historical.schema.sources(table).length > 0;
     if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();
-    for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
-      for (const content of rows.map(({ values }) => idOf(values))) moved.set(content, (moved.get(content) ?? 0) + 1);
+    for await (const rows of readRows(live.reader, table, table.columns, RowIds.of(inserted, updated))) {
+      for (const content of rows.map(({ values }) => toRowId(values)))
+        moved.set(content, (moved.get(content) ?? 0) + 1);
     }
     if (moved.size === 0) return ids;
     const missing = new RowIds();
-    for await (const rows of readRows(past.reader, table, table.columns, ids)) {
+    for await (const rows of readRows(historical.reader, table, table.columns, ids)) {
       for (const { id, values } of rows) {
-        const content = idOf(values);
+        const content = toRowId(values);
         const count = moved.get(content) ?? 0;
         if (count > 0) moved.set(content, count - 1);
         else missing.add(id);
@@ -130,18 +132,18 @@ export class MissingRows {
   async #checkParents(trustKeys: boolean): Promise<void> {
     for (const rows of this.#tables.values()) {
       for (const foreignKey of rows.table.foreignKeys) {
-        const references = new References(this.#comparison, 'past', rows.table, foreignKey);
+        const references = new References(this.#comparison, 'historical', rows.table, foreignKey);
         const parents = this.#tables.get(foreignKey.parent);
-        for (const { row, parent, parentIs } of await references.broken(rows.restorable)) {
-          if (parentIs === 'different') {
-            if (!trustKeys) leaveOut(rows, row, withOtherParent(foreignKey.parent));
-          } else if (parentIs === 'unproven') {
-            if (!trustKeys) addTo(rows.unproven, foreignKey.parent, row);
+        for (const { row, parent, parentStatus } of await references.findBroken(rows.restorable)) {
+          if (parentStatus === 'different') {
+            if (!trustKeys) skipWithDependents(rows, row, changedParentReason(foreignKey.parent));
+          } else if (parentStatus === 'unproven') {
+            if (!trustKeys) addToGroup(rows.unproven, foreignKey.parent, row);
           } else if (parents?.restorable.has(parent!) === true) {
             if (!parents.children.has(parent!)) parents.children.set(parent!, []);
             parents.children.get(parent!)!.push([rows, row]);
           } else {
-            leaveOut(rows, row, withoutParent(foreignKey.parent));
+            skipWithDependents(rows, row, missingParentReason(foreignKey.parent));
           }
         }
       }
@@ -149,11 +151,11 @@ export class MissingRows {
   }
 }
 
-function leaveOut(first: TableRows, firstId: RowId, firstReason: string): void {
+function skipWithDependents(first: TableRows, firstId: RowId, firstReason: string): void {
   const queue: [TableRows, RowId, string][] = [[first, firstId, firstReason]];
-  for (const [{ table, restorable, leftOut, children }, id, reason] of queue) {
+  for (const [{ table, restorable, skipped, children }, id, reason] of queue) {
     if (!restorable.delete(id)) continue;
-    addTo(leftOut, reason, id);
-    for (const [rows, child] of children.get(id) ?? []) queue.push([rows, child, withoutParent(table.owner)]);
+    addToGroup(skipped, reason, id);
+    for (const [rows, child] of children.get(id) ?? []) queue.push([rows, child, missingParentReason(table.owner)]);
   }
 }

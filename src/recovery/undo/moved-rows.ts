@@ -10,7 +10,7 @@ import type { Comparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { batches, idOf, isSameValue, readRows, rowsById } from './rows.ts';
+import { batches, toRowId, isSameValue, readRows, rowsById } from './rows.ts';
 
 /** Each search reads all changed rows and follows a chain of moves by one step. After this many searches, all candidates are kept. */
 const MAX_SEARCHES = 8;
@@ -19,7 +19,7 @@ const isString = (value: SourceValue): boolean => typeof value === 'object';
 
 /** Returns the values other than NULL, each with the position of its column. */
 const cellsOf = (row: UndoRow, isWanted: (value: SourceValue, position: number) => boolean = () => true): string[] =>
-  row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${idOf([value])}`] : []));
+  row.flatMap((value, i) => (value !== null && isWanted(value, i) ? [`${i} ${toRowId([value])}`] : []));
 
 export class MovedRows {
   /** Whether a deleted row is neither restored nor found under another key, which means that it may have moved to another table. */
@@ -31,7 +31,7 @@ export class MovedRows {
   /** The columns outside the primary key. */
   readonly #columns: readonly string[];
   /** The number of unrestored rows, keyed by their non-key values. */
-  readonly #claims = new Map<string, number>();
+  readonly #unrestoredCounts = new Map<string, number>();
   /** The rows that were not found under another key, and that `takeMissing` has not returned yet. */
   #missing: RowId[] = [];
   #searches = 0;
@@ -46,7 +46,7 @@ export class MovedRows {
   }
 
   /** Returns the rows to keep, because each may be the moved copy of a row that became unrestorable since the last call. */
-  async takeHolders(): Promise<RowIds> {
+  async takeMovedCopies(): Promise<RowIds> {
     const { inserted, updated, original } = this.#reversal;
     const unrestored = [...this.#reversal.takeUnrestored()].filter(id => !this.#trustKeys || original.deleted.has(id));
     if (unrestored.length === 0) return new RowIds();
@@ -55,7 +55,7 @@ export class MovedRows {
       this.hasMissingRow = true;
       return candidates;
     }
-    const rows = await this.#read(this.#comparison.past.reader, unrestored);
+    const rows = await this.#read(this.#comparison.historical.reader, unrestored);
     const stayed = await this.#takeUnmoved(rows);
     const copies = await this.#takeCopies(rows);
     this.#missing = [...this.#missing, ...stayed.keys(), ...rows.keys()];
@@ -86,7 +86,7 @@ export class MovedRows {
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
     const stringsOf = ([id, row]: [RowId, UndoRow]): string[] =>
       updated.has(id) ? cellsOf(row, (value, i) => isUnwritten[i]! && isString(value)) : [];
-    const unique = await this.#onlyHolders(this.#after, RowIds.of(inserted, updated), [...rows].flatMap(stringsOf));
+    const unique = await this.#uniqueOwners(this.#after, RowIds.of(inserted, updated), [...rows].flatMap(stringsOf));
     const stayed = new Map<RowId, UndoRow>();
     for (const [id, row] of rows) {
       if (!stringsOf([id, row]).some(cell => unique.has(cell))) continue;
@@ -102,21 +102,22 @@ export class MovedRows {
     if (rows.size === 0) return new RowIds();
     const counts = new Map<string, number>();
     for (const values of rows.values()) {
-      const content = idOf(values);
+      const content = toRowId(values);
       counts.set(content, 0);
-      this.#claims.set(content, (this.#claims.get(content) ?? 0) + 1);
+      this.#unrestoredCounts.set(content, (this.#unrestoredCounts.get(content) ?? 0) + 1);
     }
     const copies = new RowIds();
     const ids = RowIds.of(original.inserted, this.#trustKeys ? [] : original.updated);
-    for await (const batch of readRows(this.#comparison.present.reader, table, this.#columns, ids)) {
+    for await (const batch of readRows(this.#comparison.live.reader, table, this.#columns, ids)) {
       for (const { id, values } of batch) {
-        const content = idOf(values);
+        const content = toRowId(values);
         if (!counts.has(content)) continue;
         counts.set(content, counts.get(content)! + 1);
         copies.add(id);
       }
     }
-    for (const [id, values] of rows) if (counts.get(idOf(values))! >= this.#claims.get(idOf(values))!) rows.delete(id);
+    for (const [id, values] of rows)
+      if (counts.get(toRowId(values))! >= this.#unrestoredCounts.get(toRowId(values))!) rows.delete(id);
     return copies;
   }
 
@@ -127,8 +128,8 @@ export class MovedRows {
     const sought = [...rows].filter(([id]) => deleted.has(id) && inserted.length > 0);
     if (sought.length === 0) return holders;
     const values = sought.flatMap(([, row]) => cellsOf(row));
-    const earlier = await this.#onlyHolders(this.#comparison.past.reader, RowIds.of(deleted, updated), values);
-    const later = await this.#onlyHolders(this.#after, RowIds.of(inserted, updated), values);
+    const earlier = await this.#uniqueOwners(this.#comparison.historical.reader, RowIds.of(deleted, updated), values);
+    const later = await this.#uniqueOwners(this.#after, RowIds.of(inserted, updated), values);
     for (const [id, row] of sought) {
       if (!cellsOf(row, isString).some(cell => earlier.has(cell) && later.has(cell))) continue;
       for (const cell of cellsOf(row)) if (later.has(cell)) holders.add(later.get(cell)!);
@@ -138,7 +139,7 @@ export class MovedRows {
   }
 
   /** For each of `cells` that occurs in exactly one of the rows `ids`, returns that row. */
-  async #onlyHolders(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
+  async #uniqueOwners(reader: RowReader, ids: RowIds, cells: readonly string[]): Promise<Map<string, RowId>> {
     const [unseen, holders] = [new Set(cells), new Map<string, RowId>()];
     for await (const batch of readRows(reader, this.#reversal.table, this.#columns, cells.length > 0 ? ids : [])) {
       for (const { id, values } of batch) {
@@ -156,7 +157,7 @@ export class MovedRows {
     if (rows.size === 0 || candidates.length === 0) return new RowIds();
     const { inserted, deleted, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
-    const unwritten = (row: UndoRow): string => idOf(row.filter((_value, i) => isUnwritten[i]));
+    const unwritten = (row: UndoRow): string => toRowId(row.filter((_value, i) => isUnwritten[i]));
     // Numbers often match by chance, as after `SET n = n + 1`. If the entry only updated rows, the other columns must
     // match too.
     const groupOf = (row: UndoRow, i: number): string =>
@@ -165,7 +166,7 @@ export class MovedRows {
       row.flatMap((value, i) =>
         value === null || (other !== undefined && isSameValue(value, other[i]!))
           ? []
-          : [`${i} ${idOf([value])}, ${groupOf(row, i)}`],
+          : [`${i} ${toRowId([value])}, ${groupOf(row, i)}`],
       );
     const [lost, deletedRows] = [new Set<string>(), new Set<string>()];
     for (const batch of batches(rows.keys())) {
@@ -181,7 +182,7 @@ export class MovedRows {
       const hasLostValue = (id: RowId, earlier?: UndoRow): boolean =>
         differing(later.get(id)!, earlier).some(value => lost.has(value));
       const suspects = batch.filter(id => hasLostValue(id));
-      const earlier = await this.#read(this.#comparison.past.reader, suspects);
+      const earlier = await this.#read(this.#comparison.historical.reader, suspects);
       for (const id of suspects) if (hasLostValue(id, earlier.get(id))) found.add(id);
       for (const id of batch) if (deletedRows.has(unwritten(later.get(id)!))) found.add(id);
     }

@@ -8,8 +8,8 @@ import { hasRowid, type TableHistory } from './key-history.ts';
 import type { UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { idOf, isSameValue, lookUp, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type Side } from './schema.ts';
+import { toRowId, isSameValue, lookUp, type StoredRow } from './rows.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
 
 /**
  * - `same`: a UUID or another unique value identifies the row, or neither state has one with this key.
@@ -24,20 +24,20 @@ export type RowSimilarity = 'same' | 'absent' | 'similar' | 'changed' | 'replace
 
 export interface RowComparison {
   readonly id: RowId | undefined;
-  readonly likeness: RowSimilarity;
+  readonly similarity: RowSimilarity;
   readonly isMoved: boolean;
   /** The row's foreign keys that have different values in the two states. */
   readonly changedKeys: readonly ForeignKey[];
 }
 
 interface Parent {
-  readonly side: Side;
+  readonly side: DatabaseState;
   readonly table: UndoTable;
   readonly key: readonly KeyColumn[];
 }
 
 /** The state of a table's AUTOINCREMENT counter. `suspect`: it looks intact, but another table's counter was lowered. */
-type Counter = 'none' | 'intact' | 'suspect';
+type CounterState = 'none' | 'intact' | 'suspect';
 
 /** How many of the newest rows to search for a row that was never deleted. If none is found, keys are assumed to be reusable. */
 const NEWEST_ROWS = 1000;
@@ -46,10 +46,10 @@ export class ParentKey {
   /** The case-folded name of the parent table. */
   readonly #table: string;
   /** The state of the parent table's AUTOINCREMENT counter. Valid after `readHistory`. */
-  counter: Counter = 'none';
+  counter: CounterState = 'none';
   readonly #comparison: Comparison;
-  readonly #own: Parent | undefined;
-  readonly #other: Parent | undefined;
+  readonly #parent: Parent | undefined;
+  readonly #otherParent: Parent | undefined;
   readonly #reversal: Reversal | undefined;
   /** The columns that exist in both states, with their names in this state and in the other. */
   readonly #columns: readonly (readonly [string, string])[];
@@ -57,19 +57,19 @@ export class ParentKey {
   #newest: UndoRow[] | undefined = undefined;
 
   /** `state` is the state that defines the foreign key. The rows that `reversal` updates count as reverted. */
-  constructor(comparison: Comparison, state: 'past' | 'present', foreignKey: ForeignKey, reversal?: Reversal) {
+  constructor(comparison: Comparison, state: 'historical' | 'live', foreignKey: ForeignKey, reversal?: Reversal) {
     const own = parentIn(comparison[state], foreignKey);
-    const other = parentIn(comparison[state === 'past' ? 'present' : 'past'], foreignKey);
+    const other = parentIn(comparison[state === 'historical' ? 'live' : 'historical'], foreignKey);
     this.#table = foreignKey.parent;
     this.#comparison = comparison;
-    this.#own = own;
-    this.#other = other;
+    this.#parent = own;
+    this.#otherParent = other;
     this.#reversal = reversal;
     this.#columns = own === undefined || other === undefined ? [] : commonColumns(own.table, other.table);
   }
 
   get foreignKeys(): readonly ForeignKey[] {
-    return this.#own?.table.foreignKeys ?? [];
+    return this.#parent?.table.foreignKeys ?? [];
   }
 
   /** Resolves with undefined if the table has no rowids or its history is unavailable. Any key may then be reused. */
@@ -78,19 +78,19 @@ export class ParentKey {
   }
 
   async #readHistory(): Promise<TableHistory | undefined> {
-    const own = this.#own;
+    const own = this.#parent;
     const evidence = own && hasRowid(own.table) ? await this.#comparison.keyEvidence() : undefined;
     if (own === undefined || evidence === undefined) return undefined;
-    const { sequences } = await readCounters(this.#comparison.past.reader);
-    const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => isIn(own.table.primaryKey, name));
-    if (isRowid && sequences.has(this.#table) && !evidence.lowered.has(this.#table))
-      this.counter = evidence.lowered.size > 0 ? 'suspect' : 'intact';
+    const { sequences } = await readCounters(this.#comparison.historical.reader);
+    const isRowid = !own.table.hasHiddenKey && own.key.every(({ name }) => keyIncludes(own.table.primaryKey, name));
+    if (isRowid && sequences.has(this.#table) && !evidence.loweredCounters.has(this.#table))
+      this.counter = evidence.loweredCounters.size > 0 ? 'suspect' : 'intact';
     return evidence.tables.get(this.#table);
   }
 
   /** For each key in a batch, returns the values of one foreign key of its row. Undefined if it refers to nothing. */
   async references({ columns }: ForeignKey, tuples: readonly UndoRow[]): Promise<(UndoRow | undefined)[]> {
-    const rows = await rowsIn(this.#own, tuples, columns);
+    const rows = await rowsIn(this.#parent, tuples, columns);
     return rows.map(row => (row?.values.includes(null) === false ? row.values : undefined));
   }
 
@@ -98,15 +98,18 @@ export class ParentKey {
   async compare(tuples: readonly UndoRow[]): Promise<RowComparison[]> {
     const columns = this.#columns.map(([name]) => name);
     const otherColumns = this.#columns.map(([, name]) => name);
-    const [owns, others] = [await rowsIn(this.#own, tuples, columns), await rowsIn(this.#other, tuples, otherColumns)];
+    const [owns, others] = [
+      await rowsIn(this.#parent, tuples, columns),
+      await rowsIn(this.#otherParent, tuples, otherColumns),
+    ];
     const reverted = await this.#revertedIds(tuples);
     const found: RowComparison[] = [];
     for (const [position, tuple] of tuples.entries()) {
       const [own, other] = [owns[position], others[position]];
       if (own === undefined || other === undefined) {
         // A reference that dangles in both states is ignored: the undo does not make it worse.
-        const likeness = own === other ? 'same' : other === undefined ? 'absent' : 'changed';
-        found.push({ id: own?.id, likeness, isMoved: false, changedKeys: [] });
+        const similarity = own === other ? 'same' : other === undefined ? 'absent' : 'changed';
+        found.push({ id: own?.id, similarity, isMoved: false, changedKeys: [] });
         continue;
       }
       const id = reverted[position];
@@ -115,7 +118,7 @@ export class ParentKey {
       const kept = columns.filter((name, i) => own.values[i] !== null && !changed.includes(fold(name))).map(fold);
       found.push({
         id: own.id,
-        likeness: await this.#similarity(own.id, tuple, kept, changed),
+        similarity: await this.#similarity(own.id, tuple, kept, changed),
         isMoved: own.id !== other.id,
         changedKeys: this.foreignKeys.filter(key => key.columns.some(name => changed.includes(fold(name)))),
       });
@@ -125,13 +128,13 @@ export class ParentKey {
 
   async #revertedIds(tuples: readonly UndoRow[]): Promise<(RowId | undefined)[]> {
     const reversal = this.#reversal;
-    if (reversal === undefined || reversal.updated.length === 0 || this.#own === undefined) return [];
-    const holders = await lookUp(this.#own.side.reader, reversal.table, this.#own.key, tuples, []);
+    if (reversal === undefined || reversal.updated.length === 0 || this.#parent === undefined) return [];
+    const holders = await lookUp(this.#parent.side.reader, reversal.table, this.#parent.key, tuples, []);
     return holders.map(rows => rows.find(({ id }) => reversal.updated.has(id))?.id);
   }
 
   /** Returns the keys of the unchanged rows with the highest rowids that were never deleted, highest first. */
-  async newestKept(): Promise<UndoRow[]> {
+  async newestSurvivors(): Promise<UndoRow[]> {
     const history = await this.readHistory();
     if (history === undefined) return [];
     const { updated } = await this.#comparison.changes(this.#table);
@@ -139,11 +142,11 @@ export class ParentKey {
   }
 
   async #newestExcept(excluded: RowIds): Promise<UndoRow[]> {
-    const { side, table, key } = this.#own!;
+    const { side, table, key } = this.#parent!;
     const rowid = quoteName(table.key[0]!.name);
     const from = `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT ${excluded.length + NEWEST_ROWS}`;
     const rows = await side.reader.select([rowid, ...key.map(({ name }) => quoteName(name))], from);
-    const others = rows.filter(row => !excluded.has(idOf(row.slice(0, 1))) && !row.includes(null));
+    const others = rows.filter(row => !excluded.has(toRowId(row.slice(0, 1))) && !row.includes(null));
     return others.slice(0, NEWEST_ROWS).map(row => row.slice(1));
   }
 
@@ -154,12 +157,12 @@ export class ParentKey {
     kept: readonly string[],
     changed: readonly string[],
   ): Promise<RowSimilarity> {
-    const { table, key } = this.#own!;
+    const { table, key } = this.#parent!;
     const isReference = ({ name }: KeyColumn): boolean =>
       table.foreignKeys.some(({ columns }) => columns.some(column => fold(column) === fold(name)));
     // In a key such as (tenant, number), the UUID of the tenant does not prevent the reuse of the number.
     if (tuple.every(isUuid) || tuple.some((value, i) => isUuid(value) && !isReference(key[i]!))) return 'same';
-    const values = kept.filter(name => !isIn(key, name));
+    const values = kept.filter(name => !keyIncludes(key, name));
     const uniques = table.uniqueKeys.filter(unique => unique.every(({ name }) => values.includes(fold(name))));
     if (uniques.some(unique => !unique.some(isReference))) return 'same';
     if (uniques.length > 0 || changed.length === 0) return 'similar';
@@ -168,7 +171,7 @@ export class ParentKey {
     if (history === undefined || this.counter === 'none') return 'changed';
     // Without a surviving row, do not trust the counter: one commit can empty a table, reset its counter and raise it
     // again.
-    if ((await this.newestKept()).length === 0) return 'changed';
+    if ((await this.newestSurvivors()).length === 0) return 'changed';
     return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }
 }
@@ -183,7 +186,7 @@ function commonColumns(own: UndoTable, other: UndoTable): [string, string][] {
 }
 
 /** Returns undefined if the parent table or one of the referenced columns is missing. */
-function parentIn(side: Side, { parent, parentColumns, columns }: ForeignKey): Parent | undefined {
+function parentIn(side: DatabaseState, { parent, parentColumns, columns }: ForeignKey): Parent | undefined {
   const table = side.schema.table(parent);
   if (table === undefined) return undefined;
   const key = parentColumns.length > 0 ? parentColumns.map(name => ({ name })) : table.primaryKey;
@@ -200,7 +203,8 @@ async function rowsIn(
   return (await lookUp(parent.side.reader, parent.table, parent.key, tuples, columns)).map(([row]) => row);
 }
 
-const isIn = (key: readonly KeyColumn[], name: string): boolean => key.some(part => fold(part.name) === fold(name));
+const keyIncludes = (key: readonly KeyColumn[], name: string): boolean =>
+  key.some(part => fold(part.name) === fold(name));
 
 const UUID = /^[\da-f]{8}(?:-?[\da-f]{4}){3}-?[\da-f]{12}$/i;
 

@@ -5,7 +5,7 @@ import { ParentKey, type RowSimilarity } from './parent-key.ts';
 import type { UndoRow } from './reader.ts';
 import type { Reversal } from './reversal.ts';
 import type { RowId } from './row-ids.ts';
-import { batches, idOf } from './rows.ts';
+import { batches, toRowId } from './rows.ts';
 import type { ForeignKey } from './schema.ts';
 
 export interface ParentVerdict {
@@ -15,14 +15,14 @@ export interface ParentVerdict {
    * What the parent key refers to in the version being compared: no row (`absent`), possibly another row (`different`),
    * or the same row unless an AUTOINCREMENT counter was lowered in between (`unproven`).
    */
-  readonly parentIs: 'absent' | 'different' | 'unproven';
+  readonly parentStatus: 'absent' | 'different' | 'unproven';
 }
 
 interface ParentRow {
   readonly key: ParentKey;
   readonly tuple: UndoRow;
   id: RowId | undefined;
-  likeness: RowSimilarity;
+  similarity: RowSimilarity;
   /** Whether the row that has the key in the other state has another rowid. */
   isMoved: boolean;
   /** The parent rows that this row refers to in both states. */
@@ -35,7 +35,7 @@ interface ParentRow {
  */
 export class ParentRows {
   readonly #comparison: Comparison;
-  readonly #state: 'past' | 'present';
+  readonly #state: 'historical' | 'live';
   readonly #reversals: ReadonlyMap<string, Reversal> | undefined;
   readonly #keys = new Map<string, ParentKey>();
   readonly #rows = new Map<ParentKey, Map<string, ParentRow>>();
@@ -44,26 +44,26 @@ export class ParentRows {
   #hasChangedRow = false;
 
   /** The rows that `reversals` update count as reverted. */
-  constructor(comparison: Comparison, state: 'past' | 'present', reversals?: ReadonlyMap<string, Reversal>) {
+  constructor(comparison: Comparison, state: 'historical' | 'live', reversals?: ReadonlyMap<string, Reversal>) {
     this.#reversals = reversals;
     this.#comparison = comparison;
     this.#state = state;
   }
 
   /** Returns a verdict for each value of the foreign key. A verdict is undefined if the value refers to the same row in both states. */
-  async judge(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentVerdict | undefined)[]> {
-    const rows = await this.#load(this.#keyOf(foreignKey), tuples);
-    const replaced = await this.#replaced(false);
-    const unproven = await this.#replaced(true);
+  async checkKeys(foreignKey: ForeignKey, tuples: readonly UndoRow[]): Promise<(ParentVerdict | undefined)[]> {
+    const rows = await this.#load(this.#parentKeyFor(foreignKey), tuples);
+    const replaced = await this.#findReplaced(false);
+    const unproven = await this.#findReplaced(true);
     return rows.map(row => {
-      const { id: parent, likeness } = row;
-      if (likeness === 'absent') return { parent, parentIs: 'absent' };
-      if (likeness === 'changed' || replaced.has(row)) return { parent, parentIs: 'different' };
-      return unproven.has(row) ? { parent, parentIs: 'unproven' } : undefined;
+      const { id: parent, similarity } = row;
+      if (similarity === 'absent') return { parent, parentStatus: 'absent' };
+      if (similarity === 'changed' || replaced.has(row)) return { parent, parentStatus: 'different' };
+      return unproven.has(row) ? { parent, parentStatus: 'unproven' } : undefined;
     });
   }
 
-  #keyOf(reference: ForeignKey): ParentKey {
+  #parentKeyFor(reference: ForeignKey): ParentKey {
     const name = JSON.stringify([reference.parent, reference.parentColumns, reference.columns.length]);
     if (!this.#keys.has(name)) {
       const key = new ParentKey(this.#comparison, this.#state, reference, this.#reversals?.get(reference.parent));
@@ -81,19 +81,19 @@ export class ParentRows {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();
     const rowOf = (key: ParentKey, tuple: UndoRow): ParentRow => {
-      const known = this.#rows.get(key)!.get(idOf(tuple));
+      const known = this.#rows.get(key)!.get(toRowId(tuple));
       if (known !== undefined) return known;
-      const row: ParentRow = { key, tuple, id: undefined, likeness: 'same', isMoved: false, parents: [] };
-      this.#rows.get(key)!.set(idOf(tuple), row);
+      const row: ParentRow = { key, tuple, id: undefined, similarity: 'same', isMoved: false, parents: [] };
+      this.#rows.get(key)!.set(toRowId(tuple), row);
       for (const lists of [unread, added]) append(lists, key, row);
       return row;
     };
     const wanted = tuples.map(tuple => rowOf(first, tuple));
     // A loop over a Map also visits the entries that are added meanwhile.
-    for (const [key, rows] of this.#state === 'past' ? unread : []) {
+    for (const [key, rows] of this.#state === 'historical' ? unread : []) {
       unread.delete(key);
       for (const foreignKey of key.foreignKeys) {
-        const parentKey = this.#keyOf(foreignKey);
+        const parentKey = this.#parentKeyFor(foreignKey);
         for (const batch of batches(rows)) {
           for (const [position, tuple] of (await key.references(foreignKey, tuplesOf(batch))).entries()) {
             if (tuple !== undefined) batch[position]!.parents.push([foreignKey, rowOf(parentKey, tuple)]);
@@ -105,7 +105,7 @@ export class ParentRows {
       for (const batch of batches(rows)) {
         for (const [position, { changedKeys, ...found }] of (await key.compare(tuplesOf(batch))).entries()) {
           const row = Object.assign(batch[position]!, found);
-          this.#hasChangedRow ||= !['same', 'absent', 'similar'].includes(row.likeness);
+          this.#hasChangedRow ||= !['same', 'absent', 'similar'].includes(row.similarity);
           row.parents = row.parents.filter(([foreignKey]) => !changedKeys.includes(foreignKey));
         }
       }
@@ -117,7 +117,7 @@ export class ParentRows {
    * Returns the rows that may have been deleted and replaced. SQLite reuses a rowid only if all higher rowids are free, so a row
    * that was never deleted proves that the rows below it were not replaced. That can in turn clear their descendants.
    */
-  async #replaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
+  async #findReplaced(distrustsCounters: boolean): Promise<Set<ParentRow>> {
     if (!this.#hasChangedRow) return new Set();
     const highestKept = new Map<ParentKey, bigint>();
     const isAboveKept = ({ key, id }: ParentRow): boolean =>
@@ -125,15 +125,15 @@ export class ParentRows {
     for (;;) {
       const asked = new Set<ParentKey>();
       for (const key of this.#rows.keys()) await key.readHistory();
-      const suspects = this.#suspects(distrustsCounters, row => {
-        if (row.isMoved || row.likeness === 'replaced') return true;
+      const suspects = this.#findSuspects(distrustsCounters, row => {
+        if (row.isMoved || row.similarity === 'replaced') return true;
         asked.add(row.key);
         return isAboveKept(row);
       });
       let isFinal = true;
       for (const key of asked) {
         if (!this.#newest.has(key)) {
-          this.#newest.set(key, await this.#load(key, await key.newestKept()));
+          this.#newest.set(key, await this.#load(key, await key.newestSurvivors()));
           isFinal = false;
           continue;
         }
@@ -147,15 +147,15 @@ export class ParentRows {
   }
 
   /** Returns the changed rows whose keys can have been reused, and their descendants. */
-  #suspects(distrustsCounters: boolean, isReusable: (row: ParentRow) => boolean): Set<ParentRow> {
+  #findSuspects(distrustsCounters: boolean, isReusable: (row: ParentRow) => boolean): Set<ParentRow> {
     const suspects = new Set<ParentRow>();
     const children = new Map<ParentRow, ParentRow[]>();
     for (const rows of this.#rows.values()) {
       for (const row of rows.values()) {
-        const { id, likeness, parents } = row;
-        if (id === undefined || likeness === 'same' || likeness === 'absent') continue;
+        const { id, similarity, parents } = row;
+        if (id === undefined || similarity === 'same' || similarity === 'absent') continue;
         for (const [, parent] of parents) append(children, parent, row);
-        if (likeness !== 'similar' && (likeness !== 'edited' || distrustsCounters) && isReusable(row))
+        if (similarity !== 'similar' && (similarity !== 'edited' || distrustsCounters) && isReusable(row))
           suspects.add(row);
       }
     }

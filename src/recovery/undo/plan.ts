@@ -7,16 +7,16 @@ import { cascadeNotes, checkReferences, type UndoFindings } from './foreign-keys
 import { MissingRows } from './missing-rows.ts';
 import type { Reversal } from './reversal.ts';
 import type { UndoTable } from './schema.ts';
-import { scopeOf, type Scope, type UndoOptions } from './scope.ts';
+import { scopeOf, type UndoScope, type UndoOptions } from './scope.ts';
 import { planIndexes, type IndexStep } from './virtual-tables.ts';
 
 export interface UndoPlan extends UndoFindings {
   readonly comparison: Comparison;
-  readonly scope: Scope;
+  readonly scope: UndoScope;
   /** The tables that are restored exactly. */
-  readonly copied: readonly UndoTable[];
+  readonly exactTables: readonly UndoTable[];
   /** The tables in which only missing rows are restored, and those rows. */
-  readonly completed: readonly UndoTable[];
+  readonly missingRowTables: readonly UndoTable[];
   readonly missingRows: MissingRows;
   /** The tables in which the rows of one log entry are reverted. */
   readonly reverted: readonly Reversal[];
@@ -34,9 +34,9 @@ export interface UndoPlan extends UndoFindings {
 export async function planUndo(comparison: Comparison, options: UndoOptions): Promise<UndoPlan> {
   const { missing = false } = options;
   const isWhole = options.tables === undefined;
-  const scope = scopeOf(comparison.past.schema, comparison.present.schema, options);
-  const findings: UndoFindings = { notes: [...scope.notes], objections: [] };
-  const tables = [...scope.named].filter(
+  const scope = scopeOf(comparison.historical.schema, comparison.live.schema, options);
+  const findings: UndoFindings = { notes: [...scope.notes], blockers: [] };
+  const tables = [...scope.requested].filter(
     (object): object is UndoTable => object.type === 'table' && object.kind === 'ordinary',
   );
   const names = new Set(tables.map(({ owner }) => owner));
@@ -50,7 +50,7 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
       ? missingRows.restorable(table).length > 0
       : !isUnchanged(await comparison.changes(table.owner));
     if (hasWrites || isCreated) changed.add(table.owner);
-    if (!missing || (isCreated && missingRows.leftOutCount(table) === 0)) exact.add(table.owner);
+    if (!missing || (isCreated && missingRows.skippedCount(table) === 0)) exact.add(table.owner);
   }
   if (!isWhole) {
     if (!missing) await checkReferences(comparison, names, options, findings);
@@ -63,24 +63,28 @@ export async function planUndo(comparison: Comparison, options: UndoOptions): Pr
 
   const indexes = await planIndexes(comparison, scope, { missing, isWhole, exact, changed }, findings);
   const indexesBy = (method: IndexStep['method']): UndoTable[] =>
-    indexes.filter(step => step.method === method).map(({ table }) => comparison.past.schema.table(table.name)!);
+    indexes.filter(step => step.method === method).map(({ table }) => comparison.historical.schema.table(table.name)!);
   await missingRows.addTables(indexesBy('complete'));
   return {
     ...{ ...findings, comparison, scope, indexes, missingRows, reverted: [], reversals: [] },
-    subjects: isWhole ? undefined : [...scope.named, ...scope.created].map(({ owner }) => owner),
-    copied: [...(missing ? [] : tables), ...indexesBy('copy')],
-    completed: [...(missing ? tables : []), ...indexesBy('complete')],
+    subjects: isWhole ? undefined : [...scope.requested, ...scope.created].map(({ owner }) => owner),
+    exactTables: [...(missing ? [] : tables), ...indexesBy('copy')],
+    missingRowTables: [...(missing ? tables : []), ...indexesBy('complete')],
     ...(await planCounters(comparison, scope, tables, options, findings)),
   };
 }
 
 /** Returns notes on data that triggers maintain in other tables, such as totals or audit logs. Triggers do not fire during an undo. */
-export function triggerNotes({ past }: Comparison, { result, named }: Scope, changed: ReadonlySet<string>): string[] {
+export function triggerNotes(
+  { historical }: Comparison,
+  { result, requested }: UndoScope,
+  changed: ReadonlySet<string>,
+): string[] {
   const views = result.objects.filter(({ type }) => type === 'view').map(({ owner }) => owner);
   return [...changed].flatMap(owner => {
     const isLeft = (table: UndoTable | undefined): table is UndoTable =>
       table !== undefined &&
-      !named.has(past.schema.named(table.name)!) &&
+      !requested.has(historical.schema.objectByName(table.name)!) &&
       (table.kind === 'ordinary' || !result.sources(table).includes(owner));
     // The application may write the table and its index together, through a view.
     const writers = [owner, ...views.filter(view => result.triggerTargets(view).includes(owner))];
@@ -98,11 +102,11 @@ export function triggerNotes({ past }: Comparison, { result, named }: Scope, cha
 }
 
 /** Returns notes on triggers that write to a missing view. Without the view, the undo cannot tell which index they update. */
-function droppedViewNotes({ past }: Comparison, { result }: Scope, changed: ReadonlySet<string>): string[] {
+function droppedViewNotes({ historical }: Comparison, { result }: UndoScope, changed: ReadonlySet<string>): string[] {
   return [...changed].flatMap(owner =>
     result
       .triggerTargets(owner)
-      .filter(name => result.named(name) === undefined && past.schema.named(name)?.type === 'view')
+      .filter(name => result.objectByName(name) === undefined && historical.schema.objectByName(name)?.type === 'view')
       .map(
         view =>
           `the triggers on ${owner} write to the view ${view}, which is missing: restore ${owner} and ${view} together`,
@@ -117,14 +121,14 @@ function adviceFor({ name, kind }: UndoTable): string {
 }
 
 async function planCounters(
-  { past, present }: Comparison,
-  { created }: Scope,
+  { historical, live }: Comparison,
+  { created }: UndoScope,
   tables: readonly UndoTable[],
   options: UndoOptions,
   { notes }: UndoFindings,
 ): Promise<Pick<UndoPlan, 'sequences' | 'pragmas'>> {
   const isWhole = options.tables === undefined;
-  const [then, now] = [await readCounters(past.reader), await readCounters(present.reader)];
+  const [then, now] = [await readCounters(historical.reader), await readCounters(live.reader)];
   const sequences = new Map<UndoTable, bigint | undefined>();
   for (const table of tables) {
     const [before, after] = [then.sequences.get(table.owner), now.sequences.get(table.owner)];

@@ -20,7 +20,7 @@ export class UndoPlanner {
   readonly #server: TransferConnection;
   readonly #live: LivePages;
   readonly #history: KeyHistory;
-  readonly #make: MakePlan;
+  readonly #makePlan: MakePlan;
   #isStarted = false;
   /** Whether the plan's comparison includes commits that the plan does not reflect. */
   #isStale = false;
@@ -31,14 +31,14 @@ export class UndoPlanner {
     source: SourceDatabase,
     server: TransferConnection,
     target: UndoTarget,
-    make: MakePlan,
+    makePlan: MakePlan,
     entry?: VersionPair,
   ) {
     this.#source = source;
     this.#server = server;
     this.#live = new LivePages(source, server, target);
     this.#history = new KeyHistory(new LivePages(source, server, target), entry);
-    this.#make = make;
+    this.#makePlan = makePlan;
   }
 
   /** Creates a plan, and then incorporates the commits that arrived while planning. */
@@ -47,7 +47,7 @@ export class UndoPlanner {
     for (let round = 0; round < CATCH_UP_ROUNDS && this.#live.followsLog; round++) {
       const change = await plan.comparison.catchUp(relatedTables(plan));
       if (change === 'obsolete') {
-        this.forget();
+        this.discardPlan();
         return void (await this.plan());
       }
       this.#isStale ||= change === 'rows';
@@ -65,25 +65,25 @@ export class UndoPlanner {
       last !== undefined && change !== 'obsolete'
         ? last.comparison
         : await Comparison.of(sourceReader(this.#source), serverReader(this.#server), this.#live, this.#history);
-    return (this.#plan = await this.#make(comparison));
+    return (this.#plan = await this.#makePlan(comparison));
   }
 
   /**
    * Runs `work`. If it fails on archive damage, runs it again with the live pages from a dump. This covers all of `work`, because
    * a plan also reads pages while it is previewed or applied. `work` must change nothing if it fails.
    */
-  async recovering<Result>(work: () => Promise<Result>): Promise<Result> {
+  async withDumpFallback<Result>(work: () => Promise<Result>): Promise<Result> {
     try {
       return await work();
     } catch (error) {
       if (!this.#live.recoversFrom(error)) throw error;
-      this.forget();
+      this.discardPlan();
       return work();
     }
   }
 
   /** Discards the cached plan. Call this after applying a plan, because applying modifies it. */
-  forget(): void {
+  discardPlan(): void {
     this.#plan = undefined;
   }
 
@@ -94,9 +94,9 @@ export class UndoPlanner {
 }
 
 /** Returns the tables that a plan may have read: those connected to its `subjects` by foreign keys or search indexes. */
-function relatedTables({ subjects, comparison: { past, present } }: UndoPlan): Set<string> | undefined {
+function relatedTables({ subjects, comparison: { historical, live } }: UndoPlan): Set<string> | undefined {
   if (subjects === undefined) return undefined;
-  const groups = [past.schema, present.schema].flatMap(schema =>
+  const groups = [historical.schema, live.schema].flatMap(schema =>
     schema.tables.map(table => [
       ...[table.owner, ...table.foreignKeys.map(({ parent }) => parent)],
       ...(table.kind === 'ordinary' ? [] : schema.sources(table)),

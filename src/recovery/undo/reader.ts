@@ -15,28 +15,29 @@ export interface RowReader {
 
 export function sourceReader(source: SourceDatabase): RowReader {
   return {
-    select: (expressions, rest) => source.fetching(() => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)]),
-    exec: sql => source.fetching(() => source.exec(sql)),
+    select: (expressions, rest) =>
+      source.withFetchRetry(() => [...source.query(`SELECT ${expressions.join(', ')} ${rest}`)]),
+    exec: sql => source.withFetchRetry(() => source.exec(sql)),
   };
 }
 
 export function serverReader(server: TransferConnection): RowReader {
   return {
     async select(expressions, rest) {
-      const rows = await server.rows(`SELECT ${expressions.map(tagged).join(', ')} ${rest}`);
-      return rows.map(row => row.map(untagged));
+      const rows = await server.rows(`SELECT ${expressions.map(taggedExpression).join(', ')} ${rest}`);
+      return rows.map(row => row.map(decodeTagged));
     },
     exec: sql => server.exec(sql),
   };
 }
 
 /** The protocol truncates text at a NUL and the client replaces invalid UTF-8, so text is sent as a tagged blob. */
-const tagged = (value: string): string =>
+const taggedExpression = (value: string): string =>
   `CASE WHEN typeof(${value}) IN ('text', 'blob') THEN CAST(substr(typeof(${value}), 1, 1) || (${value}) AS BLOB) ELSE ${value} END`;
 
 const TEXT_TAG = 't'.charCodeAt(0);
 
-function untagged(value: Value): SourceValue {
+function decodeTagged(value: Value): SourceValue {
   if (!(value instanceof Uint8Array)) return value as SourceValue;
   return value[0] === TEXT_TAG ? new SourceText(value.subarray(1)) : value.subarray(1);
 }
@@ -50,6 +51,6 @@ export async function selectTexts(
   return (await reader.select(expressions, rest)).map(row => row.map(textOf));
 }
 
-export async function countOf(reader: RowReader, from: string): Promise<number> {
+export async function countRows(reader: RowReader, from: string): Promise<number> {
   return Number((await reader.select(['n'], `FROM (SELECT count(*) AS n FROM ${from})`))[0]![0]);
 }

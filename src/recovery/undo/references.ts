@@ -5,7 +5,7 @@ import { ParentRows, type ParentVerdict } from './parent-rows.ts';
 import type { UndoRow } from './reader.ts';
 import type { RowId } from './row-ids.ts';
 import { batches, isSameRow, readRows, rowsById, type StoredRow } from './rows.ts';
-import { hasColumn, type ForeignKey, type UndoTable, type Side } from './schema.ts';
+import { hasColumn, type ForeignKey, type UndoTable, type DatabaseState } from './schema.ts';
 
 export interface BrokenReference extends ParentVerdict {
   readonly row: RowId;
@@ -22,20 +22,20 @@ const GROUP_ROWS = 25_000;
 export class References {
   readonly child: UndoTable;
   readonly foreignKey: ForeignKey;
-  readonly #own: Side;
-  readonly #other: Side;
+  readonly #own: DatabaseState;
+  readonly #other: DatabaseState;
   readonly #parents: () => ParentRows;
 
-  constructor(comparison: Comparison, state: 'past' | 'present', child: UndoTable, foreignKey: ForeignKey) {
+  constructor(comparison: Comparison, state: 'historical' | 'live', child: UndoTable, foreignKey: ForeignKey) {
     this.child = child;
     this.foreignKey = foreignKey;
     this.#own = comparison[state];
-    this.#other = comparison[state === 'past' ? 'present' : 'past'];
+    this.#other = comparison[state === 'historical' ? 'live' : 'historical'];
     this.#parents = () => new ParentRows(comparison, state);
   }
 
   /** Returns the references of these rows that would lose or change their parent in the other state. */
-  async broken(ids: Iterable<RowId>): Promise<BrokenReference[]> {
+  async findBroken(ids: Iterable<RowId>): Promise<BrokenReference[]> {
     const found: BrokenReference[][] = [];
     for (const group of batches(ids, GROUP_ROWS)) found.push(await this.#brokenIn(group));
     return found.flat();
@@ -48,7 +48,7 @@ export class References {
     }
     if (rows.length === 0) return [];
     const tuples = rows.map(({ values }) => values);
-    const verdicts = await this.#parents().judge(this.foreignKey, tuples);
+    const verdicts = await this.#parents().checkKeys(this.foreignKey, tuples);
     const others = await this.#otherValues(rows.filter((_row, i) => verdicts[i] !== undefined).map(({ id }) => id));
     return rows.flatMap(({ id, values }, i) => {
       const verdict = verdicts[i];

@@ -3,8 +3,8 @@
 import { fold, quoteName } from '../../base/sql/quote.ts';
 import type { Comparison } from './comparison.ts';
 import type { RowReader, UndoRow } from './reader.ts';
-import { addTo, RowIds, type RowId } from './row-ids.ts';
-import { batches, idOf, isSameRow, isSameValue, nameRows, readRows, rowsById } from './rows.ts';
+import { addToGroup, RowIds, type RowId } from './row-ids.ts';
+import { batches, toRowId, isSameRow, isSameValue, describeRows, readRows, rowsById } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
 /** How reverting a row changes some of its columns. `from` or `to` is undefined if the row does not exist or a value is NULL. */
@@ -14,10 +14,10 @@ export interface ValueChange {
   readonly to: UndoRow | undefined;
 }
 
-export const TAKEN = 'their keys or UNIQUE values are already in use';
-const CHANGED = 'later writes changed them';
+export const KEY_IN_USE = 'their keys or UNIQUE values are already in use';
+const CHANGED_LATER = 'later writes changed them';
 const CHANGED_ELSEWHERE = 'later writes changed other columns of them (to revert them too, use the "merge" option)';
-const DELETED = 'later writes deleted them';
+const DELETED_LATER = 'later writes deleted them';
 const DUPLICATE = 'identical rows may have been added later';
 const RENUMBERED =
   'the table has no primary key, and later writes or a VACUUM changed them or their rowids (if no VACUUM has run, use the "trustKeys" option)';
@@ -59,7 +59,7 @@ export class Reversal {
     updated: new RowIds(),
     columns: new Set(),
   };
-  readonly #stored: UndoTable;
+  readonly #storedTable: UndoTable;
   /** `comparison.historical` is the state before the entry. */
   readonly #comparison: Comparison;
   readonly #after: RowReader;
@@ -72,7 +72,7 @@ export class Reversal {
   private constructor(table: UndoTable, isKeyed: boolean, comparison: Comparison, after: RowReader) {
     this.table = isKeyed ? { ...table, key: table.primaryKey } : table;
     this.columns = columnsOf(table);
-    this.#stored = table;
+    this.#storedTable = table;
     this.#comparison = comparison;
     this.#after = after;
   }
@@ -87,7 +87,7 @@ export class Reversal {
     for (const batch of batches(ids)) {
       const read = (reader: RowReader): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, reversal.table, reversal.columns, batch);
-      const states = [await read(comparison.past.reader), await read(after), await read(comparison.present.reader)];
+      const states = [await read(comparison.historical.reader), await read(after), await read(comparison.live.reader)];
       for (const id of batch) reversal.#classify(id, options, ...states.map(rows => rows.get(id)));
     }
     if (table.hasHiddenKey && !isKeyed) await reversal.#skipDuplicates();
@@ -103,9 +103,9 @@ export class Reversal {
   /** The keys that the rows from `rows()` have once they are inserted. */
   get written(): RowIds {
     const ids = RowIds.of(this.updated);
-    const isMovable = this.table === this.#stored && this.table.hasHiddenKey;
+    const isMovable = this.table === this.#storedTable && this.table.hasHiddenKey;
     for (const id of this.deleted) {
-      ids.add(isMovable && this.#overrides.has(id) ? idOf(this.#overrides.get(id)!.slice(0, 1)) : id);
+      ids.add(isMovable && this.#overrides.has(id) ? toRowId(this.#overrides.get(id)!.slice(0, 1)) : id);
     }
     return ids;
   }
@@ -113,12 +113,12 @@ export class Reversal {
   /** Yields the rows to insert. */
   async *rows(): AsyncGenerator<UndoRow[]> {
     const ids = RowIds.of(this.deleted, this.updated);
-    for await (const rows of readRows(this.#comparison.past.reader, this.table, this.columns, ids)) {
+    for await (const rows of readRows(this.#comparison.historical.reader, this.table, this.columns, ids)) {
       yield rows.filter(({ id }) => ids.has(id)).map(({ id, values }) => this.#overrides.get(id) ?? values);
     }
   }
 
-  writes(id: RowId): boolean {
+  willWrite(id: RowId): boolean {
     return this.deleted.has(id) || this.updated.has(id);
   }
 
@@ -133,13 +133,13 @@ export class Reversal {
   }
 
   /** Yields batches of the reverted rows whose values in these columns change. */
-  async *moves(columns: readonly string[]): AsyncGenerator<ValueChange[]> {
-    const { past, present } = this.#comparison;
+  async *valueChanges(columns: readonly string[]): AsyncGenerator<ValueChange[]> {
+    const { historical, live } = this.#comparison;
     const isGenerated = (name: string): boolean => !this.columns.some(other => fold(other) === fold(name));
     const mayDiffer = columns.some(name => isGenerated(name) || this.#updatedColumns.has(fold(name)));
     for (const batch of batches(RowIds.of(this.inserted, this.deleted, mayDiffer ? this.updated : []))) {
-      const then = await rowsById(past.reader, this.table, columns, batch);
-      const now = await rowsById(present.reader, this.table, columns, batch);
+      const then = await rowsById(historical.reader, this.table, columns, batch);
+      const now = await rowsById(live.reader, this.table, columns, batch);
       const moves = batch.map((id): ValueChange => {
         const to = then.has(id) ? this.revertedValues(id, columns, then.get(id)!) : undefined;
         const from = this.deleted.has(id) ? undefined : now.get(id);
@@ -152,7 +152,7 @@ export class Reversal {
   /** Marks a row as a conflict, so that it is not reverted. Returns false if it was not going to be reverted anyway. */
   skip(id: RowId, reason: string): boolean {
     const isReverted = [this.inserted, this.deleted, this.updated].some(ids => ids.delete(id));
-    if (isReverted) this.#conflict(id, reason);
+    if (isReverted) this.#addConflict(id, reason);
     return isReverted;
   }
 
@@ -163,8 +163,8 @@ export class Reversal {
     return ids;
   }
 
-  #conflict(id: RowId, reason: string): void {
-    addTo(this.conflicts, reason, id);
+  #addConflict(id: RowId, reason: string): void {
+    addToGroup(this.conflicts, reason, id);
     if (reason !== DUPLICATE && !this.original.inserted.has(id)) this.#unrestored.add(id);
   }
 
@@ -172,7 +172,7 @@ export class Reversal {
     const notes: string[] = [];
     for (const [reason, ids] of this.conflicts) {
       // Fall back to the state after the entry, because a row that the entry inserted exists only there.
-      const names = await nameRows(this.#comparison.past.reader, this.table, ids, this.#after);
+      const names = await describeRows(this.#comparison.historical.reader, this.table, ids, this.#after);
       notes.push(`${this.table.name}: some rows are not reverted because ${reason}: ${names}`);
     }
     return notes;
@@ -182,28 +182,29 @@ export class Reversal {
     // Exclude a hidden rowid from the comparison, because it is not a value of the row.
     const hidden = Number(this.table.hasHiddenKey);
     const [before, after, live] = rows.map(row => row?.slice(hidden));
-    const isKeyless = hidden === 1 && this.table === this.#stored;
+    const isKeyless = hidden === 1 && this.table === this.#storedTable;
     if (isSame(before, after)) return;
     this.#noteOriginal(id, before, after);
     // After a VACUUM, the rowid may belong to another row, so only equal values identify a row.
     if (mayBeVacuumed && this.table.primaryKey.length === 0 && !isSame(after, live)) {
-      if (after !== undefined) return this.#conflict(id, RENUMBERED);
-      if (isSame(before, live)) return this.#conflict(id, DUPLICATE);
+      if (after !== undefined) return this.#addConflict(id, RENUMBERED);
+      if (isSame(before, live)) return this.#addConflict(id, DUPLICATE);
     }
     if (isSame(before, live)) return;
     if (after === undefined) {
       this.deleted.add(id);
-      if (live !== undefined && !isKeyless) this.skip(id, TAKEN);
-    } else if (live === undefined) this.#conflict(id, DELETED);
+      if (live !== undefined && !isKeyless) this.skip(id, KEY_IN_USE);
+    } else if (live === undefined) this.#addConflict(id, DELETED_LATER);
     else if (before === undefined) {
       if (isSameRow(after, live)) this.inserted.add(id);
-      else this.#conflict(id, CHANGED);
+      else this.#addConflict(id, CHANGED_LATER);
     } else {
       const wrote = before.map((value, i) => !isSameValue(value, after[i]!));
       const result = live.map((value, i) => (wrote[i] ? before[i]! : value));
       if (isSameRow(result, live)) return;
-      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!))) return this.#conflict(id, CHANGED);
-      if (!merge && !isSameRow(after, live)) return this.#conflict(id, CHANGED_ELSEWHERE);
+      if (!live.every((value, i) => !wrote[i] || isSameValue(value, after[i]!)))
+        return this.#addConflict(id, CHANGED_LATER);
+      if (!merge && !isSameRow(after, live)) return this.#addConflict(id, CHANGED_ELSEWHERE);
       this.updated.add(id);
       const count = wrote.filter(Boolean).length;
       if (count > 1 && 2 * count >= wrote.length - this.table.primaryKey.length) this.rewritten.add(id);
@@ -228,36 +229,36 @@ export class Reversal {
   /** In a table without a key, skips deleted rows that have been reinserted, which only their values can show. */
   async #skipDuplicates(): Promise<void> {
     if (this.deleted.length === 0) return;
-    const { past, present } = this.#comparison;
+    const { historical, live } = this.#comparison;
     const { table } = this;
     const { inserted, updated } = await this.#comparison.changes(table.owner);
     const newer = new Map<string, number>();
-    for await (const rows of readRows(present.reader, table, table.columns, RowIds.of(inserted, updated))) {
+    for await (const rows of readRows(live.reader, table, table.columns, RowIds.of(inserted, updated))) {
       for (const { id, values } of rows) {
         if (!this.inserted.has(id) && !this.updated.has(id))
-          newer.set(idOf(values), (newer.get(idOf(values)) ?? 0) + 1);
+          newer.set(toRowId(values), (newer.get(toRowId(values)) ?? 0) + 1);
       }
     }
     for await (const rows of readRows(
-      past.reader,
+      historical.reader,
       table,
       table.columns,
       newer.size > 0 ? RowIds.of(this.deleted) : [],
     )) {
       for (const { id, values } of rows) {
-        const count = newer.get(idOf(values)) ?? 0;
-        if (count > 0 && this.skip(id, DUPLICATE)) newer.set(idOf(values), count - 1);
+        const count = newer.get(toRowId(values)) ?? 0;
+        if (count > 0 && this.skip(id, DUPLICATE)) newer.set(toRowId(values), count - 1);
       }
     }
   }
 
   /** A deleted row gets its hidden rowid back if that is free, and otherwise a new one. */
   async #assignRowids(): Promise<void> {
-    const { past, present } = this.#comparison;
+    const { historical, live } = this.#comparison;
     let last: bigint | undefined;
-    for await (const rows of readRows(past.reader, this.table, this.columns, this.deleted)) {
-      const rowids = rows.map(({ values }) => idOf(values.slice(0, 1)));
-      const taken = await rowsById(present.reader, this.#stored, [], rowids);
+    for await (const rows of readRows(historical.reader, this.table, this.columns, this.deleted)) {
+      const rowids = rows.map(({ values }) => toRowId(values.slice(0, 1)));
+      const taken = await rowsById(live.reader, this.#storedTable, [], rowids);
       for (const [position, { id, values }] of rows.entries()) {
         if (!taken.has(rowids[position]!)) continue;
         last = (last ?? (await this.#highestRowid())) + 1n;
@@ -267,9 +268,9 @@ export class Reversal {
   }
 
   async #highestRowid(): Promise<bigint> {
-    const { name, key } = this.#stored;
+    const { name, key } = this.#storedTable;
     let highest = 0n;
-    for (const { reader } of [this.#comparison.past, this.#comparison.present]) {
+    for (const { reader } of [this.#comparison.historical, this.#comparison.live]) {
       const [row] = await reader.select(
         [key[0]!.name],
         `FROM ${quoteName(name)} ORDER BY ${key[0]!.name} DESC LIMIT 1`,

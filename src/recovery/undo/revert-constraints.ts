@@ -6,28 +6,28 @@
 import { quoteName } from '../../base/sql/quote.ts';
 import type { Comparison } from './comparison.ts';
 import { LostValues } from './lost-values.ts';
-import { withOtherParent, withoutParent } from './missing-rows.ts';
+import { changedParentReason, missingParentReason } from './missing-rows.ts';
 import { MovedRows } from './moved-rows.ts';
 import { ParentRows } from './parent-rows.ts';
 import type { RowReader, UndoRow } from './reader.ts';
 import { unprovenParents } from './references.ts';
-import { TAKEN, type ValueChange, type Reversal } from './reversal.ts';
+import { KEY_IN_USE, type ValueChange, type Reversal } from './reversal.ts';
 import { RowIds, type RowId } from './row-ids.ts';
-import { idOf, isSameRow, lookUp, nameRows, readRows, rowsById, rowsWith } from './rows.ts';
-import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type Side } from './schema.ts';
+import { toRowId, isSameRow, lookUp, describeRows, readRows, rowsById, rowsWith } from './rows.ts';
+import { hasColumn, type ForeignKey, type KeyColumn, type UndoTable, type DatabaseState } from './schema.ts';
 
 type Skip = readonly [reversal: Reversal, id: RowId, reason: string];
 
-const REKEYED =
+const KEY_CHANGE_REASON =
   'the entry may have changed their keys, and not all earlier keys can be restored, so some rows may exist twice ' +
   '(free the keys that are in use, resolve the other conflicts, and run undo again';
-const rekeyed = (trustKeys: boolean): string =>
-  `${REKEYED}${trustKeys ? '' : '; if the entry changed no key, use the "trustKeys" option'})`;
-const movedFrom = (table: string): string =>
+const keyChangeReason = (trustKeys: boolean): string =>
+  `${KEY_CHANGE_REASON}${trustKeys ? '' : '; if the entry changed no key, use the "trustKeys" option'})`;
+const movedFromReason = (table: string): string =>
   `they may have been moved from ${table}, whose rows are not all restored (if not, use the "trustKeys" option)`;
 
 /** Data that the entry removed from tables that are not being reverted. */
-export interface Unrestored {
+export interface UnrestoredData {
   /** A table that is missing rows which the entry deleted. */
   readonly missing?: string | undefined;
   readonly overwritten: readonly LostValues[];
@@ -37,7 +37,7 @@ interface ConstraintOptions {
   /** The state after the entry. */
   readonly after: RowReader;
   readonly trustKeys: boolean;
-  readonly leftOut: Unrestored;
+  readonly unrestored: UnrestoredData;
 }
 
 export class RevertConstraints {
@@ -65,7 +65,7 @@ export class RevertConstraints {
     for (const reversal of reversals) {
       for (const key of reversal.table.uniqueKeys) await constraints.#checkUnique(reversal, key);
     }
-    for (const child of comparison.present.schema.tables) {
+    for (const child of comparison.live.schema.tables) {
       for (const foreignKey of child.foreignKeys) {
         await constraints.#checkParents(child, foreignKey, trustKeys);
         await constraints.#checkChildren(child, foreignKey);
@@ -76,17 +76,18 @@ export class RevertConstraints {
     return [...constraints.#notes.values()];
   }
 
-  async #applySkips({ after, trustKeys, leftOut }: ConstraintOptions): Promise<void> {
+  async #applySkips({ after, trustKeys, unrestored }: ConstraintOptions): Promise<void> {
     const reversals = [...this.#reversals.values()];
     const moved = reversals.map(reversal => new MovedRows(reversal, this.#comparison, after, trustKeys));
-    const versions = { before: this.#comparison.past.reader, after };
+    const versions = { before: this.#comparison.historical.reader, after };
     const keepHolders = async (lost: LostValues, tables: readonly Reversal[]): Promise<void> => {
-      const reason = movedFrom(lost.source);
-      for (const table of tables) for (const id of await lost.holdersIn(table)) this.#skips.push([table, id, reason]);
+      const reason = movedFromReason(lost.source);
+      for (const table of tables)
+        for (const id of await lost.findCopiesIn(table)) this.#skips.push([table, id, reason]);
     };
-    for (const lost of leftOut.overwritten) await keepHolders(lost, reversals);
-    const rekeyedReason = rekeyed(trustKeys);
-    let updates = this.#parentUpdates();
+    for (const lost of unrestored.overwritten) await keepHolders(lost, reversals);
+    const rekeyedReason = keyChangeReason(trustKeys);
+    let updates = this.#countParentUpdates();
     do {
       for (const [reversal, id, reason] of this.#skips) {
         if (!reversal.skip(id, reason)) continue;
@@ -94,7 +95,7 @@ export class RevertConstraints {
       }
       this.#skips.length = 0;
       for (const [i, reversal] of reversals.entries()) {
-        for (const id of await moved[i]!.takeHolders()) this.#skips.push([reversal, id, rekeyedReason]);
+        for (const id of await moved[i]!.takeMovedCopies()) this.#skips.push([reversal, id, rekeyedReason]);
         const missing = moved[i]!.takeMissing();
         const others = reversals.filter(
           other => other !== reversal && other.inserted.length + other.updated.length > 0,
@@ -104,48 +105,48 @@ export class RevertConstraints {
       }
       for (const reversal of trustKeys ? [] : reversals) {
         const source =
-          leftOut.missing ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
+          unrestored.missing ?? reversals.find((other, i) => other !== reversal && moved[i]!.hasMissingRow)?.table.name;
         if (source === undefined) continue;
-        const reason = movedFrom(source);
+        const reason = movedFromReason(source);
         for (const id of reversal.inserted) this.#skips.push([reversal, id, reason]);
       }
-      if (trustKeys || this.#skips.length > 0 || updates === this.#parentUpdates()) continue;
+      if (trustKeys || this.#skips.length > 0 || updates === this.#countParentUpdates()) continue;
       // Some parent updates were skipped after they had been counted as reverted, so check the child rows again.
-      updates = this.#parentUpdates();
-      for (const child of this.#comparison.present.schema.tables) {
+      updates = this.#countParentUpdates();
+      for (const child of this.#comparison.live.schema.tables) {
         for (const foreignKey of child.foreignKeys) await this.#checkParents(child, foreignKey, trustKeys);
       }
     } while (this.#skips.length > 0);
   }
 
   /** Returns the number of updates that are reverted in tables that a foreign key refers to. */
-  #parentUpdates(): number {
-    const keys = this.#comparison.present.schema.tables.flatMap(({ foreignKeys }) => foreignKeys);
+  #countParentUpdates(): number {
+    const keys = this.#comparison.live.schema.tables.flatMap(({ foreignKeys }) => foreignKeys);
     return keys.reduce((sum, { parent }) => sum + (this.#reversals.get(parent)?.updated.length ?? 0), 0);
   }
 
-  #require(skip: Skip, reversal: Reversal, id: RowId): void {
+  #addDependency(skip: Skip, reversal: Reversal, id: RowId): void {
     const rows = this.#dependents.get(reversal) ?? new Map<RowId, Skip[]>();
     this.#dependents.set(reversal, rows);
     if (rows.get(id)?.push(skip) === undefined) rows.set(id, [skip]);
   }
 
   async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
-    const { reader } = this.#comparison.present;
+    const { reader } = this.#comparison.live;
     // Track the rows that really release their unique value, because a merged row can keep a value from after the
     // entry.
     const moving = new RowIds();
     const claims: [Skip, RowId][] = [];
-    for await (const batch of reversal.moves(namesOf(key))) {
+    for await (const batch of reversal.valueChanges(namesOf(key))) {
       for (const { id, from } of batch) if (from !== undefined) moving.add(id);
       const moves = batch.filter(({ to }) => to !== undefined);
       for (const [position, holders] of (await lookUp(reader, reversal.table, key, targetsOf(moves), [])).entries()) {
-        const skip: Skip = [reversal, moves[position]!.id, TAKEN];
+        const skip: Skip = [reversal, moves[position]!.id, KEY_IN_USE];
         for (const { id } of holders) claims.push([skip, id]);
       }
     }
     for (const [skip, holder] of claims) {
-      if (moving.has(holder)) this.#require(skip, reversal, holder);
+      if (moving.has(holder)) this.#addDependency(skip, reversal, holder);
       else this.#skips.push(skip);
     }
   }
@@ -156,25 +157,25 @@ export class RevertConstraints {
     if (reversal === undefined) return;
     const parents = this.#reversals.get(foreignKey.parent);
     const unproven = new RowIds();
-    for await (const batch of reversal.moves(foreignKey.columns)) {
+    for await (const batch of reversal.valueChanges(foreignKey.columns)) {
       const moves = batch.filter(({ to }) => to !== undefined);
       if (moves.length === 0) continue;
       const earlier = parents && (await this.#earlierHolders(parents, foreignKey, targetsOf(moves)));
-      const ancestors = new ParentRows(this.#comparison, 'past', this.#reversals);
-      const verdicts = await ancestors.judge(foreignKey, targetsOf(moves));
+      const ancestors = new ParentRows(this.#comparison, 'historical', this.#reversals);
+      const verdicts = await ancestors.checkKeys(foreignKey, targetsOf(moves));
       for (const [position, { id }] of moves.entries()) {
-        const [parent, parentIs] = [earlier?.[position], verdicts[position]?.parentIs];
-        const orphan: Skip = [reversal, id, withoutParent(foreignKey.parent)];
-        if (parent !== undefined) this.#require(orphan, parents!, parent);
-        else if (parentIs === 'absent') this.#skips.push(orphan);
-        else if (parentIs === undefined || trustKeys) continue;
-        else if (parentIs === 'different') this.#skips.push([reversal, id, withOtherParent(foreignKey.parent)]);
+        const [parent, parentStatus] = [earlier?.[position], verdicts[position]?.parentStatus];
+        const orphan: Skip = [reversal, id, missingParentReason(foreignKey.parent)];
+        if (parent !== undefined) this.#addDependency(orphan, parents!, parent);
+        else if (parentStatus === 'absent') this.#skips.push(orphan);
+        else if (parentStatus === undefined || trustKeys) continue;
+        else if (parentStatus === 'different') this.#skips.push([reversal, id, changedParentReason(foreignKey.parent)]);
         else unproven.add(id);
       }
     }
     this.#notes.delete(foreignKey);
     if (unproven.length === 0) return;
-    const names = await nameRows(this.#comparison.past.reader, reversal.table, unproven);
+    const names = await describeRows(this.#comparison.historical.reader, reversal.table, unproven);
     this.#notes.set(
       foreignKey,
       `${child.name}: some reverted rows refer to ${unprovenParents(foreignKey.parent)}: ${names}`,
@@ -188,9 +189,10 @@ export class RevertConstraints {
     if (reversal === undefined || key === undefined) return;
     const children = this.#reversals.get(child.owner);
     const moving = new RowIds();
-    for await (const moves of children?.moves(foreignKey.columns) ?? []) for (const { id } of moves) moving.add(id);
+    for await (const moves of children?.valueChanges(foreignKey.columns) ?? [])
+      for (const { id } of moves) moving.add(id);
     const reason = `rows of ${child.name} refer to them`;
-    for await (const batch of reversal.moves(namesOf(key))) {
+    for await (const batch of reversal.valueChanges(namesOf(key))) {
       const moves = batch.filter(({ from }) => from !== undefined);
       if (moves.length === 0) continue;
       const tuples = moves.map(({ from }) => from!);
@@ -205,8 +207,8 @@ export class RevertConstraints {
       );
       for (const [parent, referrer] of pairs.filter(([id]) => successors.has(id))) {
         const [skip, successor] = [[reversal, parent, reason] as const, successors.get(parent)];
-        if (moving.has(referrer)) this.#require(skip, children!, referrer);
-        else if (successor !== undefined) this.#require(skip, reversal, successor);
+        if (moving.has(referrer)) this.#addDependency(skip, children!, referrer);
+        else if (successor !== undefined) this.#addDependency(skip, reversal, successor);
         else this.#skips.push(skip);
       }
     }
@@ -217,29 +219,29 @@ export class RevertConstraints {
     const reversal = this.#reversals.get(foreignKey.parent);
     const key = reversal && referencedKey(reversal.table, foreignKey);
     if (reversal === undefined || key === undefined) return;
-    const { past, present } = this.#comparison;
+    const { historical, live } = this.#comparison;
     const children = this.#reversals.get(child.owner);
     const table = children?.table ?? child;
     const reason = `they may be new rows with reused keys, and newer rows of ${child.name} refer to them (if not, use the "trustKeys" option)`;
-    for await (const rows of readRows(past.reader, reversal.table, namesOf(key), reversal.rewritten)) {
+    for await (const rows of readRows(historical.reader, reversal.table, namesOf(key), reversal.rewritten)) {
       const tuples = rows.map(({ values }) => values);
-      const verdicts = await new ParentRows(this.#comparison, 'past').judge(foreignKey, tuples);
-      const suspects = rows.filter((_row, i) => verdicts[i]?.parentIs === 'different').map(({ id }) => id);
+      const verdicts = await new ParentRows(this.#comparison, 'historical').checkKeys(foreignKey, tuples);
+      const suspects = rows.filter((_row, i) => verdicts[i]?.parentStatus === 'different').map(({ id }) => id);
       const pairs =
         suspects.length === 0 ? [] : await this.#referrers(reversal.table, key, suspects, table, foreignKey);
       // An unchanged child row proves that its parent was never deleted.
       const ids = RowIds.of(pairs.map(([, referrer]) => referrer));
-      const isComparable = past.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
-      const read = ({ reader }: Side): Promise<Map<RowId, UndoRow>> =>
+      const isComparable = historical.schema.table(child.name)?.sql === child.sql && child.key.length > 0;
+      const read = ({ reader }: DatabaseState): Promise<Map<RowId, UndoRow>> =>
         rowsById(reader, table, child.columns, isComparable ? ids : []);
-      const [then, now] = [await read(past), await read(present)];
+      const [then, now] = [await read(historical), await read(live)];
       const kept = new Set(
         pairs.filter(([, id]) => then.has(id) && isSameRow(then.get(id)!, now.get(id) ?? [])).map(([id]) => id),
       );
       for (const [parent, referrer] of pairs.filter(([id]) => !kept.has(id))) {
         const skip: Skip = [reversal, parent, reason];
         if (children?.inserted.has(referrer) || children?.updated.has(referrer))
-          this.#require(skip, children, referrer);
+          this.#addDependency(skip, children, referrer);
         else this.#skips.push(skip);
       }
     }
@@ -252,8 +254,9 @@ export class RevertConstraints {
     tuples: readonly UndoRow[],
   ): Promise<(RowId | undefined)[]> {
     const key = referencedKey(parents.table, foreignKey);
-    const holders = key === undefined ? [] : await lookUp(this.#comparison.past.reader, parents.table, key, tuples, []);
-    return holders.map(rows => rows.find(({ id }) => parents.writes(id))?.id);
+    const holders =
+      key === undefined ? [] : await lookUp(this.#comparison.historical.reader, parents.table, key, tuples, []);
+    return holders.map(rows => rows.find(({ id }) => parents.willWrite(id))?.id);
   }
 
   /** Returns pairs of a live parent row and a row that refers to it. A join compares them as SQLite's own check does. */
@@ -267,14 +270,14 @@ export class RevertConstraints {
     const selected = [...parent.key, ...key].map(({ name }, position) => `t.${quoteName(name)} AS c${position}`);
     const { length } = parent.key;
     const match = columns.map((name, position) => `p.c${length + position} = c.${quoteName(name)}`).join(' AND ');
-    const rows = await this.#comparison.present.reader.select(
+    const rows = await this.#comparison.live.reader.select(
       [
         ...parent.key.map((_part, position) => `p.c${position}`),
         ...child.key.map(({ name }) => `c.${quoteName(name)}`),
       ],
       `FROM (SELECT ${selected.join(', ')} FROM ${rowsWith(parent, ids)}) AS p JOIN ${quoteName(child.name)} AS c ON ${match}`,
     );
-    return rows.map(row => [idOf(row.slice(0, length)), idOf(row.slice(length))]);
+    return rows.map(row => [toRowId(row.slice(0, length)), toRowId(row.slice(length))]);
   }
 }
 

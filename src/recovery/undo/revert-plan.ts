@@ -15,10 +15,10 @@ import { MissingRows } from './missing-rows.ts';
 import { triggerNotes, type UndoPlan } from './plan.ts';
 import { selectTexts } from './reader.ts';
 import { Reversal, type ReversalOptions } from './reversal.ts';
-import { RevertConstraints, type Unrestored } from './revert-constraints.ts';
+import { RevertConstraints, type UnrestoredData } from './revert-constraints.ts';
 import { RowIds } from './row-ids.ts';
-import { idOf } from './rows.ts';
-import { hasRows, isSameDefinition, type UndoSchema, type UndoSchemaObject, type Side } from './schema.ts';
+import { toRowId } from './rows.ts';
+import { hasRows, isSameDefinition, type UndoSchema, type UndoSchemaObject, type DatabaseState } from './schema.ts';
 import { isSameSql } from './sql-text.ts';
 import { planIndexes } from './virtual-tables.ts';
 
@@ -39,20 +39,20 @@ interface EntryKeys {
   /** The primary keys of the rows. Set only if the table has both a primary key and a hidden rowid, and no key contains NULL. */
   primary: RowIds | undefined;
   /** The sum of the new records' checksums minus that of the old records. It is 0 if only rowids changed. */
-  balance: number;
+  checksumDelta: number;
 }
 
 export interface RevertedEntry {
   readonly index: number;
-  readonly after: Side;
+  readonly after: DatabaseState;
   /** By case-folded name of the table or virtual table. */
   readonly tables: ReadonlyMap<string, EntryKeys>;
 }
 
 /** Tables that are not reverted by default: a delivered message cannot be recalled, and a lock's holder would not notice losing it. */
-const KEPT_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
+const UNREVERTED_TABLES = new Set([MESSAGE_TABLE, LOCK_TABLE]);
 
-export async function readEntry(index: number, versions: VersionPair, after: Side): Promise<RevertedEntry> {
+export async function readEntry(index: number, versions: VersionPair, after: DatabaseState): Promise<RevertedEntry> {
   const diff = await new StepDiffer().of(versions);
   const mayBeVacuum = diff.before.schema.cookie !== diff.after.schema.cookie;
   const tables = new Map<string, EntryKeys>();
@@ -65,7 +65,7 @@ export async function readEntry(index: number, versions: VersionPair, after: Sid
     const table = after.schema.table(ownerOf(tableOf(batch[0]!)));
     if (table === undefined) continue;
     const primary = table.hasHiddenKey && table.primaryKey.length > 0 ? new RowIds() : undefined;
-    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primary, balance: 0 };
+    const keys = tables.get(table.owner) ?? { rowids: new RowIds(), primary, checksumDelta: 0 };
     tables.set(table.owner, keys);
     for (const change of hasRows(table) && table.key.length > 0 ? batch : []) {
       for (const id of affectedIds(change, table)) keys.rowids.add(id);
@@ -74,41 +74,41 @@ export async function readEntry(index: number, versions: VersionPair, after: Sid
         [change.after, 1],
       ] as const) {
         if (row === undefined) continue;
-        if (mayBeVacuum) keys.balance += sign * crc32(row.record);
+        if (mayBeVacuum) keys.checksumDelta += sign * crc32(row.record);
         const key = keys.primary && keyValues(row, table.primaryKey);
-        if (key?.includes(null) === false) keys.primary!.add(idOf(key));
+        if (key?.includes(null) === false) keys.primary!.add(toRowId(key));
         else keys.primary = undefined;
       }
     }
   }
   // Ignore the tables in which a VACUUM only gave the same records new hidden rowids.
-  for (const [name, { balance, primary }] of tables) {
-    if (mayBeVacuum && balance === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
+  for (const [name, { checksumDelta, primary }] of tables) {
+    if (mayBeVacuum && checksumDelta === 0 && primary === undefined && after.schema.table(name)!.hasHiddenKey)
       tables.delete(name);
   }
   return { index, after, tables };
 }
 
-/** `comparison.past` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
+/** `comparison.historical` is the state before the entry. Rejects with DqliteError CONFIGURATION. */
 export async function planRevert(
   comparison: Comparison,
   entry: RevertedEntry,
   options: RevertOptions,
 ): Promise<UndoPlan> {
-  const { past, present } = comparison;
-  const findings: UndoFindings = { notes: [], objections: [] };
+  const { historical, live } = comparison;
+  const findings: UndoFindings = { notes: [], blockers: [] };
   const subjects = selectTables(comparison, entry, options, findings);
   const all: Reversal[] = [];
   // VACUUM changes the schema version, so an unchanged version rules it out.
   const mayBeVacuumed =
-    options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(present));
+    options.trustKeys !== true && (await schemaVersion(entry.after)) !== (await schemaVersion(live));
   const shared = { comparison, after: entry.after.reader, merge: options.merge === true, mayBeVacuumed };
   for (const name of subjects) all.push(await reversalOf(name, entry, shared));
   const trustKeys = options.trustKeys === true;
   const mayRemoveMoved = !trustKeys && all.some(({ inserted, updated }) => inserted.length + updated.length > 0);
-  const leftOut = mayRemoveMoved ? await findUnrestored(entry, subjects, shared) : { overwritten: [] };
+  const unrestored = mayRemoveMoved ? await findUnrestored(entry, subjects, shared) : { overwritten: [] };
   findings.notes.push(
-    ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, leftOut })),
+    ...(await RevertConstraints.enforce(comparison, all, { after: shared.after, trustKeys, unrestored })),
   );
   for (const reversal of all.toReversed()) findings.notes.unshift(...(await reversal.notes()));
 
@@ -116,20 +116,20 @@ export async function planRevert(
     ({ inserted, deleted, updated }) => inserted.length + deleted.length + updated.length > 0,
   );
   const changed = new Set(
-    reverted.map(({ table }) => table.owner).filter(name => present.schema.table(name)!.kind === 'ordinary'),
+    reverted.map(({ table }) => table.owner).filter(name => live.schema.table(name)!.kind === 'ordinary'),
   );
   const scopeOf = (names: Iterable<string>): UndoPlan['scope'] => ({
-    named: new Set([...names].map(name => past.schema.named(name)!)),
-    ...{ dropped: new Set(), created: new Set(), result: present.schema, notes: [] },
+    requested: new Set([...names].map(name => historical.schema.objectByName(name)!)),
+    ...{ dropped: new Set(), created: new Set(), result: live.schema, notes: [] },
   });
   const scope = scopeOf(changed);
   // Ordinary tables need no trigger notes, because what triggers wrote to them is part of the entry.
-  const ordinary = past.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
+  const ordinary = historical.schema.tables.filter(({ kind }) => kind === 'ordinary').map(({ owner }) => owner);
   findings.notes.push(...triggerNotes(comparison, scopeOf([...subjects, ...ordinary]), changed));
   const effects = { missing: false, isWhole: false, isRevert: true, exact: new Set<string>(), changed };
   const indexes = await planIndexes(comparison, scope, effects, findings);
   return {
-    ...{ ...findings, comparison, scope, indexes, reverted, subjects, copied: [], completed: [] },
+    ...{ ...findings, comparison, scope, indexes, reverted, subjects, exactTables: [], missingRowTables: [] },
     ...{ missingRows: await MissingRows.find(comparison, [], {}), sequences: new Map(), pragmas: new Map() },
     reversals: all,
   };
@@ -137,7 +137,7 @@ export async function planRevert(
 
 function reversalOf(name: string, entry: RevertedEntry, options: ReversalOptions): Promise<Reversal> {
   const { rowids, primary } = entry.tables.get(name)!;
-  const table = options.comparison.present.schema.table(name)!;
+  const table = options.comparison.live.schema.table(name)!;
   return Reversal.of({ table, ids: primary ?? rowids, isKeyed: primary !== undefined }, options);
 }
 
@@ -146,45 +146,46 @@ async function findUnrestored(
   entry: RevertedEntry,
   subjects: readonly string[],
   options: ReversalOptions,
-): Promise<Unrestored> {
-  const { past, present } = options.comparison;
+): Promise<UnrestoredData> {
+  const { historical, live } = options.comparison;
   const overwritten: LostValues[] = [];
   let missing: string | undefined;
-  for (const table of past.schema.tables.filter(hasRows)) {
+  for (const table of historical.schema.tables.filter(hasRows)) {
     const { name, owner } = table;
-    const isDerived = table.kind !== 'ordinary' && past.schema.sources(table).some(source => entry.tables.has(source));
+    const isDerived =
+      table.kind !== 'ordinary' && historical.schema.sources(table).some(source => entry.tables.has(source));
     if (subjects.includes(owner) || HELPER_TABLES.has(owner) || isDerived) continue;
-    const isIn = ({ schema }: Side): boolean => {
+    const isIn = ({ schema }: DatabaseState): boolean => {
       const other = schema.table(owner);
       return other !== undefined && isSameDefinition(table, other);
     };
     if (isIn(entry.after) && !entry.tables.has(owner)) continue;
-    if (!isIn(entry.after) || !isIn(present) || table.key.length === 0) {
+    if (!isIn(entry.after) || !isIn(live) || table.key.length === 0) {
       missing ??= name;
       continue;
     }
     const reversal = await reversalOf(owner, entry, options);
     const ids = RowIds.of(reversal.deleted, reversal.updated, reversal.takeUnrestored());
     for (const id of ids) if (reversal.original.deleted.has(id)) missing ??= name;
-    overwritten.push(await LostValues.of(reversal, ids, { before: past.reader, after: options.after }));
+    overwritten.push(await LostValues.of(reversal, ids, { before: historical.reader, after: options.after }));
   }
   return { missing, overwritten };
 }
 
-async function schemaVersion({ reader }: Side): Promise<string> {
+async function schemaVersion({ reader }: DatabaseState): Promise<string> {
   return (await selectTexts(reader, ['schema_version'], 'FROM pragma_schema_version'))[0]![0]!;
 }
 
 /** Returns the tables whose rows are reverted, and reports what else the entry changed. */
 function selectTables(
-  { past, present }: Comparison,
+  { historical, live }: Comparison,
   entry: RevertedEntry,
   { tables }: RevertOptions,
   findings: UndoFindings,
 ): string[] {
   const { schema: after } = entry.after;
-  const isWanted = tables === undefined ? (name: string): boolean => !KEPT_TABLES.has(name) : tableFilter(tables);
-  const redefined = redefinedObjects(past.schema, after);
+  const isWanted = tables === undefined ? (name: string): boolean => !UNREVERTED_TABLES.has(name) : tableFilter(tables);
+  const redefined = redefinedObjects(historical.schema, after);
   const unknown = tables?.find(
     name => !entry.tables.has(fold(name)) && !redefined.some(({ owner }) => owner === fold(name)),
   );
@@ -192,41 +193,42 @@ function selectTables(
     const hint = `the tables that it changed: ${[...entry.tables.keys()].join(', ') || 'none'}`;
     throw new DqliteError('CONFIGURATION', `entry ${entry.index} did not change the table "${unknown}"`, { hint });
   }
-  const object = (message: string, way: string): void => {
-    const hint = `${way}. The "force" option reverts the rest of the entry`;
-    findings.objections.push(new DqliteError('CONFIGURATION', message, { hint }));
+  const addBlocker = (message: string, remedy: string): void => {
+    const hint = `${remedy}. The "force" option reverts the rest of the entry`;
+    findings.blockers.push(new DqliteError('CONFIGURATION', message, { hint }));
   };
   const restoreWay = `restore the table to the state before the entry, which is entry ${entry.index - 1}`;
   for (const { type, name } of redefined.filter(({ owner }) => isWanted(owner))) {
     const message = `entry ${entry.index} created, altered or dropped the ${type} ${name}, and only rows can be reverted`;
-    if (type === 'table') object(message, restoreWay);
+    if (type === 'table') addBlocker(message, restoreWay);
     else findings.notes.push(message);
   }
   const subjects: string[] = [];
   for (const name of entry.tables.keys()) {
-    const [table, now] = [after.table(name)!, present.schema.table(name)];
+    const [table, now] = [after.table(name)!, live.schema.table(name)];
     // Skip a search index whose source tables changed too, because it is updated along with them.
     const isDerived = table.kind !== 'ordinary' && after.sources(table).some(source => entry.tables.has(source));
     if (isDerived || redefined.some(other => other.type === 'table' && other.owner === name)) continue;
     if (!isWanted(name)) {
-      if (!KEPT_TABLES.has(name)) findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
+      if (!UNREVERTED_TABLES.has(name))
+        findings.notes.push(`the entry also changed ${table.name}, which is not reverted`);
     } else if (!hasRows(table) || table.key.length === 0)
-      object(`the rows of ${table.name} cannot be read by key`, restoreWay);
+      addBlocker(`the rows of ${table.name} cannot be read by key`, restoreWay);
     else if (now === undefined || !isSameDefinition(table, now)) {
-      const way = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
-      object(`${table.name} was altered or dropped after entry ${entry.index}`, way);
+      const remedy = `run "dqlite-node history --entry ${entry.index}" to see the old values, and write them back with SQL`;
+      addBlocker(`${table.name} was altered or dropped after entry ${entry.index}`, remedy);
     } else subjects.push(name);
   }
   return subjects;
 }
 
 function redefinedObjects(before: UndoSchema, after: UndoSchema): UndoSchemaObject[] {
-  const isKept = (object: UndoSchemaObject): boolean => {
-    const other = after.counterpart(object);
-    return other !== undefined && isSameDefinition(object, other);
+  const isKept = (addBlocker: UndoSchemaObject): boolean => {
+    const other = after.counterpart(addBlocker);
+    return other !== undefined && isSameDefinition(addBlocker, other);
   };
   return [
-    ...before.objects.filter(object => !isKept(object)),
-    ...after.objects.filter(object => !before.counterpart(object)),
+    ...before.objects.filter(addBlocker => !isKept(addBlocker)),
+    ...after.objects.filter(addBlocker => !before.counterpart(addBlocker)),
   ];
 }

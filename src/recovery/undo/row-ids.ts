@@ -72,6 +72,6 @@ function boundsUpTo(bounds: readonly number[], value: number): number {
 }
 
 /** Adds a key to one of several sets, which is created if necessary. */
-export function addTo<Key>(sets: Map<Key, RowIds>, key: Key, id: RowId): void {
+export function addToGroup<Key>(sets: Map<Key, RowIds>, key: Key, id: RowId): void {
   sets.set(key, (sets.get(key) ?? new RowIds()).add(id));
 }

@@ -15,7 +15,7 @@ export interface StoredRow {
 
 /** Separates the values in a `RowId`. It never occurs inside an SQL literal, because text is hex-encoded. */
 const SEPARATOR = ', ';
-export const idOf = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
+export const toRowId = (key: readonly SourceValue[]): RowId => key.map(literal).join(SEPARATOR);
 
 const BATCH_ROWS = 250;
 const FIRST_PAGE_ROWS = 16;
@@ -37,7 +37,7 @@ const column = (name: string): string => `t.${quoteName(name)}`;
 const collated = (sql: string, { collation }: KeyColumn): string =>
   collation === undefined ? sql : `${sql} COLLATE ${quoteName(collation)}`;
 
-function isAfter({ key }: UndoTable, id: RowId): string {
+function afterKeyCondition({ key }: UndoTable, id: RowId): string {
   const values = id.split(SEPARATOR).map((value, position) => collated(value, key[position]!));
   return `(${key.map(({ name }) => column(name)).join(', ')}) > (${values.join(', ')})`;
 }
@@ -63,7 +63,7 @@ async function select(
 ): Promise<StoredRow[]> {
   const { length } = table.key;
   const rows = await reader.select([...table.key.map(({ name }) => name), ...columns].map(column), rest);
-  return rows.map(row => ({ id: idOf(row.slice(0, length)), values: row.slice(length) }));
+  return rows.map(row => ({ id: toRowId(row.slice(0, length)), values: row.slice(length) }));
 }
 
 /** Yields the requested rows, skipping any that do not exist. */
@@ -92,7 +92,7 @@ export async function* scanRows(
 ): AsyncGenerator<StoredRow[]> {
   let after: RowId | undefined;
   for (let pageRows = FIRST_PAGE_ROWS; ;) {
-    const bound = after === undefined ? 1 : isAfter(table, after);
+    const bound = after === undefined ? 1 : afterKeyCondition(table, after);
     const rest = `FROM ${orderedSource(table)} AS t WHERE ${bound} ${orderOf(table)} LIMIT ${pageRows}`;
     const page = await select(reader, table, columns, rest);
     if (page.length > 0) yield page;
@@ -127,7 +127,7 @@ export async function lookUp(
 ): Promise<StoredRow[][]> {
   const found = tuples.map((): StoredRow[] => []);
   if (tuples.length === 0) return found;
-  const wanted = tuples.map((tuple, position) => `(${position}, ${idOf(tuple)})`).join(', ');
+  const wanted = tuples.map((tuple, position) => `(${position}, ${toRowId(tuple)})`).join(', ');
   // The unary plus removes the value's affinity, so that only the column's affinity applies.
   const match = key.map((part, position) => `${column(part.name)} = ${collated(`+w.column${position + 2}`, part)}`);
   const rows = await reader.select(
@@ -135,7 +135,7 @@ export async function lookUp(
     `FROM (VALUES ${wanted}) AS w CROSS JOIN ${quoteName(table.name)} AS t ON ${match.join(' AND ')}`,
   );
   for (const [position, ...row] of rows) {
-    found[Number(position)]!.push({ id: idOf(row.slice(0, table.key.length)), values: row.slice(table.key.length) });
+    found[Number(position)]!.push({ id: toRowId(row.slice(0, table.key.length)), values: row.slice(table.key.length) });
   }
   return found;
 }
@@ -157,7 +157,7 @@ const VALUE_CHARACTERS = 60;
  * Identifies rows in a message by their primary key, or by all values if the table has none. `fallback` is for the rows
  * that `reader` does not have.
  */
-export async function nameRows(
+export async function describeRows(
   reader: RowReader,
   table: UndoTable,
   ids: readonly RowId[] | RowIds,
@@ -175,12 +175,12 @@ export async function nameRows(
       first.filter(id => !rows.has(id)),
     ));
   const names = [...rows.values(), ...(others?.values() ?? [])].map(values =>
-    values.map((value, i) => `${columns[i]} ${shown(value)}`).join(', '),
+    values.map((value, i) => `${columns[i]} ${displayValue(value)}`).join(', '),
   );
   return names.join('; ') + (ids.length > NAMED_ROWS ? `, and ${ids.length - NAMED_ROWS} more` : '');
 }
 
-function shown(value: SourceValue): string {
+function displayValue(value: SourceValue): string {
   const sql = value instanceof SourceText ? quoteText(textOf(value)) : literal(value);
   return sql.length > VALUE_CHARACTERS ? `${sql.slice(0, VALUE_CHARACTERS)}...` : sql;
 }

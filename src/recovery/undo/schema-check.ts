@@ -6,27 +6,27 @@ import { quoteName } from '../../base/sql/quote.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import type { UndoSchemaObject } from './schema.ts';
-import type { Scope } from './scope.ts';
+import type { UndoScope } from './scope.ts';
 
 interface Probe {
   readonly object: UndoSchemaObject;
   /** Describes the operation that would fail if `sql` does not compile. */
-  readonly what: string;
+  readonly operation: string;
   readonly sql: string;
 }
 
 export class SchemaCheck {
   readonly #server: TransferConnection;
-  readonly #scope: Scope;
+  readonly #scope: UndoScope;
   /** The probes that compiled before the change, or whose object did not exist. */
   readonly #probes: Probe[] = [];
 
-  private constructor(server: TransferConnection, scope: Scope) {
+  private constructor(server: TransferConnection, scope: UndoScope) {
     this.#server = server;
     this.#scope = scope;
   }
 
-  static async before(server: TransferConnection, scope: Scope): Promise<SchemaCheck> {
+  static async before(server: TransferConnection, scope: UndoScope): Promise<SchemaCheck> {
     const check = new SchemaCheck(server, scope);
     if (scope.created.size + scope.dropped.size === 0) return check;
     for (const probe of probesOf(scope)) {
@@ -35,19 +35,19 @@ export class SchemaCheck {
     return check;
   }
 
-  async after({ notes, objections }: UndoFindings): Promise<void> {
+  async after({ notes, blockers }: UndoFindings): Promise<void> {
     const { created, dropped } = this.#scope;
     const broken = new Set<UndoSchemaObject>();
     for (const probe of this.#probes) {
-      const { object, what } = probe;
+      const { object, operation } = probe;
       const failure = broken.has(object) ? undefined : await this.#failure(probe);
       if (failure === undefined) continue;
       broken.add(object);
       const isBack = created.has(object) && ![...dropped].some(({ owner }) => owner === object.owner);
       const hint = 'also restore or drop the objects named in this error. The "force" option skips this check';
       // Restoring a dropped object is better than not restoring it, even if one of its dependencies is missing.
-      if (isBack) notes.push(`${what} will fail: ${failure}`);
-      else objections.push(new DqliteError('CONFIGURATION', `${what} would fail: ${failure}`, { hint }));
+      if (isBack) notes.push(`${operation} will fail: ${failure}`);
+      else blockers.push(new DqliteError('CONFIGURATION', `${operation} would fail: ${failure}`, { hint }));
     }
   }
 
@@ -62,13 +62,14 @@ export class SchemaCheck {
   }
 }
 
-function* probesOf({ result }: Scope): Generator<Probe> {
+function* probesOf({ result }: UndoScope): Generator<Probe> {
   for (const object of result.objects) {
     const name = quoteName(object.name);
-    if (object.type === 'view') yield { object, what: `reading the view ${object.name}`, sql: `SELECT * FROM ${name}` };
+    if (object.type === 'view')
+      yield { object, operation: `reading the view ${object.name}`, sql: `SELECT * FROM ${name}` };
     if (object.type !== 'table') continue;
-    const what = `writing to ${object.name}`;
-    if (object.foreignKeys.length > 0) yield { object, what, sql: `PRAGMA foreign_key_check(${name})` };
+    const operation = `writing to ${object.name}`;
+    if (object.foreignKeys.length > 0) yield { object, operation, sql: `PRAGMA foreign_key_check(${name})` };
     if (!result.triggers.some(({ owner }) => owner === object.owner)) continue;
     const assignments = object.columns.map(column => `${quoteName(column)} = NULL`).join(', ');
     for (const sql of [
@@ -76,7 +77,7 @@ function* probesOf({ result }: Scope): Generator<Probe> {
       `UPDATE ${name} SET ${assignments}`,
       `DELETE FROM ${name}`,
     ]) {
-      yield { object, what, sql };
+      yield { object, operation, sql };
     }
   }
 }

@@ -5,7 +5,7 @@ import { wordsOf, type Word } from '../../base/sql/words.ts';
 import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';
 import { literal } from '../transfer/insert.ts';
 import { textOf } from '../transfer/source-database.ts';
-import { countOf, selectTexts, type RowReader } from './reader.ts';
+import { countRows, selectTexts, type RowReader } from './reader.ts';
 import { isSameSql, namesRead, parseTrigger, type TriggerBody } from './sql-text.ts';
 
 interface Definition {
@@ -61,7 +61,7 @@ export interface Trigger extends Definition {
 export type UndoSchemaObject = UndoTable | Trigger | (Definition & { readonly type: 'index' | 'view' });
 
 /** Returns an object's lookup key. Triggers have a separate namespace from tables, views and indexes. */
-const keyOf = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
+const lookupKey = ({ type, name }: Pick<UndoSchemaObject, 'type' | 'name'>): string =>
   `${type === 'trigger' ? 'trigger' : 'object'} ${fold(name)}`;
 
 export function isSameDefinition(a: UndoSchemaObject, b: UndoSchemaObject): boolean {
@@ -96,21 +96,21 @@ export class UndoSchema {
     this.objects = objects;
     this.tables = objects.filter(object => object.type === 'table');
     this.triggers = objects.filter(object => object.type === 'trigger');
-    this.#byKey = new Map(objects.map(object => [keyOf(object), object]));
+    this.#byKey = new Map(objects.map(object => [lookupKey(object), object]));
   }
 
   /** Returns the object with the same name as `other`. Its type may differ. */
   counterpart(other: Pick<UndoSchemaObject, 'type' | 'name'>): UndoSchemaObject | undefined {
-    return this.#byKey.get(keyOf(other));
+    return this.#byKey.get(lookupKey(other));
   }
 
   /** Returns the table, view or index with this name. */
-  named(name: string): UndoSchemaObject | undefined {
+  objectByName(name: string): UndoSchemaObject | undefined {
     return this.counterpart({ type: 'table', name });
   }
 
   table(name: string): UndoTable | undefined {
-    const object = this.named(name);
+    const object = this.objectByName(name);
     return object?.type === 'table' ? object : undefined;
   }
 
@@ -120,7 +120,7 @@ export class UndoSchema {
   }
 
   /** Returns the triggers that write to a virtual table, excluding triggers on views. */
-  feeders(index: UndoTable): Trigger[] {
+  writingTriggers(index: UndoTable): Trigger[] {
     return this.triggers.filter(
       trigger => this.table(trigger.owner) !== undefined && this.statementsFor(index, trigger).length > 0,
     );
@@ -134,19 +134,19 @@ export class UndoSchema {
   /** Whether a write to `name` reaches only the index. A view must read and write nothing else, so that the write can be replayed. */
   #leadsTo(index: UndoTable, name: string | undefined, views: readonly string[]): boolean {
     if (name === index.owner) return true;
-    if (name === undefined || views.includes(name) || this.named(name)?.type !== 'view') return false;
+    if (name === undefined || views.includes(name) || this.objectByName(name)?.type !== 'view') return false;
     const bodies = this.triggers.filter(({ owner }) => owner === name).map(({ body }) => body);
     const statements = bodies.flatMap(body => body.statements);
     const texts = [...bodies.map(({ condition }) => condition), ...statements.map(({ words }) => words)];
     const isSelfContained = (words: readonly Word[]): boolean =>
       !words.some(({ keyword }) => keyword === 'last_insert_rowid') &&
-      namesRead(words).every(read => read === index.owner || this.named(read)?.owner !== read);
+      namesRead(words).every(read => read === index.owner || this.objectByName(read)?.owner !== read);
     return (
       statements.length > 0 &&
       statements.every(({ target }) => this.#leadsTo(index, target, [...views, name])) &&
       texts.every(isSelfContained) &&
       // An UPDATE or DELETE also reads the view.
-      (bodies.every(({ event }) => event === 'insert') || isSelfContained(wordsOf(this.named(name)!.sql)))
+      (bodies.every(({ event }) => event === 'insert') || isSelfContained(wordsOf(this.objectByName(name)!.sql)))
     );
   }
 
@@ -158,27 +158,27 @@ export class UndoSchema {
       );
     const targets = new Set(targetsOf(table));
     for (const name of targets)
-      if (this.named(name)?.type === 'view') for (const next of targetsOf(name)) targets.add(next);
+      if (this.objectByName(name)?.type === 'view') for (const next of targetsOf(name)) targets.add(next);
     return [...targets];
   }
 
   /** Returns the case-folded names of the tables whose rows a virtual table indexes. */
   sources(table: UndoTable): string[] {
     const names = new Set(table.kind === 'external' ? [optionOf(table.sql, 'content')!] : []);
-    for (const name of names) for (const read of this.reads(this.named(name))) names.add(read);
-    for (const { owner } of this.feeders(table)) names.add(owner);
-    return [...names].filter(name => this.named(name)?.type !== 'view');
+    for (const name of names) for (const read of this.reads(this.objectByName(name))) names.add(read);
+    for (const { owner } of this.writingTriggers(table)) names.add(owner);
+    return [...names].filter(name => this.objectByName(name)?.type !== 'view');
   }
 
   /** Returns the case-folded names of the tables and views that a view reads. */
   reads(view: UndoSchemaObject | undefined): string[] {
     if (view?.type !== 'view') return [];
-    return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.named(name)?.owner === name);
+    return namesRead(wordsOf(view.sql)).filter(name => name !== view.owner && this.objectByName(name)?.owner === name);
   }
 }
 
 /** One version of the database. */
-export interface Side {
+export interface DatabaseState {
   readonly reader: RowReader;
   readonly schema: UndoSchema;
 }
@@ -237,7 +237,7 @@ async function readTable(reader: RowReader, definition: Definition): Promise<Und
   }
   if (moduleOf(sql) !== 'fts5') {
     // The `_rowid` shadow table of an R-Tree has two fixed columns (id and node), followed by the auxiliary columns.
-    const stored = kind === 'opaque' ? 2 : await countOf(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
+    const stored = kind === 'opaque' ? 2 : await countRows(reader, `pragma_table_info(${quoteText(`${name}_rowid`)})`);
     const primaryKey = columns.slice(0, 1).map(column => ({ name: column }));
     return { ...table, hasHiddenKey: false, primaryKey, auxiliaryColumns: stored - 2 };
   }
@@ -265,7 +265,7 @@ async function readKeys(
   );
   const columnsOf = (parts: string[][]): KeyColumn[] =>
     parts.filter(part => part[3] === '1').map(part => ({ name: part[4]!, collation: part[5]! }));
-  const indexes = groups(rows).filter(parts => parts.every(([, , cid]) => cid !== '-2'));
+  const indexes = groupByFirstValue(rows).filter(parts => parts.every(([, , cid]) => cid !== '-2'));
   const primary = indexes.find(parts => parts[0]![1] === 'pk');
   return {
     primaryIndex: primary && columnsOf(primary),
@@ -277,7 +277,7 @@ async function readKeys(
 
 async function readForeignKeys(reader: RowReader, table: string): Promise<ForeignKey[]> {
   const from = `FROM pragma_foreign_key_list(${quoteText(table)}) AS k ORDER BY id, seq`;
-  return groups(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
+  return groupByFirstValue(await selectTexts(reader, ['id', 'k."table"', 'k."from"', 'k."to"'], from)).map(parts => ({
     parent: fold(parts[0]![1]!),
     columns: parts.map(part => part[2]!),
     parentColumns: parts.map(part => part[3]!).filter(column => column !== ''),
@@ -285,7 +285,7 @@ async function readForeignKeys(reader: RowReader, table: string): Promise<Foreig
 }
 
 /** Groups sorted rows by their first value. */
-function groups(rows: readonly string[][]): string[][][] {
+function groupByFirstValue(rows: readonly string[][]): string[][][] {
   const all: string[][][] = [];
   for (const row of rows) {
     if (all.at(-1)?.[0]![0] === row[0]) all.at(-1)!.push(row);

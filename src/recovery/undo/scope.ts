@@ -21,9 +21,9 @@ export interface UndoOptions {
   readonly force?: boolean | undefined;
 }
 
-export interface Scope {
+export interface UndoScope {
   /** The requested objects as of the restore point, or all objects if the whole database is restored. */
-  readonly named: ReadonlySet<UndoSchemaObject>;
+  readonly requested: ReadonlySet<UndoSchemaObject>;
   /** The live objects to drop, including those that are dropped along with their table. */
   readonly dropped: ReadonlySet<UndoSchemaObject>;
   /** The objects to recreate from the restore point, in creation order. */
@@ -34,51 +34,60 @@ export interface Scope {
 }
 
 /** Throws DqliteError CONFIGURATION. */
-export function scopeOf(past: UndoSchema, present: UndoSchema, { tables, missing = false }: UndoOptions): Scope {
-  const named = new Set(tables === undefined ? past.objects : tables.map(name => objectNamed(past, name)));
-  const covered = coveredBy(named, past, present);
-  const dropped = new Set(tables === undefined ? present.objects.filter(o => past.counterpart(o) === undefined) : []);
+export function scopeOf(historical: UndoSchema, live: UndoSchema, { tables, missing = false }: UndoOptions): UndoScope {
+  const requested = new Set(
+    tables === undefined ? historical.objects : tables.map(name => objectNamed(historical, name)),
+  );
+  const covered = withDependents(requested, historical, live);
+  const dropped = new Set(
+    tables === undefined ? live.objects.filter(o => historical.counterpart(o) === undefined) : [],
+  );
   const created = new Set<UndoSchemaObject>();
   const isReplaceable = (object: UndoSchemaObject): boolean =>
-    named.has(object) ||
+    requested.has(object) ||
     (object.type === 'table'
-      ? past.sources(object).every(name => named.has(past.named(name)!))
+      ? historical.sources(object).every(name => requested.has(historical.objectByName(name)!))
       : object.type !== 'view');
   // Tables and views come first, because their indexes and triggers are dropped with them.
-  for (const object of [...covered].sort((a, b) => Number(isDependent(a)) - Number(isDependent(b)))) {
-    const now = present.counterpart(object);
+  for (const object of [...covered].sort((a, b) => Number(isIndexOrTrigger(a)) - Number(isIndexOrTrigger(b)))) {
+    const now = live.counterpart(object);
     if (now !== undefined && !dropped.has(now)) {
-      if (tables !== undefined) checkName(object, now, present);
+      if (tables !== undefined) checkName(object, now, live);
       // Rows without any key cannot be compared, so their table is always rewritten.
       if (isSameDefinition(object, now) && (object.type !== 'table' || object.key.length > 0)) continue;
-      if (missing && object.type === 'table' && named.has(object)) throw changedDefinition(object);
+      if (missing && object.type === 'table' && requested.has(object)) throw changedDefinitionError(object);
       if (missing || !isReplaceable(object)) continue;
-      for (const gone of [now, ...present.dependents(now)]) dropped.add(gone);
+      for (const gone of [now, ...live.dependents(now)]) dropped.add(gone);
     }
     created.add(object);
   }
-  const kept = present.objects.filter(object => !dropped.has(object));
+  const kept = live.objects.filter(object => !dropped.has(object));
   const result = new UndoSchema([
-    ...past.objects.flatMap(object => {
-      const now = present.counterpart(object);
+    ...historical.objects.flatMap(object => {
+      const now = live.counterpart(object);
       if (created.has(object)) return [object];
       return now === undefined || dropped.has(now) ? [] : [now];
     }),
-    ...kept.filter(object => past.counterpart(object) === undefined),
+    ...kept.filter(object => historical.counterpart(object) === undefined),
   ]);
-  const scope = { named, dropped, created: new Set(past.objects.filter(object => created.has(object))), result };
-  checkDependencies(scope, past, present);
-  return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, past) };
+  const scope = {
+    requested,
+    dropped,
+    created: new Set(historical.objects.filter(object => created.has(object))),
+    result,
+  };
+  checkDependencies(scope, historical, live);
+  return { ...scope, notes: tables === undefined ? [] : remainingDifferences(scope, covered, historical) };
 }
 
-const isDependent = ({ type }: UndoSchemaObject): boolean => type === 'index' || type === 'trigger';
+const isIndexOrTrigger = ({ type }: UndoSchemaObject): boolean => type === 'index' || type === 'trigger';
 
 const NAMED_TABLES = 30;
 
-function objectNamed(past: UndoSchema, name: string): UndoSchemaObject {
-  const object = past.named(name) ?? past.counterpart({ type: 'trigger', name });
+function objectNamed(historical: UndoSchema, name: string): UndoSchemaObject {
+  const object = historical.objectByName(name) ?? historical.counterpart({ type: 'trigger', name });
   if (object !== undefined) return object;
-  const names = past.tables.map(table => table.name);
+  const names = historical.tables.map(table => table.name);
   const list = names.slice(0, NAMED_TABLES).join(', ') + (names.length > NAMED_TABLES ? ', ...' : '');
   throw new DqliteError('CONFIGURATION', `table "${name}" did not exist at the restore point`, {
     hint:
@@ -89,30 +98,37 @@ function objectNamed(past: UndoSchema, name: string): UndoSchemaObject {
 }
 
 /** Returns the named objects and everything that belongs to them. */
-function coveredBy(named: ReadonlySet<UndoSchemaObject>, past: UndoSchema, present: UndoSchema): Set<UndoSchemaObject> {
-  const covered = new Set(named);
-  const isThere = (name: string): boolean => covered.has(past.named(name)!) || present.named(name) !== undefined;
-  const isCovered = (name: string): boolean => covered.has(past.named(name)!);
+function withDependents(
+  requested: ReadonlySet<UndoSchemaObject>,
+  historical: UndoSchema,
+  live: UndoSchema,
+): Set<UndoSchemaObject> {
+  const covered = new Set(requested);
+  const willExist = (name: string): boolean =>
+    covered.has(historical.objectByName(name)!) || live.objectByName(name) !== undefined;
+  const isCovered = (name: string): boolean => covered.has(historical.objectByName(name)!);
   for (let size = 0; size !== covered.size;) {
     ({ size } = covered);
-    for (const object of past.objects) {
-      if (isDependent(object)) {
-        const owner = past.named(object.owner)!;
-        if (named.has(owner) || (covered.has(owner) && present.named(object.owner) === undefined)) covered.add(object);
+    for (const object of historical.objects) {
+      if (isIndexOrTrigger(object)) {
+        const owner = historical.objectByName(object.owner)!;
+        if (requested.has(owner) || (covered.has(owner) && live.objectByName(object.owner) === undefined))
+          covered.add(object);
         continue;
       }
-      const inputs = object.type === 'table' ? past.sources(object) : past.reads(object);
+      const inputs = object.type === 'table' ? historical.sources(object) : historical.reads(object);
       const isVirtual = object.type === 'table' && object.kind !== 'ordinary';
-      if ((isVirtual || object.type === 'view') && inputs.some(isCovered) && inputs.every(isThere)) covered.add(object);
-      if (isVirtual && named.has(object)) {
-        for (const feeder of past.feeders(object)) if (isThere(feeder.owner)) covered.add(feeder);
+      if ((isVirtual || object.type === 'view') && inputs.some(isCovered) && inputs.every(willExist))
+        covered.add(object);
+      if (isVirtual && requested.has(object)) {
+        for (const feeder of historical.writingTriggers(object)) if (willExist(feeder.owner)) covered.add(feeder);
       }
     }
   }
   return covered;
 }
 
-function checkName(object: UndoSchemaObject, now: UndoSchemaObject, present: UndoSchema): void {
+function checkName(object: UndoSchemaObject, now: UndoSchemaObject, live: UndoSchema): void {
   if (now.type === object.type && now.owner === object.owner) return;
   const { type, name } = object;
   if (now.type !== type) {
@@ -124,7 +140,7 @@ function checkName(object: UndoSchemaObject, now: UndoSchemaObject, present: Und
       },
     );
   }
-  const other = present.named(now.owner)!.name;
+  const other = live.objectByName(now.owner)!.name;
   const rename = `if the table was renamed, rename it back: ALTER TABLE ${quoteName(other)} RENAME TO ${quoteName(object.owner)}`;
   const drop = `DROP ${type.toUpperCase()} ${quoteName(name)}`;
   throw new DqliteError(
@@ -132,33 +148,37 @@ function checkName(object: UndoSchemaObject, now: UndoSchemaObject, present: Und
     `cannot restore ${object.owner}: its ${type} ${name} now belongs to ${other}`,
     {
       hint:
-        present.named(object.owner) === undefined
+        live.objectByName(object.owner) === undefined
           ? `${rename}. Otherwise, drop the ${type}: ${drop}`
           : `drop the ${type} first: ${drop}`,
     },
   );
 }
 
-function changedDefinition({ name, key }: UndoTable): DqliteError {
+function changedDefinitionError({ name, key }: UndoTable): DqliteError {
   const reason = key.length === 0 ? 'has no accessible rowid' : 'was altered after the restore point';
   return new DqliteError('CONFIGURATION', `${name} ${reason}, so individual rows cannot be restored`, {
     hint: 'copy the database at the restore point with "dqlite-node fork", and take the rows from the copy',
   });
 }
 
-type Changes = Omit<Scope, 'notes'>;
+type Changes = Omit<UndoScope, 'notes'>;
 
-function checkDependencies({ named, dropped, created, result }: Changes, past: UndoSchema, present: UndoSchema): void {
+function checkDependencies(
+  { requested, dropped, created, result }: Changes,
+  historical: UndoSchema,
+  live: UndoSchema,
+): void {
   for (const { type, name, owner } of created) {
-    if (result.named(owner) !== undefined) continue;
+    if (result.objectByName(owner) !== undefined) continue;
     throw new DqliteError('CONFIGURATION', `cannot restore the ${type} ${name}: ${owner} is missing`, {
       hint: `restore ${owner} instead`,
     });
   }
   for (const table of result.tables.filter(({ kind }) => kind !== 'ordinary')) {
-    if (named.has(past.counterpart(table)!) || created.has(table)) continue;
-    const isReplaced = (owner: string): boolean => result.feeders(table).some(feeder => feeder.owner === owner);
-    const lost = present.feeders(table).find(feeder => dropped.has(feeder) && !isReplaced(feeder.owner));
+    if (requested.has(historical.counterpart(table)!) || created.has(table)) continue;
+    const isReplaced = (owner: string): boolean => result.writingTriggers(table).some(feeder => feeder.owner === owner);
+    const lost = live.writingTriggers(table).find(feeder => dropped.has(feeder) && !isReplaced(feeder.owner));
     if (lost === undefined) continue;
     const message = `restoring ${lost.owner} would remove the trigger ${lost.name}, which keeps ${table.name} up to date`;
     throw new DqliteError('CONFIGURATION', message, {
@@ -169,16 +189,17 @@ function checkDependencies({ named, dropped, created, result }: Changes, past: U
 
 /** Lists the related objects that will still differ from the restore point. */
 function remainingDifferences(
-  { named, result }: Changes,
+  { requested, result }: Changes,
   covered: ReadonlySet<UndoSchemaObject>,
-  past: UndoSchema,
+  historical: UndoSchema,
 ): string[] {
-  const isNamed = (name: string): boolean => named.has(past.named(name)!);
+  const isNamed = (name: string): boolean => requested.has(historical.objectByName(name)!);
   const isRelated = (object: UndoSchemaObject): boolean => {
-    if (covered.has(object) || object.type !== 'table') return covered.has(object) || past.reads(object).some(isNamed);
-    return [...object.foreignKeys.map(({ parent }) => parent), ...past.sources(object)].some(isNamed);
+    if (covered.has(object) || object.type !== 'table')
+      return covered.has(object) || historical.reads(object).some(isNamed);
+    return [...object.foreignKeys.map(({ parent }) => parent), ...historical.sources(object)].some(isNamed);
   };
-  const notes = past.objects.filter(isRelated).flatMap(object => {
+  const notes = historical.objects.filter(isRelated).flatMap(object => {
     const { type, name } = object;
     const after = result.counterpart(object);
     if (after === undefined) return [`the ${type} ${name} is also missing and will not be restored`];
@@ -186,7 +207,7 @@ function remainingDifferences(
       ? []
       : [`the ${type} ${name} was redefined after the restore point and will not be changed`];
   });
-  const newer = result.objects.filter(object => isNamed(object.owner) && past.counterpart(object) === undefined);
+  const newer = result.objects.filter(object => isNamed(object.owner) && historical.counterpart(object) === undefined);
   return [
     ...notes,
     ...newer.map(

@@ -5,7 +5,7 @@
 
 import { fold, quoteName } from '../../base/sql/quote.ts';
 import type { Word } from '../../base/sql/words.ts';
-import { inserts } from '../transfer/insert.ts';
+import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceValue } from '../transfer/source-database.ts';
 import type { RowReader } from './reader.ts';
@@ -23,7 +23,7 @@ interface Change {
 }
 
 /** Each trigger is copied to this view as an INSTEAD OF trigger, which reads OLD and NEW from the inserted row. */
-const VIEW = '"dqlite-node undo"';
+const REPLAY_VIEW = '"dqlite-node undo"';
 
 const wordsFor = (schema: UndoSchema, index: UndoTable, trigger: Trigger): Word[] => [
   ...trigger.body.condition,
@@ -34,7 +34,7 @@ const wordsFor = (schema: UndoSchema, index: UndoTable, trigger: Trigger): Word[
 export function tablesRead(schema: UndoSchema, index: UndoTable, trigger: Trigger): string[] {
   const targets = schema.statementsFor(index, trigger).map(({ target }) => target);
   return namesRead(wordsFor(schema, index, trigger)).filter(
-    name => name !== index.owner && !targets.includes(name) && schema.named(name)?.owner === name,
+    name => name !== index.owner && !targets.includes(name) && schema.objectByName(name)?.owner === name,
   );
 }
 
@@ -47,7 +47,7 @@ export function needsOtherStatements(schema: UndoSchema, index: UndoTable, trigg
 }
 
 /** Replaces each `OLD.column` and `NEW.column`. */
-function rewritten(words: readonly Word[], replace: (row: keyof Change, column: string) => string): string {
+function replaceRowReferences(words: readonly Word[], replace: (row: keyof Change, column: string) => string): string {
   const parts: string[] = [];
   for (let position = 0; position < words.length; position++) {
     const { name, text } = words[position]!;
@@ -65,7 +65,7 @@ export class TriggerReplay {
   readonly #source: UndoTable;
   readonly #triggers: readonly Trigger[];
   readonly #columns = new Set<string>();
-  readonly #old = new Map<RowId, Values>();
+  readonly #oldValues = new Map<RowId, Values>();
 
   /** `schema` is the schema after the undo. `reader` must read from `server`. */
   constructor(server: TransferConnection, reader: RowReader, schema: UndoSchema, index: UndoTable, source: UndoTable) {
@@ -76,31 +76,32 @@ export class TriggerReplay {
     this.#source = source;
     // SQLite runs the newest trigger first.
     this.#triggers = schema
-      .feeders(index)
+      .writingTriggers(index)
       .filter(({ owner }) => owner === source.owner)
       .reverse()
       .sort((a, b) => Number(b.body.isBefore) - Number(a.body.isBefore));
     for (const { name } of source.primaryKey) this.#columns.add(fold(name));
     for (const trigger of this.#triggers) {
       for (const column of trigger.body.columns) this.#columns.add(column);
-      rewritten(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
+      replaceRowReferences(wordsFor(schema, index, trigger), (_row, column) => (this.#columns.add(column), ''));
     }
   }
 
   /** Saves the currently indexed values of rows that will be deleted or updated. Call it before they change. */
-  async remember(reader: RowReader, table: UndoTable | undefined, ids: Iterable<RowId>): Promise<void> {
-    if (table !== undefined) for (const [id, values] of await this.#read(reader, table, ids)) this.#old.set(id, values);
+  async saveOldValues(reader: RowReader, table: UndoTable | undefined, ids: Iterable<RowId>): Promise<void> {
+    if (table !== undefined)
+      for (const [id, values] of await this.#read(reader, table, ids)) this.#oldValues.set(id, values);
   }
 
   /** Updates the index. `written` lists the rows that were inserted or changed. */
   async run(written: RowIds): Promise<void> {
-    const gone = [...this.#old].filter(([id]) => !written.has(id)).map(([, old]) => ({ old }));
+    const gone = [...this.#oldValues].filter(([id]) => !written.has(id)).map(([, old]) => ({ old }));
     for (const changes of batches(gone)) await this.#fire('delete', changes);
     const hasUpdate = this.#triggers.some(({ body }) => body.event === 'update');
     for (const ids of batches(written)) {
       const [deletes, updates, additions]: [Change[], Change[], Change[]] = [[], [], []];
       for (const [id, values] of await this.#read(this.#reader, this.#source, ids)) {
-        const old = this.#old.get(id);
+        const old = this.#oldValues.get(id);
         const keys = this.#source.primaryKey.map(({ name }) => fold(name));
         if (old !== undefined && hasUpdate && keys.length > 0 && !differsIn(keys, { old, new: values })) {
           updates.push({ old, new: values });
@@ -127,7 +128,8 @@ export class TriggerReplay {
   async resync(written: RowIds): Promise<void> {
     const has = (event: string): boolean => this.#triggers.some(({ body }) => body.event === event);
     if (!has('delete') || !has('insert')) return this.run(written);
-    for (const changes of batches([...this.#old.values()].map(old => ({ old })))) await this.#fire('delete', changes);
+    for (const changes of batches([...this.#oldValues.values()].map(old => ({ old }))))
+      await this.#fire('delete', changes);
     await this.#fireForAll('delete');
     await this.#fireForAll('insert');
   }
@@ -159,21 +161,21 @@ export class TriggerReplay {
       if (changes.length === 0) continue;
       const references: [keyof Change, string][] = [];
       const sqlOf = (words: readonly Word[]): string =>
-        rewritten(words, (row, column) => `new.c${references.push([row, column])}`);
+        replaceRowReferences(words, (row, column) => `new.c${references.push([row, column])}`);
       const statements = this.#schema.statementsFor(this.index, trigger);
       const program = `${sqlOf(body.condition)} BEGIN ${statements.map(({ words }) => `${sqlOf(words)};`).join(' ')} END`;
       // Selecting from the table makes the view's columns inherit its collations.
       const columns = ['0', ...references.map(([, column]) => `t.${quoteName(column)}`)];
       const names = columns.map((_column, position) => `c${position}`).join(', ');
       const select = `SELECT ${columns.join(', ')} FROM ${quoteName(this.#source.name)} AS t`;
-      await this.#server.exec(`CREATE VIEW ${VIEW} (${names}) AS ${select}`);
-      await this.#server.exec(`CREATE TRIGGER ${VIEW} INSTEAD OF INSERT ON ${VIEW} ${program}`);
-      const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${VIEW}`;
+      await this.#server.exec(`CREATE VIEW ${REPLAY_VIEW} (${names}) AS ${select}`);
+      await this.#server.exec(`CREATE TRIGGER ${REPLAY_VIEW} INSTEAD OF INSERT ON ${REPLAY_VIEW} ${program}`);
+      const insert = `INSERT ${this.index.kind === 'stored' ? 'OR REPLACE ' : ''}INTO ${REPLAY_VIEW}`;
       const rows = changes.map(change => [0n, ...references.map(([row, column]) => change[row]?.get(column) ?? null)]);
-      for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
+      for (const { sql, parameters } of buildInserts({ insert, columnCount: columns.length }, rows)) {
         await this.#server.exec(sql, parameters);
       }
-      await this.#server.exec(`DROP VIEW ${VIEW}`);
+      await this.#server.exec(`DROP VIEW ${REPLAY_VIEW}`);
     }
   }
 }

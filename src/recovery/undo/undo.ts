@@ -6,7 +6,7 @@ import { tableFilter } from '../history/history.ts';
 import { openVersion } from '../restore/restored-source.ts';
 import { connectServer, type DatabaseAddress, type TransferConnection } from '../transfer/server-connection.ts';
 import type { SourceDatabase } from '../transfer/source-database.ts';
-import { isSendable, upload } from '../transfer/upload.ts';
+import { isUploadable, upload } from '../transfer/upload.ts';
 import { applyPlan } from './apply.ts';
 import { differencesOf, type TableDifference } from './differences.ts';
 import type { UndoTarget } from './live-pages.ts';
@@ -111,7 +111,7 @@ async function withPlanner<Result>(
   const server = await connectServer(target);
   const planner = new UndoPlanner(source, server, target, make, entry);
   try {
-    return await planner.recovering(() => work(server, planner, options));
+    return await planner.withDumpFallback(() => work(server, planner, options));
   } finally {
     planner.close();
     server.close();
@@ -132,7 +132,7 @@ async function commit(server: TransferConnection, planner: UndoPlanner, options:
   // Disable foreign keys, or deleting a row would cascade to other tables.
   await server.exec('PRAGMA foreign_keys = OFF');
   const deferred = new Map<string, string>();
-  for (; ; planner.forget()) {
+  for (; ; planner.discardPlan()) {
     let building: UndoSchemaObject | undefined;
     try {
       const notes = await transaction(server, planner, options, new Set(deferred.keys()), index => (building = index));
@@ -145,16 +145,15 @@ async function commit(server: TransferConnection, planner: UndoPlanner, options:
   }
 }
 
-function rejectionOf({ objections }: UndoPlan, { force }: UndoOptions): DqliteError | undefined {
-  const [first] = objections;
+function rejectionOf({ blockers }: UndoPlan, { force }: UndoOptions): DqliteError | undefined {
+  const [first] = blockers;
   if (first === undefined || force === true) return undefined;
-  const message = objections.map(objection => objection.message).join('; also, ');
+  const message = blockers.map(objection => objection.message).join('; also, ');
   return new DqliteError(first.code, message, { hint: first.hint });
 }
 
 async function notesOf(plan: UndoPlan, { force }: UndoOptions): Promise<string[]> {
-  const forced =
-    force === true ? plan.objections.map(({ message }) => `the undo was forced even though ${message}`) : [];
+  const forced = force === true ? plan.blockers.map(({ message }) => `the undo was forced even though ${message}`) : [];
   return [...(await plan.missingRows.notes()), ...plan.notes, ...forced];
 }
 
@@ -197,9 +196,12 @@ async function transaction(
 function constraintHint(error: unknown, { scope, comparison, reverted }: UndoPlan): string | undefined {
   if (!(error instanceof DqliteError) || error.sqliteName !== 'SQLITE_CONSTRAINT_UNIQUE') return undefined;
   if (reverted.length > 0) return 'change or delete the newer rows that have the same values, and run the undo again';
-  const { schema: past } = comparison.past;
+  const { schema: historical } = comparison.historical;
   const newer = scope.result.objects.filter(
-    object => object.type === 'index' && scope.named.has(past.named(object.owner)!) && !past.counterpart(object),
+    object =>
+      object.type === 'index' &&
+      scope.requested.has(historical.objectByName(object.owner)!) &&
+      !historical.counterpart(object),
   );
   if (newer.length === 0) return 'remove the duplicate rows, or also restore the table that the index belongs to';
   return `the restored rows violate an index that was created after the restore point: drop ${newer.map(({ name }) => name).join(' or ')}, or use the "missing" option`;
@@ -229,7 +231,7 @@ async function createDeferred(server: TransferConnection, indexes: ReadonlyMap<s
 
 /** Returns false, with nothing changed, if the leader rejects the upload: it runs C dqlite, or a limit applies. */
 async function replaceFile(source: SourceDatabase, target: DatabaseAddress): Promise<boolean> {
-  if (!isSendable(source)) return false;
+  if (!isUploadable(source)) return false;
   try {
     return await upload(target, { source, replaces: true });
   } catch (error) {

@@ -7,7 +7,7 @@ import { isUnchanged, type Comparison } from './comparison.ts';
 import { hasStaleEntries, isCompleteIndex, isEmptyIndex, isSameIndex } from './fts5.ts';
 import type { UndoFindings } from './foreign-keys.ts';
 import { isSameDefinition, type UndoSchema, type UndoTable } from './schema.ts';
-import type { Scope } from './scope.ts';
+import type { UndoScope } from './scope.ts';
 import { needsOtherStatements, tablesRead } from './trigger-replay.ts';
 
 export interface IndexStep {
@@ -39,27 +39,27 @@ export interface TableEffects {
 
 /** Returns whether `rebuild` fills an index through its triggers, which apply conditions and computed values. */
 export function isFilledByTriggers(schema: UndoSchema, table: UndoTable): boolean {
-  const owners = schema.feeders(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
-  if (schema.feeders(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
+  const owners = schema.writingTriggers(table).flatMap(({ owner, body }) => (body.event === 'insert' ? [owner] : []));
+  if (schema.writingTriggers(table).some(trigger => needsOtherStatements(schema, table, trigger))) return false;
   const content = table.kind === 'external' ? optionOf(table.sql, 'content') : undefined;
   return owners.length > 0 && (content === undefined || owners.every(owner => owner === content));
 }
 
 export async function planIndexes(
   comparison: Comparison,
-  scope: Scope,
+  scope: UndoScope,
   effects: TableEffects,
   findings: UndoFindings,
 ): Promise<IndexStep[]> {
   const steps: IndexStep[] = [];
   for (const table of scope.result.tables.filter(({ kind }) => kind !== 'ordinary')) {
-    const index = new Index(comparison, scope, effects, table);
+    const index = new IndexPlanner(comparison, scope, effects, table);
     if (!index.isAffected) continue;
     const planned = await index.method();
     // A whole database is restored exactly as it was, so existing index faults are not repaired.
     const method = effects.isWhole ? planned : await index.withRepair(planned);
     findings.notes.push(...index.notes);
-    if (method instanceof DqliteError) findings.objections.push(method);
+    if (method instanceof DqliteError) findings.blockers.push(method);
     if (method !== undefined)
       steps.push({ table, method: typeof method === 'string' ? method : 'none', isExact: index.isExact });
   }
@@ -67,14 +67,14 @@ export async function planIndexes(
 }
 
 /** How to restore an index. A DqliteError blocks the undo, and undefined means that the index needs no change. */
-type Method = IndexStep['method'] | DqliteError | undefined;
+type PlannedMethod = IndexStep['method'] | DqliteError | undefined;
 
-class Index {
+class IndexPlanner {
   readonly isAffected: boolean;
   readonly isExact: boolean;
   readonly notes: string[] = [];
   readonly #comparison: Comparison;
-  readonly #scope: Scope;
+  readonly #scope: UndoScope;
   readonly #missing: boolean;
   readonly #isRevert: boolean;
   readonly #table: UndoTable;
@@ -89,29 +89,29 @@ class Index {
 
   constructor(
     comparison: Comparison,
-    scope: Scope,
+    scope: UndoScope,
     { missing, isRevert = false, exact, changed }: TableEffects,
     table: UndoTable,
   ) {
-    const { named, created, result } = scope;
-    const { schema: past } = comparison.past;
-    const then = past.table(table.name);
+    const { requested, created, result } = scope;
+    const { schema: historical } = comparison.historical;
+    const then = historical.table(table.name);
     this.#comparison = comparison;
     this.#scope = scope;
     this.#missing = missing;
     this.#isRevert = isRevert;
     this.#table = table;
     this.#sources = result.sources(table);
-    this.#isNamed = named.has(then!);
+    this.#isNamed = requested.has(then!);
     this.#isCreated = created.has(table);
     this.#matchesRestorePoint = then !== undefined && isSameDefinition(then, table);
-    this.#hasTriggersIntact = !result.feeders(table).some(trigger => created.has(trigger));
+    this.#hasTriggersIntact = !result.writingTriggers(table).some(trigger => created.has(trigger));
     this.#changedSources = this.#sources.filter(name => changed.has(name));
     this.isAffected =
       this.#isNamed ||
       this.#isCreated ||
       !this.#hasTriggersIntact ||
-      this.#sources.some(name => named.has(past.named(name)!));
+      this.#sources.some(name => requested.has(historical.objectByName(name)!));
     this.isExact =
       this.#matchesRestorePoint &&
       this.#sources.every(name => exact.has(name)) &&
@@ -122,29 +122,29 @@ class Index {
     return this.#changedSources.length > 0;
   }
 
-  async method(): Promise<Method> {
-    if (this.#table.kind === 'stored') return this.#forStored();
-    if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#replay() : undefined;
-    const { past, present } = this.#comparison;
-    if (this.#isCreated) return this.#rebuild();
-    const isEqual = async (): Promise<boolean> => isSameIndex(past.reader, present.reader, this.#table);
-    if (this.isExact) return (await isEqual()) ? undefined : this.#rebuild();
-    if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#rebuild();
-    if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#rebuild();
+  async method(): Promise<PlannedMethod> {
+    if (this.#table.kind === 'stored') return this.#planStored();
+    if (this.#table.kind === 'opaque') return this.#hasChangedSource ? this.#planReplay() : undefined;
+    const { historical, live } = this.#comparison;
+    if (this.#isCreated) return this.#planRebuild();
+    const isEqual = async (): Promise<boolean> => isSameIndex(historical.reader, live.reader, this.#table);
+    if (this.isExact) return (await isEqual()) ? undefined : this.#planRebuild();
+    if (this.#hasChangedSource) return (await this.#isReplayable()) ? 'replay' : this.#planRebuild();
+    if (!this.#hasTriggersIntact || (await this.#isOutOfDate())) return this.#planRebuild();
     const isSuspect = this.#matchesRestorePoint && (this.#isNamed || (await this.#areSourcesUnchanged()));
-    return isSuspect && !(await isEqual()) ? this.#rebuild() : undefined;
+    return isSuspect && !(await isEqual()) ? this.#planRebuild() : undefined;
   }
 
   /** Rebuilds an index that is already corrupt if that cannot lose entries, and otherwise reports it. */
-  async withRepair(method: Method): Promise<Method> {
+  async withRepair(method: PlannedMethod): Promise<PlannedMethod> {
     const table = this.#table;
     const { name, kind } = table;
     const isKept = (method === undefined || method === 'replay') && (kind === 'external' || kind === 'contentless');
-    if (!isKept || !(await hasStaleEntries(this.#comparison.present, table))) return method;
+    if (!isKept || !(await hasStaleEntries(this.#comparison.live, table))) return method;
     const fault = `${name} has stale entries for rows that were replaced or deleted without firing its triggers`;
     if (kind === 'external' && isFilledByTriggers(this.#scope.result, table)) {
       this.notes.push(`${fault}, so it will be rebuilt`);
-      return this.#rebuild();
+      return this.#planRebuild();
     }
     const command = (word: string): string => `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('${word}')`;
     const advice = kind === 'external' ? command('rebuild') : `${command('delete-all')}, and insert all rows again`;
@@ -152,7 +152,7 @@ class Index {
     return method;
   }
 
-  async #forStored(): Promise<Method> {
+  async #planStored(): Promise<PlannedMethod> {
     if (this.isExact || this.#isCreated || (this.#isNamed && !this.#missing)) return 'copy';
     const { name } = this.#table;
     const advice = `restore ${name} without the "missing" option`;
@@ -161,7 +161,7 @@ class Index {
       this.notes.push(`${name} may still contain rows that were deleted while its triggers were missing: ${advice}`);
     const { result } = this.#scope;
     for (const source of this.#changedSources) {
-      const own = result.feeders(this.#table).filter(({ owner }) => owner === source);
+      const own = result.writingTriggers(this.#table).filter(({ owner }) => owner === source);
       const statements = own.flatMap(trigger => result.statementsFor(this.#table, trigger));
       const isAdded = statements.some(({ words }) => words[0]!.keyword === 'insert');
       if (isAdded && !own.some(({ body }) => body.event === 'delete')) {
@@ -170,7 +170,7 @@ class Index {
         );
       }
     }
-    if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#replay();
+    if (this.#hasChangedSource || !this.#hasTriggersIntact) return this.#planReplay();
     if (!this.#matchesRestorePoint) return undefined;
     if (await this.#areSourcesUnchanged()) return 'complete';
     // Do not restore missing index rows, because their source rows may have been deleted or edited on purpose.
@@ -187,7 +187,7 @@ class Index {
   async #isReplayable(): Promise<boolean> {
     const { result } = this.#scope;
     const table = this.#table;
-    const feeders = result.feeders(table);
+    const feeders = result.writingTriggers(table);
     const has = (event: string): boolean => feeders.some(({ body }) => body.event === event);
     if (!this.#hasTriggersIntact || !has('delete') || !isFilledByTriggers(result, table)) return false;
     if (feeders.some(trigger => tablesRead(result, table, trigger).length > 0)) return false;
@@ -197,37 +197,39 @@ class Index {
   }
 
   async #isOutOfDate(): Promise<boolean> {
-    const { past, present } = this.#comparison;
-    if (this.#table.kind !== 'external' || (await isCompleteIndex(present, this.#table)) !== false) return false;
+    const { historical, live } = this.#comparison;
+    if (this.#table.kind !== 'external' || (await isCompleteIndex(live, this.#table)) !== false) return false;
     // An index that was already incomplete at the restore point is assumed to be intentionally partial.
-    return !this.#matchesRestorePoint || (await isCompleteIndex(past, this.#table)) === true;
+    return !this.#matchesRestorePoint || (await isCompleteIndex(historical, this.#table)) === true;
   }
 
-  #replay(): 'replay' | DqliteError {
+  #planReplay(): 'replay' | DqliteError {
     const { result } = this.#scope;
-    const trigger = result.feeders(this.#table).find(feeder => needsOtherStatements(result, this.#table, feeder));
+    const trigger = result
+      .writingTriggers(this.#table)
+      .find(feeder => needsOtherStatements(result, this.#table, feeder));
     if (trigger === undefined) return 'replay';
-    return this.#rejection(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
+    return this.#rejectionError(`its trigger ${trigger.name} depends on other writes, which undo does not replay`);
   }
 
-  async #rebuild(): Promise<'rebuild' | DqliteError> {
+  async #planRebuild(): Promise<'rebuild' | DqliteError> {
     const { result } = this.#scope;
     const table = this.#table;
     if (table.kind === 'external') {
       const content = optionOf(table.sql, 'content')!;
-      return result.named(content) === undefined
-        ? this.#rejection(`its content table ${content} is missing`)
+      return result.objectByName(content) === undefined
+        ? this.#rejectionError(`its content table ${content} is missing`)
         : 'rebuild';
     }
-    if (!isFilledByTriggers(result, table)) return this.#rejection('it is contentless, and no trigger can rebuild it');
+    if (!isFilledByTriggers(result, table))
+      return this.#rejectionError('it is contentless, and no trigger can rebuild it');
     // A rebuild would lose rows that the application added directly, so allow it only for an empty, new or verifiable
     // (exact) index.
-    if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.present.reader, table)))
-      return 'rebuild';
-    return this.#rejection('it is contentless, and may be out of sync with the tables that it indexes');
+    if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.live.reader, table))) return 'rebuild';
+    return this.#rejectionError('it is contentless, and may be out of sync with the tables that it indexes');
   }
 
-  #rejection(reason: string): DqliteError {
+  #rejectionError(reason: string): DqliteError {
     const tables = this.#sources.length === 0 || this.isExact ? '' : `${this.#sources.join(', ')} in full, or `;
     return new DqliteError('CONFIGURATION', `cannot restore the index ${this.#table.name}: ${reason}`, {
       hint: `restore ${tables}the whole database. The "force" option leaves ${this.#table.name} unchanged`,

@@ -1,7 +1,7 @@
 /** Writes the rows of a plan, with triggers and foreign keys disabled. */
 
 import { quoteName } from '../../base/sql/quote.ts';
-import { inserts } from '../transfer/insert.ts';
+import { buildInserts } from '../transfer/insert.ts';
 import type { TransferConnection } from '../transfer/server-connection.ts';
 import type { UndoPlan } from './plan.ts';
 import type { UndoRow } from './reader.ts';
@@ -10,7 +10,7 @@ import { batches, readRows, rowsById, rowsWith, scanRows } from './rows.ts';
 import { columnsOf, type UndoTable } from './schema.ts';
 
 /** The current ids of the written rows, keyed by case-folded table name. */
-export type Written = ReadonlyMap<string, RowIds>;
+export type WrittenRows = ReadonlyMap<string, RowIds>;
 
 async function deleteRows(server: TransferConnection, table: UndoTable, ids: Iterable<RowId>): Promise<void> {
   for (const batch of batches(ids)) await server.exec(`DELETE FROM ${rowsWith(table, batch)}`);
@@ -19,38 +19,38 @@ async function deleteRows(server: TransferConnection, table: UndoTable, ids: Ite
 /** Removes the rows that are newer than the restore point or have changed. */
 export async function removeRows(
   server: TransferConnection,
-  { copied, reverted, scope, comparison }: UndoPlan,
+  { exactTables, reverted, scope, comparison }: UndoPlan,
 ): Promise<void> {
   for (const { table, removed } of reverted) await deleteRows(server, table, removed);
-  for (const table of copied.filter(other => !scope.created.has(other))) {
+  for (const table of exactTables.filter(other => !scope.created.has(other))) {
     const { inserted, updated } = await comparison.changes(table.owner);
     await deleteRows(server, table, RowIds.of(inserted, updated));
   }
 }
 
-export async function writeRows(server: TransferConnection, plan: UndoPlan): Promise<Written> {
+export async function writeRows(server: TransferConnection, plan: UndoPlan): Promise<WrittenRows> {
   const { comparison, scope, missingRows } = plan;
-  const { present } = comparison;
+  const { live } = comparison;
   const written = new Map<string, RowIds>();
   for (const reversal of plan.reverted) {
     for await (const rows of reversal.rows()) await insertRows(server, reversal.table, 'ABORT', rows, reversal.columns);
     written.set(reversal.table.owner, reversal.written);
   }
-  for (const table of plan.copied) {
+  for (const table of plan.exactTables) {
     const { deleted, updated } = await comparison.changes(table.owner);
     written.set(table.owner, RowIds.of(deleted, updated));
     if (!scope.created.has(table)) await copyRows(server, plan, table, written.get(table.owner)!, 'ABORT');
     else await copyTable(server, plan, table);
   }
   const targets = new Map<UndoTable, (id: RowId) => RowId>();
-  const tried = new Map(plan.completed.map(table => [table, RowIds.of(missingRows.restorable(table))]));
+  const tried = new Map(plan.missingRowTables.map(table => [table, RowIds.of(missingRows.restorable(table))]));
   for (const [table, ids] of tried) {
     const target = await rowidsFor(plan, table, ids);
     targets.set(table, target);
     if (table.key.length === 0) await copyTable(server, plan, table);
     else await copyRows(server, plan, table, ids, 'IGNORE', target);
     for (const batch of batches(ids)) {
-      const stored = await rowsById(present.reader, table, [], batch.map(target));
+      const stored = await rowsById(live.reader, table, [], batch.map(target));
       for (const id of batch) if (!stored.has(target(id))) missingRows.reject(table, id);
     }
   }
@@ -71,7 +71,7 @@ async function rowidsFor({ comparison }: UndoPlan, table: UndoTable, ids: RowIds
   const all = table.hasHiddenKey && taken.length > 0 ? [...ids] : [];
   if (!all.some(id => taken.has(id))) return id => id;
   const rowid = table.key[0]!.name;
-  const [last] = await comparison.present.reader.select(
+  const [last] = await comparison.live.reader.select(
     [rowid],
     `FROM ${quoteName(table.name)} ORDER BY ${rowid} DESC LIMIT 1`,
   );
@@ -88,7 +88,7 @@ async function insertRows(
 ): Promise<void> {
   // An explicit conflict clause overrides ON CONFLICT REPLACE in the table's definition, which would delete rows.
   const insert = `INSERT OR ${onConflict} INTO ${quoteName(table.name)} (${columns.map(quoteName).join(', ')})`;
-  for (const { sql, parameters } of inserts({ insert, columnCount: columns.length }, rows)) {
+  for (const { sql, parameters } of buildInserts({ insert, columnCount: columns.length }, rows)) {
     await server.exec(sql, parameters);
   }
 }
@@ -101,14 +101,14 @@ async function copyRows(
   onConflict: 'ABORT' | 'IGNORE',
   target: (id: RowId) => RowId = id => id,
 ): Promise<void> {
-  for await (const rows of readRows(comparison.past.reader, table, columnsOf(table), ids)) {
+  for await (const rows of readRows(comparison.historical.reader, table, columnsOf(table), ids)) {
     const moved = rows.map(({ id, values }) => (target(id) === id ? values : values.with(0, BigInt(target(id)))));
     await insertRows(server, table, onConflict, moved);
   }
 }
 
 async function copyTable(server: TransferConnection, { comparison }: UndoPlan, table: UndoTable): Promise<void> {
-  const { reader } = comparison.past;
+  const { reader } = comparison.historical;
   if (table.key.length === 0) {
     const rows = await reader.select(table.columns.map(quoteName), `FROM ${quoteName(table.name)}`);
     return insertRows(server, table, 'ABORT', rows);

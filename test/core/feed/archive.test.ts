@@ -66,7 +66,7 @@ test('a change feed is reset if its replay from the archive stalls', async t => 
     const stop = t.mock.fn();
     const start = Reflect.get(NodeThreads.prototype, 'start');
     t.mock.method(NodeThreads.prototype, 'start', function (this: NodeThreads, ...given: Parameters<typeof start>) {
-      return given[0].module.endsWith('past-program.js') ? { post() {}, stop } : start.apply(this, given);
+      return given[0].module.endsWith('restore-point-program.js') ? { post() {}, stop } : start.apply(this, given);
     });
     const replay = Reflect.get(HistoryThread.prototype, 'replay');
     t.mock.method(

@@ -3,7 +3,7 @@
  * left out, and the archive is restored. No check reads the state of a running node to reach its verdict.
  */
 
-import { openArchive, restore, RestoredSource, type Moment } from '../../../src/recovery/index.ts';
+import { openArchive, restore, RestoredSource, type RestoreTarget } from '../../../src/recovery/index.ts';
 import type { Client } from '../../../src/client/client.ts';
 import type { ClusterStatus } from '../../../src/client/cluster/index.ts';
 import { archiveSecrets } from '../../../src/base/host/index.ts';
@@ -85,7 +85,7 @@ export async function checkRestart({ site, status, rows, settledIndex }: Claim):
 const currentSecret = ({ secret }: Site): string | undefined => secret?.split('\n')[0];
 
 /** Restores a copy of the archive with the current secret alone. */
-async function restoredRows(site: Site, cluster: string | undefined, at: Moment): Promise<number[]> {
+async function restoredRows(site: Site, cluster: string | undefined, at: RestoreTarget): Promise<number[]> {
   const seed = site.random.uint32();
   const host = simulatedHost({ seed, scheduler: site.world.scheduler, objects: site.options.store.copy(seed) });
   const secret = currentSecret(site);
@@ -96,9 +96,9 @@ async function restoredRows(site: Site, cluster: string | undefined, at: Moment)
     if (!pages.keys.includes(DATABASE)) return [];
     const source = await new RestoredSource(pages, DATABASE).open();
     try {
-      const verdict = await source.fetching(() => source.texts('PRAGMA integrity_check'));
+      const verdict = await source.withFetchRetry(() => source.queryStrings('PRAGMA integrity_check'));
       if (verdict[0]?.[0] !== 'ok') throw new Violation(`the restored database is corrupt: ${verdict.join()}`);
-      return (await source.fetching(() => source.texts('SELECT n FROM t'))).map(([n]) => Number(n));
+      return (await source.withFetchRetry(() => source.queryStrings('SELECT n FROM t'))).map(([n]) => Number(n));
     } finally {
       source.close();
     }

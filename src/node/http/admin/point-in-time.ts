@@ -3,7 +3,11 @@
 import type { Engine } from '../../../core/engine/index.ts';
 import { parseRestorePoint, realClock, timeText } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
-import type { RestorePointText, PastProgress, PastTask } from '../../../recovery/point-in-time/past-question.ts';
+import type {
+  RestorePointText,
+  RestoreProgress,
+  RestorePointTask,
+} from '../../../recovery/point-in-time/restore-point-tasks.ts';
 import type { Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
@@ -16,7 +20,11 @@ const [DEFAULT_ROWS, MAX_ROWS] = [100, 1000];
 
 export interface HistoryReader {
   /** Runs a task on the archive. Resolves with the result as JSON, or rejects with DqliteError. */
-  ask(at: RestorePointText | undefined, task: PastTask, onProgress: (progress: PastProgress) => void): Promise<string>;
+  ask(
+    at: RestorePointText | undefined,
+    task: RestorePointTask,
+    onProgress: (progress: RestoreProgress) => void,
+  ): Promise<string>;
 }
 
 /** Sends progress lines, then the result. An error is also sent as a line, because the HTTP status is already sent. */
@@ -48,7 +56,7 @@ export async function handleHistory(
 }
 
 /** Parses the body of a historical request. Throws Failure. */
-function taskOf(database: string, fields: Fields): PastTask {
+function taskOf(database: string, fields: Fields): RestorePointTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
   const kind = text(fields, 'do');
   if (kind === 'changes') return { database, kind };

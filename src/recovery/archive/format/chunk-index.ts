@@ -8,7 +8,7 @@ import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from './boundaries.ts';
 import { ENTRY_TYPES, type Chunk } from './chunk.ts';
-import { framesOf, joined } from './merged-builder.ts';
+import { tryDecodeFrames, concatParts } from './merged-builder.ts';
 import { checkCommits, checkRange } from './merged-content.ts';
 import {
   decodeCommits,
@@ -33,10 +33,10 @@ interface ChunkDatabase {
 }
 
 /** Returns the commands of each database, in the order in which the index lists the databases. */
-export function databasesIn({ first, entries }: Chunk): ChunkDatabase[] {
+export function groupByDatabase({ first, entries }: Chunk): ChunkDatabase[] {
   const databases = new Map<string, ChunkDatabase>();
   for (const [position, entry] of entries.entries()) {
-    const command = framesOf(entry);
+    const command = tryDecodeFrames(entry);
     if (command === undefined) continue;
     const key = String.fromCharCode(...command.name);
     if (!databases.has(key)) databases.set(key, { name: command.name, commands: [] });
@@ -49,9 +49,9 @@ export function databasesIn({ first, entries }: Chunk): ChunkDatabase[] {
 export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undefined {
   const { first, previousTerm, entries } = chunk;
   // An index would hide commands other than FRAMES, and a reader must fail on a command that it cannot apply.
-  const isPlain = entries.every(entry => entry.type !== 'command' || framesOf(entry) !== undefined);
+  const isPlain = entries.every(entry => entry.type !== 'command' || tryDecodeFrames(entry) !== undefined);
   if (size < MIN_INDEXED_BYTES || !isPlain) return undefined;
-  const contents = databasesIn(chunk);
+  const contents = groupByDatabase(chunk);
   const databases = contents.map(({ name, commands }) => {
     const [finder, written] = [new BoundaryFinder(), new Set<number>()];
     const boundaries = commands.flatMap(([entry, command]): Boundary | [] => finder.next(entry, command) ?? []);
@@ -68,17 +68,17 @@ export function encodeChunkIndex(chunk: Chunk, size: number): Uint8Array | undef
   }
   const last = first + entries.length - 1;
   const index = { first, last, sum: 0, lastSum: 0, terms, commitsSize: 0, blockSizes: [size], databases };
-  return joined([encodeIndex(index), encodeCommits(commitsOf(chunk, contents))]);
+  return concatParts([encodeIndex(index), encodeCommits(buildCommitTable(chunk, contents))]);
 }
 
-function commitsOf({ first, moments, entries }: Chunk, databases: readonly ChunkDatabase[]): CommitTable {
+function buildCommitTable({ first, times, entries }: Chunk, databases: readonly ChunkDatabase[]): CommitTable {
   const kinds = entries.map(({ type }) => ENTRY_TYPES.indexOf(type));
   for (const [number, { commands }] of databases.entries()) {
     for (const [entry] of commands) kinds[entry - first] = FIRST_DATABASE + number;
   }
   const all = databases.flatMap(({ commands }) => commands).sort(([a], [b]) => a - b);
   const pages = all.flatMap(([, command]) => Array.from({ length: command.count }, (_, i) => command.pageNumber(i)));
-  return { moments, kinds, counts: all.map(([, { count }]) => count), pages, rest: new Uint8Array() };
+  return { times, kinds, counts: all.map(([, { count }]) => count), pages, rest: new Uint8Array() };
 }
 
 export interface ChunkIndex {

@@ -21,17 +21,17 @@ export interface Chunk {
   readonly first: Index;
   readonly previousTerm: Term;
   /** The commit times in ascending order, starting at the first entry. */
-  readonly moments: readonly CommitTime[];
+  readonly times: readonly CommitTime[];
   readonly entries: readonly RaftEntry[];
 }
 
 /** The result has its own buffer, which can be transferred to another thread. */
-export function encodeChunk({ first, previousTerm, moments, entries }: Chunk): Uint8Array {
+export function encodeChunk({ first, previousTerm, times, entries }: Chunk): Uint8Array {
   const dataSize = entries.reduce((sum, { data }) => sum + data.length + 24, 0);
-  const writer = new Writer(dataSize + 16 * moments.length + 40);
+  const writer = new Writer(dataSize + 16 * times.length + 40);
   const format = entries.some(({ type, data }) => type === 'command' && isFork(data)) ? FORMAT_WITH_FORKS : FORMAT;
-  for (const value of [format, first, previousTerm, moments.length, entries.length]) writer.safeUint64(value);
-  for (const { index, ms } of moments) {
+  for (const value of [format, first, previousTerm, times.length, entries.length]) writer.safeUint64(value);
+  for (const { index, ms } of times) {
     writer.safeUint64(index);
     writer.safeUint64(ms);
   }
@@ -52,11 +52,11 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
     throw new DecodeError(`log chunk format ${format} requires a newer version of dqlite-node`, 0);
   const first = reader.safeUint64('first entry');
   const previousTerm = reader.safeUint64('term');
-  const momentCount = countOf(reader, 16, 'commit times');
-  const entryCount = countOf(reader, 24, 'entries');
-  const moments: CommitTime[] = [];
+  const momentCount = readCount(reader, 16, 'commit times');
+  const entryCount = readCount(reader, 24, 'entries');
+  const times: CommitTime[] = [];
   for (let i = 0; i < momentCount; i++) {
-    moments.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
+    times.push({ index: reader.safeUint64('commit time index'), ms: reader.safeUint64('time') });
   }
   const entries: RaftEntry[] = [];
   for (let i = 0; i < entryCount; i++) {
@@ -66,11 +66,11 @@ export function decodeChunk(bytes: Uint8Array): Chunk {
     entries.push({ term, type, data: reader.slice(reader.safeUint64('size'), 'data') });
   }
   if (reader.remaining > 0) throw new DecodeError('unexpected bytes after the last entry', reader.offset);
-  return { first, previousTerm, moments, entries };
+  return { first, previousTerm, times, entries };
 }
 
 /** Reads a count of items that take at least `size` bytes each. */
-function countOf(reader: Reader, size: number, what: string): number {
+function readCount(reader: Reader, size: number, what: string): number {
   const start = reader.offset;
   const count = reader.safeUint64(`number of ${what}`);
   if (count * size > reader.remaining) throw new DecodeError(`not enough data for ${count} ${what}`, start);
@@ -83,11 +83,11 @@ export function termInChunk({ first, previousTerm, entries }: Chunk, index: Inde
 }
 
 /** Returns a function that looks up an entry's commit time. It is fastest for nearly sequential lookups. */
-export function commitTimes(moments: readonly CommitTime[]): (index: Index) => number {
+export function commitTimes(times: readonly CommitTime[]): (index: Index) => number {
   let position = 0;
   return index => {
-    while (position > 0 && moments[position]!.index > index) position--;
-    while ((moments[position + 1]?.index ?? Infinity) <= index) position++;
-    return moments[position]?.ms ?? 0;
+    while (position > 0 && times[position]!.index > index) position--;
+    while ((times[position + 1]?.index ?? Infinity) <= index) position++;
+    return times[position]?.ms ?? 0;
   };
 }

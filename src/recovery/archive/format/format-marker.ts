@@ -9,15 +9,15 @@ import { pack, type Objects } from '../../../base/host/index.ts';
 import { Writer } from '../../../base/lib/bytes.ts';
 import { ARCHIVE_FORMAT, MARKER_NAME } from './names.ts';
 
-const pathOf = (cluster: string): string => `${cluster}/log/${MARKER_NAME}`;
+const markerPath = (cluster: string): string => `${cluster}/log/${MARKER_NAME}`;
 
 export async function hasFormatMarker(objects: Objects, cluster: string): Promise<boolean> {
-  return (await objects.read(pathOf(cluster))) !== undefined;
+  return (await objects.read(markerPath(cluster))) !== undefined;
 }
 
 /** The marker must be durable before any format 2 object is written. */
 export function writeFormatMarker(objects: Objects, cluster: string): Promise<void> {
   const content = new Writer();
   content.safeUint64(ARCHIVE_FORMAT);
-  return objects.write(pathOf(cluster), pack(content.written(), 0), { mayUseReserve: true });
+  return objects.write(markerPath(cluster), pack(content.written(), 0), { mayUseReserve: true });
 }

@@ -30,7 +30,7 @@ const chunk: fc.Arbitrary<Chunk> = fc.record(
   {
     first: index,
     previousTerm: index,
-    moments: fc.array(fc.record({ index, ms: index }, record), { maxLength: 5 }),
+    times: fc.array(fc.record({ index, ms: index }, record), { maxLength: 5 }),
     entries: fc.array(entry, { maxLength: 5 }),
   },
   record,

@@ -63,7 +63,7 @@ export class MergedBuilder {
   readonly #first: Index;
   readonly #terms: { starts: Index[]; values: Term[] };
   readonly #databases = new Map<string, DatabaseHistory>();
-  readonly #moments: CommitTime[] = [];
+  readonly #commitTimes: CommitTime[] = [];
   readonly #kinds: number[] = [];
   readonly #counts: number[] = [];
   readonly #pages: number[] = [];
@@ -89,7 +89,7 @@ export class MergedBuilder {
   }
 
   get isFull(): boolean {
-    return this.#load >= 1;
+    return this.#fillRatio >= 1;
   }
 
   /** Whether the object is too large to be merged again. Finishing it at this size halves the memory needed to merge a bulk load. */
@@ -97,7 +97,7 @@ export class MergedBuilder {
     return 2 * (this.#deltaBytes + this.#rest.offset) > MAX_DELTA_BYTES;
   }
 
-  get #load(): number {
+  get #fillRatio(): number {
     const bytes = (this.#deltaBytes + this.#rest.offset) / MAX_DELTA_BYTES;
     return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
   }
@@ -109,11 +109,11 @@ export class MergedBuilder {
       this.#terms.starts.push(index);
       this.#terms.values.push(entry.term);
     }
-    if (this.#moments.at(-1)?.ms !== ms) this.#moments.push({ index, ms });
+    if (this.#commitTimes.at(-1)?.ms !== ms) this.#commitTimes.push({ index, ms });
     this.#isLate ||= isLate;
     this.#sum = entrySum(entry, this.#sum);
     this.#lastSum = entrySum(entry);
-    const command = framesOf(entry);
+    const command = tryDecodeFrames(entry);
     if (command !== undefined) return this.#addFrames(index, command, entry.data);
     this.#kinds.push(ENTRY_TYPES.indexOf(entry.type));
     writeBytes(this.#rest, entry.data);
@@ -128,7 +128,7 @@ export class MergedBuilder {
     if (boundary !== undefined) database.boundaries.push(boundary);
     this.#kinds.push(FIRST_DATABASE + database.number);
     this.#counts.push(count);
-    const envelope = joined([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
+    const envelope = concatParts([data.subarray(0, framesSize(name, 0)), data.subarray(framesSize(name, count))]);
     if (envelope.length !== database.envelope.length) database.envelope = new Uint8Array(envelope.length);
     writeVarint(this.#rest, envelope.length);
     writeDelta(this.#rest, database.envelope, envelope);
@@ -157,22 +157,22 @@ export class MergedBuilder {
 
   /** Requires at least one entry. Frees the pages, so it can be called only once. */
   finish(key: Uint8Array | undefined): BuiltObject {
-    const [first, last, terms, moments] = [this.#first, this.last, this.#terms, this.#moments];
-    const table = { moments, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
+    const [first, last, terms, times] = [this.#first, this.last, this.#terms, this.#commitTimes];
+    const table = { times, kinds: this.#kinds, counts: this.#counts, pages: this.#pages, rest: this.#rest.written() };
     const commits = pack(encodeCommits(table), QUALITY, key);
     const { databases, blocks } = this.#packPages(key);
     const sums = { sum: this.#sum, lastSum: this.#lastSum };
     const sizes = { commitsSize: commits.length, blockSizes: blocks.map(({ length }) => length) };
     const index = pack(encodeIndex({ first, last, terms, databases, ...sums, ...sizes }), QUALITY, key);
-    const bytes = joined([index, commits, ...blocks]);
+    const bytes = concatParts([index, commits, ...blocks]);
     freeBuffers(largeBuffers(blocks));
     return {
       bytes,
       name: {
         ...{ kind: 'merged', first, last, previousTerm: terms.values[0]!, term: this.term, isLate: this.#isLate },
-        fromMs: moments.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
-        toMs: moments.reduce((latest, { ms }) => Math.max(latest, ms), 0),
-        ...{ load: Math.min(100, Math.ceil(100 * this.#load)), indexSize: index.length },
+        fromMs: times.reduce((earliest, { ms }) => Math.min(earliest, ms), Infinity),
+        toMs: times.reduce((latest, { ms }) => Math.max(latest, ms), 0),
+        ...{ load: Math.min(100, Math.ceil(100 * this.#fillRatio)), indexSize: index.length },
       },
     };
   }
@@ -208,7 +208,7 @@ export class MergedBuilder {
 }
 
 /** Returns undefined if the entry is not a FRAMES command, or if this version cannot decode it. */
-export function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
+export function tryDecodeFrames({ type, data }: RaftEntry): FramesCommand | undefined {
   if (type !== 'command') return undefined;
   try {
     const command = decodeCommand(data);
@@ -219,7 +219,7 @@ export function framesOf({ type, data }: RaftEntry): FramesCommand | undefined {
   }
 }
 
-export function joined(parts: readonly Uint8Array[]): Uint8Array {
+export function concatParts(parts: readonly Uint8Array[]): Uint8Array {
   const writer = new Writer(parts.reduce((sum, { length }) => sum + length, 0));
   for (const part of parts) writer.raw(part);
   return writer.bytes;

@@ -32,8 +32,8 @@ interface DatabaseState {
   envelope: Uint8Array;
 }
 
-/** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `entryOf`. */
-type Step = { readonly index: Index; readonly term: Term } & (
+/** An entry that has not been applied to the page cursors yet. The consumer must call `advance` or `rebuildEntry`. */
+type PendingEntry = { readonly index: Index; readonly term: Term } & (
   | { readonly database: undefined; readonly entry: RaftEntry }
   | { readonly database: DatabaseState; readonly pages: readonly number[] }
 );
@@ -43,7 +43,7 @@ export class MergedContent {
   readonly index: MergedIndex;
   readonly commits: CommitTable;
   readonly #blocks: readonly (PageVersions[] | undefined)[];
-  readonly #only: number | undefined;
+  readonly #onlyDatabase: number | undefined;
 
   /**
    * `only` is the position of one database in the index. If it is set, the commands of other databases are decoded as barriers,
@@ -58,12 +58,12 @@ export class MergedContent {
     this.index = index;
     this.commits = checkCommits(index, commits);
     this.#blocks = blocks;
-    this.#only = only;
+    this.#onlyDatabase = only;
   }
 
-  static whole(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
+  static decode(name: MergedName, bytes: Uint8Array, unpack: (packed: Uint8Array) => Uint8Array): MergedContent {
     const reader = new Reader(bytes);
-    const index = checkedIndex(name, unpack(reader.slice(name.indexSize, 'index')));
+    const index = decodeAndCheckIndex(name, unpack(reader.slice(name.indexSize, 'index')));
     const commits = decodeCommits(unpack(reader.slice(index.commitsSize, 'commit table')));
     const blocks = index.blockSizes.map(size => decodeBlock(unpack(reader.slice(size, 'page block'))));
     return new MergedContent(index, commits, blocks);
@@ -77,7 +77,7 @@ export class MergedContent {
   }
 
   *entries(first: Index, last: Index): Generator<RaftEntry> {
-    for (const step of this.#steps(first, last)) yield entryOf(step);
+    for (const step of this.#steps(first, last)) yield rebuildEntry(step);
   }
 
   /**
@@ -98,7 +98,7 @@ export class MergedContent {
           yield* newestVersions(due, changed.get(due) ?? [], term);
           changed.delete(due);
         }
-        yield entryOf(step);
+        yield rebuildEntry(step);
       } else {
         advance(step);
         if (!changed.has(database)) changed.set(database, new Set());
@@ -108,10 +108,10 @@ export class MergedContent {
     for (const [database, pages] of changed) yield* newestVersions(database, pages, term);
   }
 
-  *#steps(first: Index, last: Index): Generator<Step> {
+  *#steps(first: Index, last: Index): Generator<PendingEntry> {
     const { kinds, counts, pages } = this.commits;
     const { starts, values } = this.index.terms;
-    const databases = this.index.databases.map((database, number) => this.#stateOf(database, number));
+    const databases = this.index.databases.map((database, number) => this.#createDatabaseState(database, number));
     const rest = new Reader(this.commits.rest);
     let [termRun, command, pageOffset] = [0, 0, 0];
     for (let index = this.index.first; index <= last; index++) {
@@ -119,7 +119,7 @@ export class MergedContent {
       const term = values[termRun]!;
       const kind = kinds[index - this.index.first]!;
       const database = databases[kind - FIRST_DATABASE];
-      let step: Step;
+      let step: PendingEntry;
       if (database === undefined) {
         const type = ENTRY_TYPES[kind];
         if (type === undefined) throw new DecodeError(`entry ${index} does not belong to any database`, 0);
@@ -129,8 +129,8 @@ export class MergedContent {
         if (size !== database.envelope.length) database.envelope = new Uint8Array(size);
         applyDelta(rest, database.envelope);
         const written = pages.slice(pageOffset, (pageOffset += counts[command++] ?? 0));
-        if (this.#only === undefined) step = { index, term, database, pages: written };
-        else if (this.#only !== kind - FIRST_DATABASE) {
+        if (this.#onlyDatabase === undefined) step = { index, term, database, pages: written };
+        else if (this.#onlyDatabase !== kind - FIRST_DATABASE) {
           step = { index, term, database: undefined, entry: { term, type: 'barrier', data: new Uint8Array() } };
         } else
           step = { index, term, database, pages: written.filter(page => index >= first || database.cursors.has(page)) };
@@ -141,7 +141,7 @@ export class MergedContent {
   }
 
   /** Looks up pages through the index, like `PageIndex`, so that `verify` also checks the index. */
-  #stateOf({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
+  #createDatabaseState({ name, boundaries, pages, blocks }: DatabaseIndex, number: number): DatabaseState {
     const cursors = new Map<number, PageCursor>();
     const blockOfPage = new Map(pages.map((page, position) => [page, blocks[position]]));
     for (const block of new Set(blocks)) {
@@ -155,7 +155,7 @@ export class MergedContent {
 }
 
 /** Decodes the index of a merged object. Throws DecodeError if it is invalid or does not match the object's name. */
-export const checkedIndex = (name: LogRange, content: Uint8Array): MergedIndex =>
+export const decodeAndCheckIndex = (name: LogRange, content: Uint8Array): MergedIndex =>
   checkRange(name, decodeIndex(content));
 
 export function checkRange({ first, last }: LogRange, index: MergedIndex): MergedIndex {
@@ -176,11 +176,11 @@ function cursorOf({ cursors }: DatabaseState, page: number): PageCursor {
   return cursor;
 }
 
-function advance(step: Step): void {
+function advance(step: PendingEntry): void {
   if (step.database !== undefined) for (const page of step.pages) cursorOf(step.database, page).advance(step.index);
 }
 
-function entryOf(step: Step): RaftEntry {
+function rebuildEntry(step: PendingEntry): RaftEntry {
   if (step.database === undefined) return step.entry;
   const { index, term, database, pages } = step;
   const headerSize = framesSize(database.name, 0);

@@ -67,7 +67,7 @@ export interface MergedIndex {
 }
 
 export interface CommitTable {
-  readonly moments: readonly CommitTime[];
+  readonly times: readonly CommitTime[];
   /** For each entry, its index in `ENTRY_TYPES`. For a FRAMES command, `FIRST_DATABASE` plus the database's index. */
   readonly kinds: readonly number[];
   /** The page count of each FRAMES command. `pages` has all their page numbers, in order. */
@@ -166,15 +166,15 @@ function readSource(reader: Reader): Pick<Boundary, 'source'> {
   return source.length === 0 ? {} : { source };
 }
 
-export function encodeCommits({ moments, kinds, counts, pages, rest }: CommitTable): Uint8Array {
+export function encodeCommits({ times, kinds, counts, pages, rest }: CommitTable): Uint8Array {
   const writer = new Writer();
   writeSeries(
     writer,
-    moments.map(({ index }) => index),
+    times.map(({ index }) => index),
   );
   writeSeries(
     writer,
-    moments.map(({ ms }) => ms),
+    times.map(({ ms }) => ms),
   );
   for (const list of [kinds, counts, pages]) writeList(writer, list);
   writeBytes(writer, rest);
@@ -185,7 +185,7 @@ export function decodeCommits(bytes: Uint8Array): CommitTable {
   const reader = new Reader(bytes);
   const indexes = readSeries(reader, 'moments');
   return {
-    moments: readSeries(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
+    times: readSeries(reader, 'times').map((ms, i) => ({ index: indexes[i] ?? 0, ms })),
     kinds: readList(reader, 'entries'),
     counts: readList(reader, 'page counts'),
     pages: readList(reader, 'page numbers'),

@@ -12,7 +12,7 @@ import type { RaftEntry } from '../../../core/raft/index.ts';
 import { replay } from '../../index.ts';
 import { Jobs } from '../jobs.ts';
 import { encodeChunk } from './chunk.ts';
-import { framesOf, MergedBuilder } from './merged-builder.ts';
+import { tryDecodeFrames, MergedBuilder } from './merged-builder.ts';
 import { MergedContent } from './merged-content.ts';
 import type { ChunkName, MergedName } from './names.ts';
 import { decodeBlock } from './page-block.ts';
@@ -27,7 +27,7 @@ function merged(entries: readonly RaftEntry[], first = 1, key?: Uint8Array): { n
 }
 
 function contentOf({ name, bytes }: ReturnType<typeof merged>): MergedContent {
-  return MergedContent.whole(name, bytes, packed => unpack(packed, 'merged', [KEY]));
+  return MergedContent.decode(name, bytes, packed => unpack(packed, 'merged', [KEY]));
 }
 
 function randomLog(random: SeededRandom, length: number): RaftEntry[] {
@@ -113,7 +113,7 @@ test('merging a bulk load stops before the size limit, and yields an object that
   const jobs = new Jobs();
   const merge = (first: number): number => {
     const entries = [framesEntry(1, `db${first}`, pages)];
-    const bytes = pack(encodeChunk({ first, previousTerm: 1, moments: [{ index: first, ms: 1 }], entries }), 1, KEY);
+    const bytes = pack(encodeChunk({ first, previousTerm: 1, times: [{ index: first, ms: 1 }], entries }), 1, KEY);
     const object = { kind: 'chunk', first, last: first, isLate: false } as ChunkName;
     return jobs.merge({ source: 'chunk', bytes, keys: [KEY] }, { object, first, last: first });
   };
@@ -159,7 +159,7 @@ test('detects corruption anywhere in a merged object, even if the checksums are 
     const isLastBlock = packed.byteOffset + packed.length === bytes.length;
     return isLastBlock ? content.with(content.length - 2, content.at(-2)! ^ 1) : content;
   };
-  assert.throws(() => MergedContent.whole(name, bytes, withWrongPage).verify(), DecodeError);
+  assert.throws(() => MergedContent.decode(name, bytes, withWrongPage).verify(), DecodeError);
 });
 
 test('the entries of one database can be decoded without decoding those of other databases', t => {
@@ -172,10 +172,12 @@ test('the entries of one database can be decoded without decoding those of other
   const all = index.blockSizes.map(size => decodeBlock(unpack(object.bytes.subarray(end, (end += size)), 'block', [])));
   for (const [only, { name }] of index.databases.entries()) {
     const own = (some: Iterable<RaftEntry>): (Buffer | undefined)[] =>
-      [...some].map(entry => (String(framesOf(entry)?.name) === String(name) ? Buffer.from(entry.data) : undefined));
+      [...some].map(entry =>
+        String(tryDecodeFrames(entry)?.name) === String(name) ? Buffer.from(entry.data) : undefined,
+      );
     const wanted = entries.slice(150, 160);
     const written = wanted
-      .flatMap(entry => framesOf(entry) ?? [])
+      .flatMap(entry => tryDecodeFrames(entry) ?? [])
       .flatMap(one => Array.from({ length: one.count }, (_, i) => one.pageNumber(i)));
     const blocks = all.map(block => block.filter(({ database, page }) => database === only && written.includes(page)));
     assert.deepEqual(own(new MergedContent(index, commits, blocks, only).entries(151, 160)), own(wanted));

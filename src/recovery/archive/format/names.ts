@@ -51,11 +51,11 @@ export const ARCHIVE_FORMAT = 2;
 
 const INDEX_DIGITS = 16;
 const NUMBER_DIGITS = 5;
-const CHUNK = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
-const MERGED = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
+const CHUNK_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
+const MERGED_NAME_PATTERN = /^(\d{16})-(\d{16})-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)-(\d+)\.(log|late)$/;
 
 export const sortKey = (index: Index): string => String(index).padStart(INDEX_DIGITS, '0');
-export const numbered = (number: number): string => String(number).padStart(NUMBER_DIGITS, '0');
+export const padNumber = (number: number): string => String(number).padStart(NUMBER_DIGITS, '0');
 
 /** Version 0.3.0 parses this name as a chunk that contains every entry: see `format-marker.ts`. */
 export const MARKER_NAME: string = `${sortKey(1)}-${Number.MAX_SAFE_INTEGER}-0-${Number.MAX_SAFE_INTEGER}-0-253402300799000-0.log`;
@@ -69,8 +69,8 @@ export function formatChunk(name: ChunkName): string {
 
 /** The parsers return undefined if the name does not match their format. */
 export function parseChunk(name: string): ChunkName | undefined {
-  const match = name === MARKER_NAME ? null : CHUNK.exec(name);
-  const range = match && rangeOf(match, Number(match[1]), Number(match[2]));
+  const match = name === MARKER_NAME ? null : CHUNK_NAME_PATTERN.exec(name);
+  const range = match && parseRange(match, Number(match[1]), Number(match[2]));
   return range ? { kind: 'chunk', ...range, node: BigInt(match[7]!) } : undefined;
 }
 
@@ -82,14 +82,14 @@ export function formatMerged(name: MergedName): string {
 }
 
 export function parseMerged(name: string): MergedName | undefined {
-  const match = MERGED.exec(name);
-  const range = match && rangeOf(match, Number(match[2]), Number(match[1]));
+  const match = MERGED_NAME_PATTERN.exec(name);
+  const range = match && parseRange(match, Number(match[2]), Number(match[1]));
   if (!range) return undefined;
   const [writtenMs, load, indexSize] = [Number(match[8]), Number(match[9]), Number(match[10])];
   return { kind: 'merged', ...range, node: BigInt(match[7]!), writtenMs, load, indexSize };
 }
 
-function rangeOf(match: RegExpExecArray, first: Index, last: Index): LogRange | undefined {
+function parseRange(match: RegExpExecArray, first: Index, last: Index): LogRange | undefined {
   if (first < 1 || last < first) return undefined;
   const [previousTerm, term, fromMs, toMs] = [Number(match[3]), Number(match[4]), Number(match[5]), Number(match[6])];
   return { first, last, previousTerm, term, fromMs, toMs, isLate: match.at(-1) === 'late' };
@@ -106,4 +106,4 @@ export function parseSnapshot(name: string): BaseSnapshotName | undefined {
   return { index: Number(match[1]), term: Number(match[2]), timeMs: Number(match[3]), node: BigInt(match[4]!) };
 }
 
-export const formatPart = (number: number, kind: PartKind): string => `${numbered(number)}.${kind}`;
+export const formatPart = (number: number, kind: PartKind): string => `${padNumber(number)}.${kind}`;

@@ -7,7 +7,7 @@
 import { freeBuffers, largeBuffers, pack } from '../../../base/host/index.ts';
 import { DecodeError, Reader, uint32At, Writer } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
-import { joined } from './merged-builder.ts';
+import { concatParts } from './merged-builder.ts';
 import { readBytes, readCount, readList, readVarint, writeBytes, writeList, writeVarint } from './varint.ts';
 
 const FORMAT = 2;
@@ -65,7 +65,7 @@ export function packPart(number: number, pages: Uint8Array, quality: number, key
     blocks.push(pack(content.written(), quality, key));
     table.uint32(blocks.at(-1)!.length);
   }
-  const part = joined([table.bytes, ...blocks]);
+  const part = concatParts([table.bytes, ...blocks]);
   freeBuffers(largeBuffers(blocks));
   return part;
 }

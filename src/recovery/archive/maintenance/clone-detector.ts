@@ -18,7 +18,7 @@ export class CloneDetector {
   readonly #options: ArchiverOptions;
   readonly #cluster: string;
   /** The other clusters in the location. An origin never changes, so a check usually takes a single request. */
-  #others = new Map<string, { readonly isCopy: boolean; readonly readsLeft: number }>();
+  #otherClusters = new Map<string, { readonly isCopy: boolean; readonly readsLeft: number }>();
   #nextMs = 0;
   #running: Promise<void> | undefined = undefined;
 
@@ -55,18 +55,20 @@ export class CloneDetector {
   }
 
   get #copies(): string[] {
-    return [...this.#others].filter(([, { isCopy }]) => isCopy).map(([id]) => id);
+    return [...this.#otherClusters].filter(([, { isCopy }]) => isCopy).map(([id]) => id);
   }
 
   async #check(): Promise<void> {
     const { objects } = this.#options;
     const ids = (await clustersIn(objects)).filter(id => id !== this.#cluster);
-    this.#others = new Map(ids.map(id => [id, this.#others.get(id) ?? { isCopy: false, readsLeft: MAX_READS }]));
-    for (const [id, { readsLeft }] of this.#others) {
+    this.#otherClusters = new Map(
+      ids.map(id => [id, this.#otherClusters.get(id) ?? { isCopy: false, readsLeft: MAX_READS }]),
+    );
+    for (const [id, { readsLeft }] of this.#otherClusters) {
       if (readsLeft === 0) continue;
       const origin = (await readRecord(objects, id))?.origin;
       const isCopy = origin?.kind === 'restored' && origin.cluster === this.#cluster;
-      this.#others.set(id, { isCopy, readsLeft: origin === undefined ? readsLeft - 1 : 0 });
+      this.#otherClusters.set(id, { isCopy, readsLeft: origin === undefined ? readsLeft - 1 : 0 });
     }
     const copies = this.#copies;
     if (copies.length === 0) return;

@@ -15,7 +15,7 @@ import type { ChunkWriter } from '../write/chunk-writer.ts';
 
 const INTERVAL_MS = HOUR_MS;
 /** The check interval while a key is unreadable. It is short because another node or the operator may fix the key. */
-const UNREADABLE_MS = MINUTE_MS;
+const UNREADABLE_INTERVAL_MS = MINUTE_MS;
 /** After a failure, the pause doubles from this time up to a minute. */
 const MIN_PAUSE_MS = 1000;
 
@@ -29,13 +29,13 @@ export class KeyCheck {
   readonly #writer: ChunkWriter;
   readonly #wake: () => void;
   /** The keys of earlier clusters, kept in case the old secret is removed during an outage. */
-  readonly #earlier = new Map<string, Keyring>();
+  readonly #ancestorKeys = new Map<string, Keyring>();
   /** The names of the secrets under which all readable keys are stored. Undefined until a check has succeeded. */
-  #stored: readonly string[] | undefined = undefined;
+  #storedSecretNames: readonly string[] | undefined = undefined;
   /** The paths of the keys that no secret decrypts, as patterns. */
-  #unreadable: readonly string[] = [];
+  #unreadableKeys: readonly string[] = [];
   #failure: Failure | undefined = undefined;
-  #isReadingEarlier = false;
+  #isReadingAncestors = false;
   #isRunning = false;
   #nextMs = 0;
 
@@ -55,19 +55,19 @@ export class KeyCheck {
       const message = `the archive cannot be encrypted, because the secret is unusable: ${messageOf(error)}`;
       return [{ kind: 'archive-key-pending', severity: 'problem', message }];
     }
-    if (this.#unreadable.length > 0) {
+    if (this.#unreadableKeys.length > 0) {
       const message =
-        `no secret of this node decrypts ${this.#unreadable.join(', ')} in ${this.#options.objects.name}, so some restore points are unreadable: ` +
+        `no secret of this node decrypts ${this.#unreadableKeys.join(', ')} in ${this.#options.objects.name}, so some restore points are unreadable: ` +
         'add the earlier secret to the secret file as its second line. If that secret is lost, move these keys out of the archive';
       return [{ kind: 'archive-key-unreadable', severity: 'problem', message }];
     }
-    const isStored = names.map(name => this.#stored?.includes(name) === true);
+    const isStored = names.map(name => this.#storedSecretNames?.includes(name) === true);
     if (isStored.every(Boolean)) {
       const message = `each of this node's ${names.length} secrets decrypts the whole archive: the archive does not need the old secret`;
       return names.length > 1 ? [{ kind: 'secret-rotation', severity: 'warning', message }] : [];
     }
     // Until the first check, the writer reports whether the cluster's own archive is usable.
-    const isKnown = this.#stored !== undefined || (this.#failure !== undefined && this.#isReadingEarlier);
+    const isKnown = this.#storedSecretNames !== undefined || (this.#failure !== undefined && this.#isReadingAncestors);
     if (!isKnown && names.length === 1) return [];
     const reason = this.#failure === undefined ? '' : ` (${this.#failure.message})`;
     const message = `the archive's keys are not yet stored under every secret of this node${reason}: keep the old secret`;
@@ -93,7 +93,7 @@ export class KeyCheck {
     try {
       await this.#check();
       this.#failure = undefined;
-      delayMs = this.#unreadable.length > 0 ? UNREADABLE_MS : INTERVAL_MS;
+      delayMs = this.#unreadableKeys.length > 0 ? UNREADABLE_INTERVAL_MS : INTERVAL_MS;
     } catch (error) {
       delayMs = Math.min(MINUTE_MS, 2 * (this.#failure?.pauseMs ?? MIN_PAUSE_MS / 2));
       this.#failure = { message: messageOf(error), pauseMs: delayMs };
@@ -108,28 +108,28 @@ export class KeyCheck {
     const { objects, logger } = this.#options;
     const secrets = this.#options.secrets();
     if (secrets.length === 0) return;
-    this.#isReadingEarlier = false;
+    this.#isReadingAncestors = false;
     const keyrings = new Map<string, Keyring>([[this.#writer.cluster, await this.#writer.keys(true)]]);
     let cluster = (await this.#originOf(this.#writer.cluster)) ?? this.#options.node.restoredFrom?.cluster;
-    this.#isReadingEarlier = true;
+    this.#isReadingAncestors = true;
     for (; cluster !== undefined && !keyrings.has(cluster); cluster = await this.#originOf(cluster)) {
       const keyring = await storeKeys(objects, cluster, secrets, await this.#knownKeysOf(cluster));
-      this.#earlier.set(cluster, keyring);
+      this.#ancestorKeys.set(cluster, keyring);
       keyrings.set(cluster, keyring);
     }
     const unreadable = [...keyrings].flatMap(([id, keyring]) => keyring.unreadable.map(key => `${id}/keys/${key}-*`));
-    if (unreadable.length > 0 && unreadable.join() !== this.#unreadable.join()) {
+    if (unreadable.length > 0 && unreadable.join() !== this.#unreadableKeys.join()) {
       logger.error(
         { place: objects.name, keys: unreadable.join() },
         'no secret of this node decrypts these archive keys: new commits use another key, and earlier restore points need the earlier secret',
       );
     }
-    [this.#stored, this.#unreadable] = [secrets.map(secretName), unreadable];
+    [this.#storedSecretNames, this.#unreadableKeys] = [secrets.map(secretName), unreadable];
   }
 
   /** The operator may delete the archive of an earlier cluster. Writing its keys back would recreate it. */
   async #knownKeysOf(cluster: string): Promise<Keyring | undefined> {
-    const known = this.#earlier.get(cluster);
+    const known = this.#ancestorKeys.get(cluster);
     if (known === undefined) return undefined;
     const listed = await this.#options.objects.list(`${cluster}/keys/`, { limit: 1 });
     return listed.length > 0 ? known : undefined;

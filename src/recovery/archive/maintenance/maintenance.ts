@@ -14,14 +14,14 @@ import { hasFormatMarker, writeFormatMarker } from '../format/format-marker.ts';
 import { ARCHIVE_FORMAT } from '../format/names.ts';
 import type { MemberFormats } from '../member-formats.ts';
 import { Packer } from '../packer.ts';
-import { basisOf } from '../read/archived-log.ts';
+import { findRestoreBasis } from '../read/archived-log.ts';
 import { gapsIn } from '../read/chain.ts';
 import { newestExtent } from '../read/clusters.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { oldestObjects } from '../read/spans.ts';
 import type { Timeline } from '../read/timeline.ts';
 import type { ChunkWriter } from '../write/chunk-writer.ts';
-import { landmarkOf, relationByTerm } from '../write/history-check.ts';
+import { lastEntryRef, relationByTerm } from '../write/history-check.ts';
 import { CloneDetector } from './clone-detector.ts';
 import { SETTLE_MS, SHORTEST_PERIOD_MS } from './merge-plan.ts';
 import { GRACE_MS, Merger } from './merger.ts';
@@ -32,12 +32,12 @@ import { SnapshotWriter } from './snapshot-writer.ts';
 /** With a long backlog of chunks, merging yields to the other steps after this long. */
 const MERGE_BUDGET_MS = 5 * MINUTE_MS;
 /** A gap in the log triggers a base snapshot only after this long, because the listing may just be lagging. */
-const GAP_MS = 10_000;
+const GAP_CONFIRMATION_MS = 10_000;
 /** The bounds of the exponential backoff after a failure. */
 const MIN_PAUSE_MS = 2000;
 const MAX_PAUSE_MS = 5 * MINUTE_MS;
 /** Failures are reported as a cluster problem once they have lasted this long. */
-const WAIT_LIMIT_MS = 15 * MINUTE_MS;
+const REPORT_FAILURE_AFTER_MS = 15 * MINUTE_MS;
 
 export interface MaintenanceDependencies {
   readonly isOnDuty: () => boolean;
@@ -56,47 +56,47 @@ interface Cycle {
 export class ArchiveMaintenance {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #links: MaintenanceDependencies;
+  readonly #dependencies: MaintenanceDependencies;
   readonly #retention: ArchiveRetention;
   readonly #snapshots: SnapshotWriter;
-  readonly #copies: CloneDetector;
+  readonly #cloneDetector: CloneDetector;
   readonly #unreadable = new Set<string>();
   #merger: Merger | undefined = undefined;
   #packer: Packer | undefined = undefined;
   #running: Promise<void> | undefined = undefined;
   #isStopped = false;
   /** The archive needs a base snapshot of this entry or a later one. */
-  #wanted: Index | undefined = undefined;
+  #wantedSnapshotIndex: Index | undefined = undefined;
   #recordedAddresses: string | undefined = undefined;
   /** The end of the log at the previous cycle, which listings must show by now. */
-  #previous: { readonly end: Index; readonly ms: number } | undefined = undefined;
+  #previousCycle: { readonly end: Index; readonly ms: number } | undefined = undefined;
   #suspectedGap: { readonly first: Index; readonly sinceMs: number } | undefined = undefined;
   /** Deadlines on the monotonic clock. */
   #nextMs = 0;
-  #hourlyMs = 0;
-  #forgetMs = 0;
+  #nextHourlyMs = 0;
+  #retryUnreadableMs = 0;
   #busyUntilMs = 0;
   #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
   /** Why the archive cannot use format 2 yet. */
-  #waitsFor: string | undefined = undefined;
+  #formatUpgradeBlocker: string | undefined = undefined;
 
-  constructor(options: ArchiverOptions, writer: ChunkWriter, links: MaintenanceDependencies) {
+  constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: MaintenanceDependencies) {
     this.#options = options;
     this.#writer = writer;
-    this.#links = links;
+    this.#dependencies = dependencies;
     this.#snapshots = new SnapshotWriter(options);
     this.#retention = new ArchiveRetention(options);
-    this.#copies = new CloneDetector(options, writer.cluster);
+    this.#cloneDetector = new CloneDetector(options, writer.cluster);
   }
 
   get report(): Pick<ArchiveReport, 'upkeepProblem' | 'mergeWaitsFor'> {
     const { message, sinceMs = Infinity } = this.#failure ?? {};
-    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= WAIT_LIMIT_MS;
-    return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#waitsFor };
+    const isLasting = this.#options.clock.monotonicMs() - sinceMs >= REPORT_FAILURE_AFTER_MS;
+    return { upkeepProblem: isLasting ? message : undefined, mergeWaitsFor: this.#formatUpgradeBlocker };
   }
 
   get isSnapshotWanted(): boolean {
-    return this.#wanted !== undefined;
+    return this.#wantedSnapshotIndex !== undefined;
   }
 
   /** Writes the cluster record soon, if it is missing. */
@@ -105,43 +105,43 @@ export class ArchiveMaintenance {
   }
 
   get findings(): Finding[] {
-    const onDuty = this.#links.isOnDuty() ? [...this.#retention.findings, ...this.#copies.findings] : [];
-    return [...this.#links.formats.findings, ...onDuty];
+    const onDuty = this.#dependencies.isOnDuty() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
+    return [...this.#dependencies.formats.findings, ...onDuty];
   }
 
   /** Any node may call this, even if it is not responsible for archiving. */
   wantSnapshot(index: Index): void {
-    this.#wanted = Math.max(this.#wanted ?? 0, index);
-    this.#links.wake();
+    this.#wantedSnapshotIndex = Math.max(this.#wantedSnapshotIndex ?? 0, index);
+    this.#dependencies.wake();
   }
 
   /** Starts whatever is due. Returns the monotonic time at which to call it again. */
   tick(): number {
-    return Math.min(this.#tickCycle(), this.#detectsClones ? this.#copies.tick() : Infinity);
+    return Math.min(this.#tickCycle(), this.#detectsClones ? this.#cloneDetector.tick() : Infinity);
   }
 
   get #detectsClones(): boolean {
-    return !this.#isStopped && this.#links.isOnDuty();
+    return !this.#isStopped && this.#dependencies.isOnDuty();
   }
 
   #tickCycle(): number {
     const { node, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
-    const isOnDuty = this.#links.isOnDuty();
-    if (!isOnDuty && this.#wanted === undefined) this.#failure = undefined;
-    const isAwaited = this.#wanted !== undefined && !this.#hasWantedSnapshot;
-    if (isAwaited) node.wantSnapshot(this.#wanted!);
+    const isOnDuty = this.#dependencies.isOnDuty();
+    if (!isOnDuty && this.#wantedSnapshotIndex === undefined) this.#failure = undefined;
+    const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasWantedSnapshot;
+    if (isAwaited) node.wantSnapshot(this.#wantedSnapshotIndex!);
     const isUrgent = this.#hasWantedSnapshot || (isOnDuty && this.#addresses.join() !== this.#recordedAddresses);
     // New entries cut the hour-long idle wait short.
-    if (this.#failure === undefined && node.appliedIndex !== this.#previous?.end) {
+    if (this.#failure === undefined && node.appliedIndex !== this.#previousCycle?.end) {
       this.#nextMs = Math.min(this.#nextMs, this.#nextPeriodMs);
     }
     const dueMs = isUrgent && this.#failure === undefined ? nowMs : isOnDuty || isUrgent ? this.#nextMs : Infinity;
     if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
-    this.#running = this.#cycle().finally(() => {
+    this.#running = this.#runCycle().finally(() => {
       this.#running = undefined;
-      this.#links.wake();
+      this.#dependencies.wake();
     });
     return Infinity;
   }
@@ -149,7 +149,7 @@ export class ArchiveMaintenance {
   /** Never rejects. */
   async stop(): Promise<void> {
     // Look for clones one last time, because a cluster is often stopped soon after a test restore.
-    const checked = this.#detectsClones ? this.#copies.check() : undefined;
+    const checked = this.#detectsClones ? this.#cloneDetector.check() : undefined;
     this.#isStopped = true;
     this.#packer?.close();
     await this.#running;
@@ -158,7 +158,7 @@ export class ArchiveMaintenance {
   }
 
   get #hasWantedSnapshot(): boolean {
-    return (this.#options.node.log.snapshot?.index ?? -1) >= (this.#wanted ?? Infinity);
+    return (this.#options.node.log.snapshot?.index ?? -1) >= (this.#wantedSnapshotIndex ?? Infinity);
   }
 
   get #addresses(): string[] {
@@ -171,11 +171,11 @@ export class ArchiveMaintenance {
     return clock.monotonicMs() + SHORTEST_PERIOD_MS - ((clock.wallMs() - SETTLE_MS) % SHORTEST_PERIOD_MS);
   }
 
-  async #cycle(): Promise<void> {
+  async #runCycle(): Promise<void> {
     const { clock, threads, logger } = this.#options;
     const packer = (this.#packer = new Packer(threads));
     try {
-      this.#nextMs = await this.#steps(packer);
+      this.#nextMs = await this.#runSteps(packer);
       this.#failure = undefined;
     } catch (error) {
       const [message, nowMs] = [messageOf(error), clock.monotonicMs()];
@@ -185,7 +185,7 @@ export class ArchiveMaintenance {
         logger.warn({ error: message, hint }, 'archive maintenance failed: retrying');
       }
       // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
-      const maxMs = this.#wanted === undefined ? MAX_PAUSE_MS : MINUTE_MS;
+      const maxMs = this.#wantedSnapshotIndex === undefined ? MAX_PAUSE_MS : MINUTE_MS;
       this.#failure = { message, sinceMs, pauseMs: Math.min(maxMs, 2 * pauseMs) };
       this.#nextMs = nowMs + this.#failure.pauseMs;
     } finally {
@@ -194,18 +194,21 @@ export class ArchiveMaintenance {
   }
 
   /** Returns when the next cycle is due. A step that fails does not keep the others from running. */
-  async #steps({ run }: Packer): Promise<number> {
+  async #runSteps({ run }: Packer): Promise<number> {
     const { objects, clock } = this.#options;
     const { timeline } = this.#writer;
-    const [later, { current: key, all: keys }] = await Promise.all([timeline.later(), this.#writer.keys(true)]);
+    const [later, { current: key, all: keys }] = await Promise.all([
+      timeline.laterTimelines(),
+      this.#writer.keys(true),
+    ]);
     if (later.length > 0) {
-      this.#writer.distrust();
+      this.#writer.invalidateEnd();
       throw new DqliteError('CONFIGURATION', 'another node has started a new timeline in the archive');
     }
-    if (clock.monotonicMs() >= this.#forgetMs) {
+    if (clock.monotonicMs() >= this.#retryUnreadableMs) {
       // Retry unreadable objects daily, because the failures may have been transient.
       this.#unreadable.clear();
-      this.#forgetMs = clock.monotonicMs() + DAY_MS;
+      this.#retryUnreadableMs = clock.monotonicMs() + DAY_MS;
     }
     const reader = new ArchiveReader({
       objects,
@@ -216,33 +219,33 @@ export class ArchiveMaintenance {
       unreadable: this.#unreadable,
     });
     const cycle = { timeline, reader, key };
-    const isHourly = clock.monotonicMs() >= this.#hourlyMs;
+    const isHourly = clock.monotonicMs() >= this.#nextHourlyMs;
     const errors: unknown[] = [];
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
-    const { isOnDuty } = this.#links;
+    const { isOnDuty } = this.#dependencies;
     const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
-    await step(isOnDuty() && isRecordDue, () => this.#record());
+    await step(isOnDuty() && isRecordDue, () => this.#updateClusterRecord());
     await step(isOnDuty(), () => this.#inspect(cycle));
     // The writer may have begun a new timeline during this cycle.
     const isCurrent = timeline === this.#writer.timeline && this.#writer.isOnTimeline;
-    await step(this.#hasWantedSnapshot && isCurrent, () => this.#snapshot(cycle));
+    await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isOnDuty() && isRecordDue, async () => {
       // The responses are remembered, in case a member is down when the first merge or base snapshot is due.
-      const { members } = await this.#links.formats.ask();
+      const { members } = await this.#dependencies.formats.ask();
       await this.#retention.run(reader, this.#writer.timelines, members);
-      this.#hourlyMs = clock.monotonicMs() + HOUR_MS;
+      this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;
     });
     const outcome = await step(isOnDuty(), () => this.#merge(cycle));
     if (errors.length > 0) throw errors[0];
     const nowMs = clock.monotonicMs();
     if (outcome === 'interrupted') return nowMs;
-    if (this.#suspectedGap !== undefined) return nowMs + GAP_MS;
+    if (this.#suspectedGap !== undefined) return nowMs + GAP_CONFIRMATION_MS;
     if (outcome === 'waiting') return nowMs + GRACE_MS;
-    return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#hourlyMs);
+    return nowMs < this.#busyUntilMs ? this.#nextPeriodMs : Math.max(this.#nextPeriodMs, this.#nextHourlyMs);
   }
 
-  async #record(): Promise<void> {
+  async #updateClusterRecord(): Promise<void> {
     const { objects, node, clock } = this.#options;
     const { cluster, timelines } = this.#writer;
     const addresses = this.#addresses;
@@ -272,33 +275,34 @@ export class ArchiveMaintenance {
   /** Checks that the newest entry can be restored, and whether a base snapshot is due. */
   async #inspect({ reader, timeline }: Cycle): Promise<void> {
     const { node, clock, days, logger } = this.#options;
-    const [previous, end, nowMs] = [this.#previous, this.#writer.end!, clock.monotonicMs()];
-    const basis = await basisOf(reader, timeline, Infinity);
+    const [previous, end, nowMs] = [this.#previousCycle, this.#writer.end!, clock.monotonicMs()];
+    const basis = await findRestoreBasis(reader, timeline, Infinity);
     if (end !== previous?.end) this.#busyUntilMs = nowMs + SHORTEST_PERIOD_MS + SETTLE_MS;
-    this.#previous = { end, ms: nowMs };
+    this.#previousCycle = { end, ms: nowMs };
     const base = basis.snapshot?.index ?? 0;
     const last = basis.chain.at(-1)?.last ?? base;
-    const landmarks = basis.chain.map(({ object }) => landmarkOf(object));
+    const landmarks = basis.chain.map(({ object }) => lastEntryRef(object));
     const foreign = landmarks.find(landmark => relationByTerm(node, landmark) === 'foreign');
     const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= GRACE_MS;
-    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.distrust(foreign);
+    if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateEnd(foreign);
     const suspected = this.#suspectedGap;
     this.#suspectedGap = undefined;
-    if (foreign !== undefined || this.#wanted !== undefined) return;
+    if (foreign !== undefined || this.#wantedSnapshotIndex !== undefined) return;
     const readable = basis.chain.filter(({ object }) => !reader.unreadable.has(object.path));
     const gap = gapsIn(readable, base + 1, last).at(-1);
     const sinceMs = gap?.first === suspected?.first ? suspected?.sinceMs : nowMs;
-    const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_MS;
+    const isGap = gap !== undefined && nowMs - sinceMs! >= GAP_CONFIRMATION_MS;
     if (isGap) logger.warn(gap, 'entries are missing from the archive: writing a new base snapshot');
     else if (gap !== undefined) this.#suspectedGap = { first: gap.first, sinceMs: sinceMs! };
-    if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wanted = node.appliedIndex;
+    if (isGap || isSnapshotDue(basis, clock.wallMs(), days)) this.#wantedSnapshotIndex = node.appliedIndex;
   }
 
-  async #snapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
+  async #uploadSnapshot({ timeline, reader: { run }, key }: Cycle): Promise<void> {
     const format = (await this.#mayUseNewFormat()) ? ARCHIVE_FORMAT : 1;
     const { index } = await this.#snapshots.upload({ timeline, format, run, key });
-    if (index >= this.#wanted! && timeline === this.#writer.timeline) this.#wanted = undefined;
-    this.#links.onSnapshot();
+    if (index >= this.#wantedSnapshotIndex! && timeline === this.#writer.timeline)
+      this.#wantedSnapshotIndex = undefined;
+    this.#dependencies.onSnapshot();
   }
 
   #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {
@@ -308,7 +312,8 @@ export class ArchiveMaintenance {
     const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
     return this.#merger.run({
       ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
-      shouldYield: () => this.#isStopped || !this.#links.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
+      shouldYield: () =>
+        this.#isStopped || !this.#dependencies.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
     });
   }
 
@@ -317,13 +322,13 @@ export class ArchiveMaintenance {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
     const isMarked = await hasFormatMarker(objects, cluster);
-    const behind = isMarked ? undefined : (await this.#links.formats.ask()).behind;
+    const behind = isMarked ? undefined : (await this.#dependencies.formats.ask()).outdatedMember;
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
-    if (reason !== undefined && reason !== this.#waitsFor) {
+    if (reason !== undefined && reason !== this.#formatUpgradeBlocker) {
       logger.warn({ reason }, 'archive merging is paused until every member reports support for the new format');
     }
-    this.#waitsFor = reason;
+    this.#formatUpgradeBlocker = reason;
     if (!isMarked && reason === undefined) await writeFormatMarker(objects, cluster);
     return reason === undefined;
   }

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
-import { chainOf, type LogObject } from '../read/chain.ts';
-import { planMerges, replacedBy } from './merge-plan.ts';
+import { buildChain, type LogObject } from '../read/chain.ts';
+import { planMerges, findReplacedObjects } from './merge-plan.ts';
 
 /** With `load` it is a merged object. */
 function objectOf(path: string, first: number, last: number, timeMs: number, load?: number): LogObject {
@@ -41,7 +41,7 @@ test('nodes never lose an entry when each deletes superseded objects based on it
       );
       const removed = [1, 2, 4].flatMap(node => {
         const listed = objects.filter((_, i) => (all[i]!.seenBy & node) !== 0);
-        return replacedBy(
+        return findReplacedObjects(
           listed,
           listed.filter(object => object.kind === 'merged'),
         ).map(({ object }) => object);
@@ -60,7 +60,7 @@ test('archive objects are merged by day, hour and five-minute period, but not ac
     snapshots: number[] = [],
     missing = 0,
   ): number[][] => {
-    const chain = chainOf(
+    const chain = buildChain(
       objects
         .map(([minutes, load], i) => objectOf(`${i}`, i + 1, i + 1, ago(minutes), load))
         .filter(({ first }) => first !== missing),

@@ -3,7 +3,7 @@
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../archived-node.ts';
 import type { MergedName } from '../format/names.ts';
-import { chainOf, clipped, gapsIn, type LogObject, type Slice } from '../read/chain.ts';
+import { buildChain, clipChain, gapsIn, type LogObject, type Slice } from '../read/chain.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 
 export const SHORTEST_PERIOD_MS: number = 5 * MINUTE_MS;
@@ -56,8 +56,11 @@ function periodOf(timeMs: number, nowMs: number): string | undefined {
  * with any delay. That is safe because replacement is a strict order: an object is only ever replaced by greater ones,
  * so the greatest object that contains an entry is never removed.
  */
-export function replacedBy(objects: readonly LogObject[], merged: readonly StoredObject<MergedName>[]): Replacement[] {
-  const cover = chainOf(merged);
+export function findReplacedObjects(
+  objects: readonly LogObject[],
+  merged: readonly StoredObject<MergedName>[],
+): Replacement[] {
+  const cover = buildChain(merged);
   const replaced = objects.flatMap((object): Replacement[] => {
     if (object.kind === 'merged') {
       const greater = cover
@@ -65,7 +68,7 @@ export function replacedBy(objects: readonly LogObject[], merged: readonly Store
         .find(other => isGreater(other, object));
       return greater === undefined ? [] : [{ object, by: [greater] }];
     }
-    const slices = clipped(cover, object.first, object.last);
+    const slices = clipChain(cover, object.first, object.last);
     const isCovered = gapsIn(slices, object.first, object.last).length === 0;
     return isCovered ? [{ object, by: slices.map(slice => slice.object as StoredObject<MergedName>) }] : [];
   });

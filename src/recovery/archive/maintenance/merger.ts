@@ -12,12 +12,12 @@ import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, type ArchiverOptions } from '../archived-node.ts';
 import { termIn, type TermRanges } from '../format/merged-index.ts';
 import { formatMerged, type MergedName } from '../format/names.ts';
-import { chainOf, type LogObject, type Slice } from '../read/chain.ts';
+import { buildChain, type LogObject, type Slice } from '../read/chain.ts';
 import { mergeSlices } from '../read/merge-slices.ts';
 import { isDamage, isMissing, type ArchiveReader } from '../read/reader.ts';
 import type { StoredObject } from '../read/sorted-listing.ts';
 import type { Timeline } from '../read/timeline.ts';
-import { planMerges, replacedBy } from './merge-plan.ts';
+import { planMerges, findReplacedObjects } from './merge-plan.ts';
 import { Remover } from './remover.ts';
 
 /** Gives listings on other machines time to catch up, and most running restores time to finish reading the sources. */
@@ -46,7 +46,7 @@ export class Merger {
   #resumeAt: string | 0 = 0;
   #recentFrom: Index = 0;
   /** Objects whose entries differ from those of the merged object that covers them. */
-  readonly #foreign = new Set<string>();
+  readonly #divergentPaths = new Set<string>();
 
   constructor(options: ArchiverOptions, timeline: Timeline) {
     this.timeline = timeline;
@@ -90,10 +90,10 @@ export class Merger {
     const isReadable = ({ path }: LogObject): boolean => !pass.reader.unreadable.has(path);
     const merged = (await this.timeline.merged.from(first, isWanted)).filter(isWanted);
     const objects = [...chunks, ...merged];
-    const ripe = merged.filter(({ writtenMs }) => Math.abs(clock.wallMs() - writtenMs) >= GRACE_MS);
-    await this.#removeReplaced(pass, objects, ripe.filter(isReadable));
-    const chain = chainOf(objects.filter(isReadable));
-    let isWaiting = ripe.length < merged.length;
+    const pastGracePeriod = merged.filter(({ writtenMs }) => Math.abs(clock.wallMs() - writtenMs) >= GRACE_MS);
+    await this.#removeReplaced(pass, objects, pastGracePeriod.filter(isReadable));
+    const chain = buildChain(objects.filter(isReadable));
+    let isWaiting = pastGracePeriod.length < merged.length;
     if (planMerges(chain, [], clock.wallMs()).length === 0 || !(await pass.mayWrite())) return isWaiting;
     const snapshots = await this.timeline.snapshots.from(first, ({ index }) => index <= last);
     for (const slices of planMerges(
@@ -112,7 +112,7 @@ export class Merger {
     const { objects, node, clock } = this.#options;
     let hasWritten = false;
     for await (const built of mergeSlices(reader, slices, key, ({ object }, error) =>
-      this.#skip(reader, object, error),
+      this.#skipUnreadable(reader, object, error),
     )) {
       const { first, last } = built.name;
       // Non-contiguous sources are yielded separately. Do not rewrite one that is already a merged object.
@@ -128,10 +128,10 @@ export class Merger {
   }
 
   /** Returns true if the error is specific to this object. An unreadable object stays until retention removes it. */
-  #skip(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
+  #skipUnreadable(reader: ArchiveReader, { path }: LogObject, error: unknown): boolean {
     const hasNoKey = error instanceof DqliteError && error.code === 'CONFIGURATION';
     if (!isDamage(error) && !hasNoKey) return false;
-    reader.avoid(path);
+    reader.markUnreadable(path);
     // If the object is missing, another node may have merged and removed it.
     if (!isMissing(error))
       this.#options.logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
@@ -146,15 +146,15 @@ export class Merger {
     const { reader } = pass;
     const verified = new Map<string, TermRanges | undefined>();
     const removable: LogObject[] = [];
-    for (const { object, by } of replacedBy(objects, merged)) {
-      if (this.#foreign.has(object.path)) continue;
+    for (const { object, by } of findReplacedObjects(objects, merged)) {
+      if (this.#divergentPaths.has(object.path)) continue;
       for (const replacement of by) {
         if (!verified.has(replacement.path)) verified.set(replacement.path, await this.#verify(reader, replacement));
       }
       if (by.some(({ path }) => verified.get(path) === undefined)) continue;
       // An object from an abandoned history has the same indexes but different entries.
       if (termIn(verified.get(by.at(-1)!.path)!, object.last) === object.term) removable.push(object);
-      else if (this.#foreign.size < WINDOW_CHUNKS) this.#foreign.add(object.path);
+      else if (this.#divergentPaths.size < WINDOW_CHUNKS) this.#divergentPaths.add(object.path);
     }
     if (removable.length === 0) return;
     const indexes = await this.timeline.indexesOf(removable);
@@ -163,10 +163,12 @@ export class Merger {
 
   async #verify(reader: ArchiveReader, object: StoredObject<MergedName>): Promise<TermRanges | undefined> {
     try {
-      return await reader.using(object.path, async () => reader.run('verify', await reader.fetch(object.path), object));
+      return await reader.trackingDamage(object.path, async () =>
+        reader.run('verify', await reader.fetch(object.path), object),
+      );
     } catch (error) {
       // Fail the pass to back off, in case the store corrupts every object. The next pass redoes the merge.
-      if (!this.#skip(reader, object, error) || (isDamage(error) && !isMissing(error))) throw error;
+      if (!this.#skipUnreadable(reader, object, error) || (isDamage(error) && !isMissing(error))) throw error;
       return undefined;
     }
   }

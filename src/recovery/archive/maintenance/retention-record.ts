@@ -7,7 +7,7 @@
 import type { Objects } from '../../../base/host/types.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS, type MemberResponse } from '../archived-node.ts';
-import { Records } from '../records.ts';
+import { VersionedRecord } from '../records.ts';
 
 /** The snapshots up to `index` of `timeline`, and all earlier timelines, existed at running time `seenMs`. */
 export type SnapshotSighting = readonly [timeline: number, index: Index, seenMs: number];
@@ -34,8 +34,8 @@ const HANDOVER_MS = 90 * MINUTE_MS;
 /** Bounds the size of the record, however long the retention period is. */
 const SIGHTINGS_PER_PERIOD = 1000;
 
-export function retentionRecords(objects: Objects, cluster: string): Records<RetentionRecord> {
-  return new Records(objects, `${cluster}/retention/`, record => {
+export function retentionRecords(objects: Objects, cluster: string): VersionedRecord<RetentionRecord> {
+  return new VersionedRecord(objects, `${cluster}/retention/`, record => {
     const { monotonicMs, wallMs, runningMs, days, sightings } = record;
     const numbers = [monotonicMs, wallMs, runningMs, ...Object.values(days), ...sightings.flat()];
     return numbers.every(Number.isFinite) && sightings.every(({ length }) => length === 3) ? record : undefined;
@@ -75,7 +75,10 @@ export function clockStepMs(from: ClockReading, to: ClockReading): number {
 }
 
 /** Returns each member's retention period, or its recorded period if it reports none. Omits members that have never responded. */
-export function daysOf(members: readonly MemberResponse[], recorded: RetentionRecord['days']): RetentionRecord['days'] {
+export function retentionDaysByMember(
+  members: readonly MemberResponse[],
+  recorded: RetentionRecord['days'],
+): RetentionRecord['days'] {
   return Object.fromEntries(
     members.flatMap(({ id, days, format }) => {
       const known = days ?? recorded[String(id)] ?? (format === 'unknown' ? undefined : 0);

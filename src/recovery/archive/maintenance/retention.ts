@@ -20,7 +20,7 @@ import { Remover } from './remover.ts';
 import {
   advance,
   clockStepMs,
-  daysOf,
+  retentionDaysByMember,
   expiredSighting,
   periodMs,
   retentionRecords,
@@ -28,16 +28,16 @@ import {
 } from './retention-record.ts';
 
 /** The minimum interval between new records, so that retries after a failure do not each write one. */
-const RECORD_MS = HOUR_MS / 2;
+const MIN_RECORD_INTERVAL_MS = HOUR_MS / 2;
 
 export class ArchiveRetention {
   readonly #options: ArchiverOptions;
   readonly #remover: Remover;
-  #process: string | undefined = undefined;
+  #processId: string | undefined = undefined;
   /** Timelines below this number are known to be empty. */
-  #oldest = 0;
+  #oldestTimeline = 0;
   /** The members that reported no retention period in the last run. `days` is the period recorded for them earlier. */
-  #silent: readonly { readonly address: string; readonly days: number | undefined }[] = [];
+  #membersWithoutPeriod: readonly { readonly address: string; readonly days: number | undefined }[] = [];
   #clockStep: { readonly ms: number; readonly seenMs: number } | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
@@ -47,7 +47,7 @@ export class ArchiveRetention {
 
   get findings(): Finding[] {
     const { clock, days: own } = this.#options;
-    const findings = this.#silent.flatMap(({ address, days }): Finding[] => {
+    const findings = this.#membersWithoutPeriod.flatMap(({ address, days }): Finding[] => {
       if (days !== undefined && days <= own) return [];
       const message =
         days === undefined
@@ -66,49 +66,54 @@ export class ArchiveRetention {
 
   /** Removes one day or one snapshot per run, so a period that was shortened by mistake can be corrected in time. */
   async run(reader: ArchiveReader, timelines: readonly Timeline[], members: readonly MemberResponse[]): Promise<void> {
-    const record = await this.#record(timelines.at(-1)!, members);
+    const record = await this.#updateRecord(timelines.at(-1)!, members);
     const expired = expiredSighting(record);
-    if (expired === undefined || this.#silent.some(({ days }) => days === undefined)) return;
+    if (expired === undefined || this.#membersWithoutPeriod.some(({ days }) => days === undefined)) return;
     await this.#remover.retry();
     const [number, index] = expired;
-    for (const timeline of timelines.slice(this.#oldest, number + 1).toReversed()) {
-      const base = await this.#newBase(reader, timeline, timeline.number < number ? Infinity : index, periodMs(record));
+    for (const timeline of timelines.slice(this.#oldestTimeline, number + 1).toReversed()) {
+      const base = await this.#findNewBase(
+        reader,
+        timeline,
+        timeline.number < number ? Infinity : index,
+        periodMs(record),
+      );
       if (base === undefined) continue;
       let removed = await this.#removeBefore(timeline, base.index);
       // Earlier timelines were abandoned before the expired sighting.
-      for (const earlier of timelines.slice(this.#oldest, timeline.number))
+      for (const earlier of timelines.slice(this.#oldestTimeline, timeline.number))
         removed += await this.#removeBefore(earlier, Infinity);
-      this.#oldest = timeline.number;
+      this.#oldestTimeline = timeline.number;
       if (removed > 0)
         this.#options.logger.info({ removed, first: base.index }, 'removed expired objects from the archive');
       return;
     }
   }
 
-  async #record(timeline: Timeline, members: readonly MemberResponse[]): Promise<RetentionRecord> {
+  async #updateRecord(timeline: Timeline, members: readonly MemberResponse[]): Promise<RetentionRecord> {
     const { objects, node, clock, random, days: own } = this.#options;
-    if (this.#process === undefined) {
+    if (this.#processId === undefined) {
       const bytes = new Uint8Array(8);
       random.fill(bytes);
-      this.#process = encodeHex(bytes);
+      this.#processId = encodeHex(bytes);
     }
-    const process = this.#process;
+    const process = this.#processId;
     const newest = (await timeline.snapshots.around(() => true)).at(-1)?.index ?? 0;
     return retentionRecords(objects, timeline.cluster).update(record => {
       const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
-      const days = { ...daysOf(members, record?.days ?? {}), [String(node.id)]: own };
-      this.#silent = members
+      const days = { ...retentionDaysByMember(members, record?.days ?? {}), [String(node.id)]: own };
+      this.#membersWithoutPeriod = members
         .filter(member => member.days === undefined)
         .map(({ id, address }) => ({ address, days: days[String(id)] }));
       const stepMs = record === undefined ? 0 : clockStepMs(record, now);
       if (stepMs !== 0) this.#clockStep = { ms: stepMs, seenMs: now.monotonicMs };
-      const isFresh = record?.process === process && now.monotonicMs - record.monotonicMs < RECORD_MS;
+      const isFresh = record?.process === process && now.monotonicMs - record.monotonicMs < MIN_RECORD_INTERVAL_MS;
       return isFresh ? { ...record, days } : advance(record, now, days, [timeline.number, newest]);
     });
   }
 
   /** Returns an intact snapshot up to `expired` that has removable objects before it. */
-  async #newBase(
+  async #findNewBase(
     reader: ArchiveReader,
     timeline: Timeline,
     expired: Index,
@@ -122,10 +127,10 @@ export class ArchiveRetention {
     const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
     if (old.length === 0) return undefined;
     const log = await oldestObjects(timeline);
-    for (const name of byPreference(old)) {
+    for (const name of sortByPreference(old)) {
       const isPreceded = names[0]!.index < name.index || log.some(({ last }) => last <= name.index);
-      if ((!isPreceded && timeline.number === this.#oldest) || reader.unreadable.has(name.path)) continue;
-      const snapshot = await timeline.complete(name);
+      if ((!isPreceded && timeline.number === this.#oldestTimeline) || reader.unreadable.has(name.path)) continue;
+      const snapshot = await timeline.completeSnapshot(name);
       if (snapshot === undefined || (await logAfter(reader, timeline, snapshot, snapshot.index + 1)) === undefined)
         continue;
       try {
@@ -133,7 +138,7 @@ export class ArchiveRetention {
         return snapshot;
       } catch (error) {
         if (!isDamage(error) && !(error instanceof DqliteError && error.code === 'CONFIGURATION')) throw error;
-        reader.avoid(name.path);
+        reader.markUnreadable(name.path);
         logger.error({ error: messageOf(error) }, 'an object in the archive is unreadable');
       }
     }
@@ -164,7 +169,7 @@ export class ArchiveRetention {
  * Orders the candidates for the new oldest snapshot. Snapshots within a day of the current oldest come first, newest first, so
  * that a run removes about a day. Later snapshots follow, and the current oldest comes last.
  */
-function byPreference(expired: readonly StoredObject<BaseSnapshotName>[]): StoredObject<BaseSnapshotName>[] {
+function sortByPreference(expired: readonly StoredObject<BaseSnapshotName>[]): StoredObject<BaseSnapshotName>[] {
   const [oldest, later] = [expired[0]!, expired.slice(1)];
   const isNear = ({ timeMs }: BaseSnapshotName): boolean => Math.abs(timeMs - oldest.timeMs) <= DAY_MS;
   return [...later.filter(isNear).toReversed(), ...later.filter(name => !isNear(name)), oldest];

@@ -36,7 +36,7 @@ interface Part {
   readonly content: Uint8Array;
 }
 
-interface Progress {
+interface UploadProgress {
   readonly timeline: Timeline;
   readonly format: number;
   readonly name: BaseSnapshotName;
@@ -53,9 +53,9 @@ interface Progress {
 export class SnapshotWriter {
   readonly #options: ArchiverOptions;
   /** An upload that a failed write has interrupted. It keeps its snapshot open, even if the node takes newer ones. */
-  #paused: { readonly progress: Progress; readonly timer: Timer } | undefined = undefined;
+  #paused: { readonly progress: UploadProgress; readonly timer: Timer } | undefined = undefined;
   /** The directory of an unfinished upload that cannot be resumed, because its parts differ from the local snapshot. */
-  #unusable: string | undefined = undefined;
+  #unusableDirectory: string | undefined = undefined;
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
@@ -69,7 +69,7 @@ export class SnapshotWriter {
     const { logger } = this.#options;
     const paused = this.#paused?.progress;
     if (paused?.timeline !== upload.timeline || paused.format !== upload.format) await this.close();
-    const progress = this.#take() ?? (await this.#begin(upload));
+    const progress = this.#takePausedUpload() ?? (await this.#begin(upload));
     const { name, stream } = progress;
     try {
       const parts = await this.#send(progress, upload);
@@ -85,7 +85,7 @@ export class SnapshotWriter {
   }
 
   /** Keeps an upload until it is resumed, has waited too long, or the log needs its disk space. */
-  #pause(progress: Progress): void {
+  #pause(progress: UploadProgress): void {
     const { clock, freeBytes } = this.#options;
     const check = async (): Promise<void> => {
       const free = (await freeBytes?.().catch(() => undefined)) ?? Infinity;
@@ -99,11 +99,11 @@ export class SnapshotWriter {
 
   /** Abandons the interrupted upload, if there is one. Never rejects. */
   async close(): Promise<void> {
-    const progress = this.#take();
+    const progress = this.#takePausedUpload();
     if (progress !== undefined) await release(progress);
   }
 
-  #take(): Progress | undefined {
+  #takePausedUpload(): UploadProgress | undefined {
     const paused = this.#paused;
     this.#paused = undefined;
     paused?.timer.cancel();
@@ -111,7 +111,7 @@ export class SnapshotWriter {
   }
 
   /** Reuses the parts of an earlier upload of the same snapshot, such as one from before a restart. */
-  async #begin({ timeline, format }: SnapshotUpload): Promise<Progress> {
+  async #begin({ timeline, format }: SnapshotUpload): Promise<UploadProgress> {
     const { objects, node, clock, logger } = this.#options;
     const { index, term } = node.log.snapshot!;
     const stream = await node.log.openSnapshot();
@@ -121,7 +121,9 @@ export class SnapshotWriter {
       const listed = await timeline.snapshots.around(name => name.index <= index);
       const begun = listed.findLast(name => name.index === index && name.term === term && name.node === node.id);
       const isResumed =
-        begun !== undefined && begun.path !== this.#unusable && (await timeline.complete(begun)) === undefined;
+        begun !== undefined &&
+        begun.path !== this.#unusableDirectory &&
+        (await timeline.completeSnapshot(begun)) === undefined;
       const name = isResumed ? begun : { index, term, timeMs: Math.floor(clock.wallMs()), node: node.id };
       const present = new Set(isResumed ? (await objects.list(begun.path)).map(part => part.name) : []);
       const earlier = listed.filter(other => other.index < index).slice(-CHECKED_SNAPSHOTS);
@@ -129,7 +131,7 @@ export class SnapshotWriter {
       await this.#removeAbandoned(timeline, earlier).catch((error: unknown) =>
         logger.warn({ error: messageOf(error) }, 'an unfinished base snapshot could not be removed'),
       );
-      const parts = partsOf(stream, format);
+      const parts = splitIntoParts(stream, format);
       return { timeline, format, name, stream, parts, present, unsent: undefined, writtenMs: undefined };
     } catch (error) {
       await stream.close();
@@ -138,7 +140,7 @@ export class SnapshotWriter {
   }
 
   /** Returns the number of parts, or undefined if the upload must start over. */
-  async #send(progress: Progress, upload: SnapshotUpload): Promise<number | undefined> {
+  async #send(progress: UploadProgress, upload: SnapshotUpload): Promise<number | undefined> {
     const { run, key } = upload;
     const { objects, clock } = this.#options;
     const directory = progress.timeline.snapshots.path + formatSnapshot(progress.name);
@@ -156,7 +158,7 @@ export class SnapshotWriter {
         freeBuffers(largeBuffers(progress.unsent.content));
         progress.unsent = undefined;
       } else if (!(await this.#isStored(progress, directory, part, upload))) {
-        this.#unusable = directory;
+        this.#unusableDirectory = directory;
         return undefined;
       }
       progress.writtenMs = clock.monotonicMs();
@@ -168,7 +170,12 @@ export class SnapshotWriter {
    * Returns whether the archive has exactly this part. Two snapshots of the same entry can list their databases in
    * different orders, and the key of an earlier upload may be lost.
    */
-  async #isStored(progress: Progress, directory: string, part: Part, { run, key }: SnapshotUpload): Promise<boolean> {
+  async #isStored(
+    progress: UploadProgress,
+    directory: string,
+    part: Part,
+    { run, key }: SnapshotUpload,
+  ): Promise<boolean> {
     const { number, kind, content } = part;
     const { objects } = this.#options;
     const path = directory + formatPart(number, kind);
@@ -192,14 +199,14 @@ export class SnapshotWriter {
       if (parts.some(part => /\.(?:index|last)$/.test(part))) isSuperseded = true;
       else if (writer === node.id || (isSuperseded && timeMs < clock.wallMs() - DAY_MS)) {
         const last = parts.reduce((max, part) => Math.max(max, Number.parseInt(part, 10) || 0), 0);
-        if (last > 0 && (await endsAt(timeline, path, last))) await objects.remove(parts.map(part => path + part));
+        if (last > 0 && (await isLastPart(timeline, path, last))) await objects.remove(parts.map(part => path + part));
       }
     }
   }
 }
 
 /** Returns whether part `number` is the last stored part. A listing can lag, so this reads the possible successors by name. */
-async function endsAt({ objects }: Timeline, directory: string, number: number): Promise<boolean> {
+async function isLastPart({ objects }: Timeline, directory: string, number: number): Promise<boolean> {
   const next = (['pages', 'part', 'last'] as const).map(kind => formatPart(number + 1, kind));
   for (const name of [formatPart(number, 'index'), ...next]) {
     if ((await objects.read(directory + name, { offset: 0, size: 1 })) !== undefined) return false;
@@ -207,15 +214,15 @@ async function endsAt({ objects }: Timeline, directory: string, number: number):
   return true;
 }
 
-async function release({ parts, stream }: Progress): Promise<void> {
+async function release({ parts, stream }: UploadProgress): Promise<void> {
   // The snapshot was only read, so a failure to close it loses nothing.
   await parts.return!().catch(() => {});
   await stream.close().catch(() => {});
 }
 
 /** Ends with a part of kind `index` or `last`. */
-async function* partsOf(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
-  const parts = new Parts(stream.size);
+async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
+  const parts = new PartSplitter(stream.size);
   const slots = format === 1 ? undefined : new SlotWriter(parts);
   const reader = slots === undefined ? parts : new SnapshotContentReader(slots);
   const kind = slots === undefined ? 'part' : 'pages';
@@ -233,7 +240,7 @@ async function* partsOf(stream: SnapshotStream, format: number): AsyncGenerator<
 }
 
 /** Splits bytes into parts. A part is emitted only once more bytes follow, so the last part stays in `rest`. */
-class Parts {
+class PartSplitter {
   readonly full: Uint8Array[] = [];
   #part: Uint8Array;
   #used = 0;
@@ -265,11 +272,11 @@ class Parts {
 
 class SlotWriter implements SnapshotSink {
   readonly databases: SnapshotDatabase[] = [];
-  readonly #parts: Parts;
+  readonly #parts: PartSplitter;
   #current = { name: new Uint8Array(), mainPages: 0, walPages: [] as number[] };
   #written = 0;
 
-  constructor(parts: Parts) {
+  constructor(parts: PartSplitter) {
     this.#parts = parts;
   }
 

@@ -12,7 +12,7 @@ import { SnapshotContentReader } from '../../../core/disk-format/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import type { PinnedDatabases } from '../archived-node.ts';
 import { readRecord } from '../cluster-record.ts';
-import { decoding } from '../jobs.ts';
+import { reportingDamage } from '../jobs.ts';
 import { PageSums } from '../page-sums.ts';
 import { ArchivedLog } from '../read/archived-log.ts';
 import { sumSnapshot } from '../read/base-snapshot.ts';
@@ -24,7 +24,7 @@ import { readTimelines, type BaseSnapshot, type SnapshotPart, type Timeline } fr
 const SLICE_BYTES = 1024 * 1024;
 const PAUSE_MS = 10;
 /** How long to wait for the entry to be archived. The polling interval doubles up to `MAX_POLL_MS`. */
-const ARCHIVED_MS = 120_000;
+const ARCHIVE_WAIT_MS = 120_000;
 const MIN_POLL_MS = 500;
 const MAX_POLL_MS = 8000;
 /** A sample is about this many stored bytes, or more if `MAX_SAMPLES` of them would not cover the snapshot. */
@@ -52,7 +52,7 @@ export interface Verification {
 }
 
 /** Rejects with DqliteError if the archive cannot be read or is damaged. */
-export async function tryRestore(options: VerificationOptions, pinned: PinnedDatabases): Promise<Verification> {
+export async function verifyRestore(options: VerificationOptions, pinned: PinnedDatabases): Promise<Verification> {
   const { index } = pinned;
   let size = 0;
   const paced = (bytes: number): Promise<void> | void => {
@@ -79,18 +79,22 @@ export async function tryRestore(options: VerificationOptions, pinned: PinnedDat
 async function sumArchive(options: VerificationOptions, index: Index): Promise<PageSums> {
   const { reader, sample } = options;
   const sums = new PageSums();
-  const log = await openLog(reader, await timelineWith(options, index), index);
+  const log = await openLog(reader, await waitForEntry(options, index), index);
   const { snapshot } = log;
   if (snapshot !== undefined)
-    await sumSnapshot(reader, snapshot, sums, sampleOf(snapshot, sample), () => pause(options, 1));
-  for await (const [{ object }, commands] of log.decoded((packed, slice) => reader.run('sumLog', packed, slice))) {
-    decoding(`${reader.objects.name}/${object.path}`, () => commands.forEach(command => sums.applySums(command)));
+    await sumSnapshot(reader, snapshot, sums, sampleFilter(snapshot, sample), () => pause(options, 1));
+  for await (const [{ object }, commands] of log.decodeObjects((packed, slice) =>
+    reader.run('sumLog', packed, slice),
+  )) {
+    reportingDamage(`${reader.objects.name}/${object.path}`, () =>
+      commands.forEach(command => sums.applySums(command)),
+    );
     await pause(options, 0);
   }
   return sums;
 }
 
-function sampleOf({ size, parts }: BaseSnapshot, sample: number | undefined): (part: SnapshotPart) => boolean {
+function sampleFilter({ size, parts }: BaseSnapshot, sample: number | undefined): (part: SnapshotPart) => boolean {
   const count = Math.min(MAX_SAMPLES, parts.length, Math.ceil(size / SAMPLE_BYTES));
   return ({ number }) => sample === undefined || (number + sample) % count === 0;
 }
@@ -101,9 +105,9 @@ function pause({ clock, isStopped }: VerificationOptions, ms: number): Promise<v
 }
 
 /** Waits until the current timeline has the entry. */
-async function timelineWith(options: VerificationOptions, index: Index): Promise<Timeline> {
+async function waitForEntry(options: VerificationOptions, index: Index): Promise<Timeline> {
   const { reader, cluster, clock, isOnTimeline, onMissing } = options;
-  const endMs = clock.monotonicMs() + ARCHIVED_MS;
+  const endMs = clock.monotonicMs() + ARCHIVE_WAIT_MS;
   for (let pollMs = MIN_POLL_MS; ; pollMs = Math.min(MAX_POLL_MS, 2 * pollMs)) {
     const timeline = isOnTimeline() ? (await readTimelines(reader.objects, cluster)).at(-1) : undefined;
     const isReady = timeline !== undefined && (await hasEntry(timeline, index)) && !(await awaitsSnapshot(timeline));

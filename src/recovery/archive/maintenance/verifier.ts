@@ -14,15 +14,15 @@ import { decryptionKeys } from '../keys.ts';
 import { Packer } from '../packer.ts';
 import { ArchiveReader, isDamage } from '../read/reader.ts';
 import { readTimelines } from '../read/timeline.ts';
-import { tryRestore, type Verification } from './verification.ts';
+import { verifyRestore, type Verification } from './verification.ts';
 
 const INTERVAL_MS = DAY_MS;
 /** The first verification comes soon after startup, because the node does not remember earlier ones. */
-const FIRST_MS = 10 * MINUTE_MS;
+const FIRST_DELAY_MS = 10 * MINUTE_MS;
 /** The delay before the next attempt if a verification failed, could not run, or was skipped because this node is the leader. */
 const RETRY_MS = HOUR_MS;
 /** After a failed verification, how often to look for the base snapshot that repairs the archive. */
-const REPAIR_MS = MINUTE_MS;
+const REPAIR_POLL_MS = MINUTE_MS;
 
 export interface VerifierDependencies {
   /** Whether the archive's current timeline is known to be this node's history. */
@@ -35,7 +35,7 @@ export interface VerifierDependencies {
 
 export class Verifier {
   readonly #options: ArchiverOptions;
-  readonly #links: VerifierDependencies;
+  readonly #dependencies: VerifierDependencies;
   #packer: Packer | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #running: Promise<ArchiveVerification> | undefined = undefined;
@@ -48,14 +48,14 @@ export class Verifier {
   /** A multiplier for the retry delays. It doubles after each failed verification, because a retry downloads everything. */
   #backoff = 1;
   /** The path of the newest base snapshot when the last verification began. */
-  #base: string | undefined = undefined;
+  #lastBasePath: string | undefined = undefined;
   /** Set while scheduled verifications cannot run. */
   #failure: { readonly message: string; readonly sinceMs: number } | undefined = undefined;
   last: ArchiveVerification | undefined = undefined;
 
-  constructor(options: ArchiverOptions, links: VerifierDependencies) {
+  constructor(options: ArchiverOptions, dependencies: VerifierDependencies) {
     this.#options = options;
-    this.#links = links;
+    this.#dependencies = dependencies;
     // Adding the node ID makes the followers verify different samples.
     this.#sample = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
   }
@@ -74,7 +74,7 @@ export class Verifier {
   }
 
   start(): void {
-    this.#dueMs = this.#options.clock.monotonicMs() + FIRST_MS;
+    this.#dueMs = this.#options.clock.monotonicMs() + FIRST_DELAY_MS;
     this.#schedule();
   }
 
@@ -114,7 +114,7 @@ export class Verifier {
     const isWatching = this.#hasFailed && this.#failure === undefined;
     const delayMs = Math.min(
       Math.max(0, this.#dueMs - clock.monotonicMs()),
-      isWatching ? this.#backoff * REPAIR_MS : Infinity,
+      isWatching ? this.#backoff * REPAIR_POLL_MS : Infinity,
     );
     this.#timer = clock.setTimer(delayMs, () => void this.#tick().then(() => this.#schedule()));
   }
@@ -129,7 +129,7 @@ export class Verifier {
       return;
     }
     try {
-      if (!isDue && (await this.#newestBase()) === this.#base) return;
+      if (!isDue && (await this.#newestBase()) === this.#lastBasePath) return;
       // After a failure, verify every page, because a sample cannot show that the damage is repaired.
       await this.#begin(this.#hasFailed ? undefined : this.#sample);
       this.#sample++;
@@ -150,7 +150,7 @@ export class Verifier {
 
   async #verifyArchive(sample: number | undefined): Promise<ArchiveVerification> {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
-    const { isOnTimeline, onMissing, onUnreadable } = this.#links;
+    const { isOnTimeline, onMissing, onUnreadable } = this.#dependencies;
     const cluster = node.clusterId ?? node.provisionalId;
     const pinned = node.pin();
     if (cluster === undefined || pinned === undefined) {
@@ -160,24 +160,24 @@ export class Verifier {
     const { index: entry } = pinned;
     const at = new Date(clock.wallMs()).toISOString();
     let defect: string | undefined;
-    let trial: Verification | undefined;
+    let verification: Verification | undefined;
     // Use a dedicated thread, so that decoding large objects does not delay new chunks.
     const packer = (this.#packer = new Packer(threads));
     try {
-      this.#base = await this.#newestBase();
+      this.#lastBasePath = await this.#newestBase();
       const keys = await decryptionKeys(objects, cluster, secrets());
       const reader = new ArchiveReader({
         objects,
         clock,
         keys,
-        run: strict(packer.run),
+        run: treatMissingKeyAsDamage(packer.run),
         parallel: BACKGROUND_REQUESTS,
       });
-      trial = await tryRestore(
+      verification = await verifyRestore(
         { reader, cluster, clock, sample, isOnTimeline, onMissing, isStopped: () => this.#isStopped },
         pinned,
       );
-      defect = trial.difference;
+      defect = verification.difference;
     } catch (error) {
       if (!isDamage(error)) throw error;
       defect = error.message;
@@ -189,7 +189,8 @@ export class Verifier {
     this.#backoff = this.#hasFailed ? 2 * this.#backoff : 1;
     if (defect !== undefined) this.#dueMs = clock.monotonicMs() + Math.min(INTERVAL_MS, this.#backoff * RETRY_MS);
     [this.last, this.#failure] = [{ entry, at, defect }, undefined];
-    if (defect === undefined) logger.info({ entry, pages: trial!.pages }, 'archive verified: it matches the databases');
+    if (defect === undefined)
+      logger.info({ entry, pages: verification!.pages }, 'archive verified: it matches the databases');
     else
       logger.error(
         { entry, defect },
@@ -200,7 +201,7 @@ export class Verifier {
 }
 
 /** A job fails with CONFIGURATION if no key decrypts its object. For a restore, that is as bad as damage. */
-function strict(run: RunJob): RunJob {
+function treatMissingKeyAsDamage(run: RunJob): RunJob {
   return (name, ...parameters) =>
     run(name, ...parameters).catch((error: unknown) => {
       if (!(error instanceof DqliteError) || error.code !== 'CONFIGURATION') throw error;

@@ -11,18 +11,18 @@ import { readRecord } from '../cluster-record.ts';
 import { localRunner } from '../jobs.ts';
 import { decryptionKeys } from '../keys.ts';
 import { ArchivedLog } from './archived-log.ts';
-import { changesBetween, type Change, type Selection } from './changes.ts';
+import { changesBetween, type Change, type DatabaseSelector } from './changes.ts';
 import { newestExtent } from './clusters.ts';
-import { entryAt, SKEW_MS } from './restore-points.ts';
+import { entryAt, MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { SpoolOptions } from './page-spool.ts';
 import { ArchiveReader } from './reader.ts';
-import { oldestObjects, spansOf, type Span } from './spans.ts';
+import { oldestObjects, listSpans, type Span } from './spans.ts';
 import { timelineAt } from './timeline-at.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
-import { stepsOf, type DatabaseLog, type VersionStep } from './versions.ts';
+import { walkCommits, type DatabaseLog, type VersionStep } from './versions.ts';
 
 /** A restore point as the user specifies it: a log index or a time. Undefined means the newest entry. */
-export type Moment = number | Date | undefined;
+export type RestoreTarget = number | Date | undefined;
 
 /** History that was abandoned when the cluster reverted to an older copy of its data. Restore from it by time. */
 export interface AbandonedHistory {
@@ -45,7 +45,7 @@ interface Predecessor extends RestoredFrom {
   readonly untilMs: number;
 }
 
-interface Opening {
+interface OpenOptions {
   readonly secrets: readonly Uint8Array[];
   readonly clock: Clock;
   readonly restoredFrom: RestoredFrom | undefined;
@@ -58,15 +58,20 @@ export class Archive {
   readonly cluster: string;
   readonly reader: ArchiveReader;
   readonly #timelines: readonly Timeline[];
-  readonly #opening: Opening;
+  readonly #openOptions: OpenOptions;
   #predecessor: Promise<Predecessor | undefined> | undefined = undefined;
-  #earlier: Promise<Archive> | undefined = undefined;
+  #predecessorArchive: Promise<Archive> | undefined = undefined;
 
-  private constructor(cluster: string, reader: ArchiveReader, timelines: readonly Timeline[], opening: Opening) {
+  private constructor(
+    cluster: string,
+    reader: ArchiveReader,
+    timelines: readonly Timeline[],
+    openOptions: OpenOptions,
+  ) {
     this.cluster = cluster;
     this.reader = reader;
     this.#timelines = timelines;
-    this.#opening = opening;
+    this.#openOptions = openOptions;
   }
 
   /** For `secrets`, see `archiveSecrets`. `restoredFrom` comes from a running node, in case it is not archived yet. */
@@ -80,51 +85,51 @@ export class Archive {
     return Archive.#open(objects, cluster, { secrets, clock, restoredFrom, successors: [] });
   }
 
-  static async #open(objects: Objects, cluster: string, opening: Opening): Promise<Archive> {
-    const { secrets, clock } = opening;
+  static async #open(objects: Objects, cluster: string, openOptions: OpenOptions): Promise<Archive> {
+    const { secrets, clock } = openOptions;
     const [keys, timelines] = await Promise.all([
       decryptionKeys(objects, cluster, secrets),
       readTimelines(objects, cluster),
     ]);
     const options = { objects, clock, keys, run: localRunner(), parallel: PARALLEL_REQUESTS };
-    return new Archive(cluster, new ArchiveReader(options), timelines, opening);
+    return new Archive(cluster, new ArchiveReader(options), timelines, openOptions);
   }
 
   /** Returns the log up to a restore point, without consulting the cluster's predecessors. */
-  async logAt(moment: Moment): Promise<ArchivedLog> {
-    const timeline = await this.#timelineAt(moment);
-    return ArchivedLog.open(this.reader, timeline, await this.#entryOf(timeline, moment));
+  async logAt(target: RestoreTarget): Promise<ArchivedLog> {
+    const timeline = await this.#timelineAt(target);
+    return ArchivedLog.open(this.reader, timeline, await this.#resolveEntry(timeline, target));
   }
 
   /**
    * Returns the logs to replay, in order, to reach a restore point. There is usually one. If a restored cluster has no
    * base snapshot yet, its predecessor's logs come first.
    */
-  async logsAt(moment: Moment): Promise<ArchivedLog[]> {
-    const [archive, timeline] = await this.#locate(moment);
-    return archive.#logsIn(timeline, moment);
+  async logsAt(target: RestoreTarget): Promise<ArchivedLog[]> {
+    const [archive, timeline] = await this.#locate(target);
+    return archive.#logsIn(timeline, target);
   }
 
   /** Returns whether a restore point can be addressed by its log index. If not, it can be addressed only by time. */
-  async isNumbered(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
+  async isAddressableByIndex(point: RestorePoint, lastTimeline: number = Infinity): Promise<boolean> {
     const { timeline, lastIndex } = point;
     if (timeline.cluster === this.cluster) return this.#timelineOf(lastIndex, lastTimeline) === timeline;
-    const from = await this.#from();
+    const from = await this.#loadPredecessor();
     if (from?.timeline === undefined || lastIndex > from.entry) return false;
-    return (await this.#archiveOf(from)).isNumbered(point, from.timeline);
+    return (await this.#openPredecessor(from)).isAddressableByIndex(point, from.timeline);
   }
 
   /** Yields the changes to a database up to a restore point, newest first. */
-  async *changesUpTo(moment: Moment, database: string): AsyncGenerator<Change> {
-    for await (const [, change] of this.locatedChangesUpTo(moment, database)) yield change;
+  async *changesUpTo(target: RestoreTarget, database: string): AsyncGenerator<Change> {
+    for await (const [, change] of this.locatedChangesUpTo(target, database)) yield change;
   }
 
   /** Like `changesUpTo`, with the timeline of each change. */
-  async *locatedChangesUpTo(moment: Moment, database: Selection): AsyncGenerator<[Timeline, Change]> {
-    const [archive, timeline] = await this.#locate(moment);
-    const { lastIndex } = (await archive.#logsIn(timeline, moment)).at(-1)!;
+  async *locatedChangesUpTo(target: RestoreTarget, database: DatabaseSelector): AsyncGenerator<[Timeline, Change]> {
+    const [archive, timeline] = await this.#locate(target);
+    const { lastIndex } = (await archive.#logsIn(timeline, target)).at(-1)!;
     for await (const [point, change] of archive.#changesUpTo({ timeline, lastIndex }, database)) {
-      yield [point.timeline, (await this.isNumbered(point)) ? change : { ...change, isAbandoned: true }];
+      yield [point.timeline, (await this.isAddressableByIndex(point)) ? change : { ...change, isAbandoned: true }];
     }
   }
 
@@ -133,38 +138,38 @@ export class Archive {
    * with DqliteError CONFIGURATION if the restore point is not part of the cluster's current history.
    */
   async *stepsAfter(
-    moment: number | Date,
+    target: number | Date,
     database: string,
     spool: SpoolOptions,
     last?: Index,
   ): AsyncGenerator<VersionStep> {
-    const base = await this.logsAt(moment);
+    const base = await this.logsAt(target);
     const later = await this.laterLog(base.at(-1)!, database);
     if (later === undefined) {
       throw new DqliteError('CONFIGURATION', `entry ${base.at(-1)!.lastIndex} belongs to an earlier timeline`);
     }
-    yield* stepsOf(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
+    yield* walkCommits(base, { ...later, last: Math.min(later.last, last ?? Infinity) }, spool);
   }
 
   /** Like `stepsAfter`, but for any timeline. Skips a commit if retention has removed the state before it. */
   async *stepsIn(
     { timeline, lastIndex }: RestorePoint,
     last: Index,
-    database: Selection,
+    database: DatabaseSelector,
     spool: SpoolOptions,
     onPages?: (count: number) => void,
-  ): ReturnType<typeof stepsOf> {
+  ): ReturnType<typeof walkCommits> {
     if (timeline.cluster !== this.cluster) {
-      const earlier = await this.#archiveOf((await this.#from())!);
+      const earlier = await this.#openPredecessor((await this.#loadPredecessor())!);
       return yield* earlier.stepsIn({ timeline, lastIndex }, last, database, spool, onPages);
     }
     const base = await this.#logsIn(timeline, lastIndex).catch(async (error: unknown) => {
-      const first = (await spansOf(timeline)).find(span => span.last >= last)?.first;
+      const first = (await listSpans(timeline)).find(span => span.last >= last)?.first;
       if (first === undefined || first <= lastIndex) throw error;
       return first < last ? this.#logsIn(timeline, first) : undefined;
     });
     if (base === undefined) return;
-    yield* stepsOf(
+    yield* walkCommits(
       base,
       { reader: this.reader, timeline, database, after: base.at(-1)!.lastIndex, last },
       spool,
@@ -199,9 +204,9 @@ export class Archive {
         yield change;
       }
     }
-    const from = isOwn ? undefined : await this.#from();
+    const from = isOwn ? undefined : await this.#loadPredecessor();
     if (from === undefined) return;
-    for await (const change of (await this.#archiveOf(from)).changesAfter(point, database)) {
+    for await (const change of (await this.#openPredecessor(from)).changesAfter(point, database)) {
       if (change.entry <= from.entry) yield change;
     }
   }
@@ -209,27 +214,27 @@ export class Archive {
   async spans(): Promise<{ spans: Span[]; abandoned: AbandonedHistory[] }> {
     const abandoned: AbandonedHistory[] = [];
     for (const [number, next] of this.#timelines.slice(1).entries()) {
-      const spans = await spansOf(this.#timelines[number]!);
+      const spans = await listSpans(this.#timelines[number]!);
       if (spans.length > 0) abandoned.push({ untilMs: next.start.beganMs, spans });
     }
-    return { spans: await spansOf(this.#timelines.at(-1)!), abandoned };
+    return { spans: await listSpans(this.#timelines.at(-1)!), abandoned };
   }
 
-  async #entryOf(timeline: Timeline, moment: Moment): Promise<Index | undefined> {
-    return moment instanceof Date
-      ? entryAt(this.reader, timeline, moment.getTime(), this.#opening.clock.wallMs())
-      : moment;
+  async #resolveEntry(timeline: Timeline, target: RestoreTarget): Promise<Index | undefined> {
+    return target instanceof Date
+      ? entryAt(this.reader, timeline, target.getTime(), this.#openOptions.clock.wallMs())
+      : target;
   }
 
-  async #logsIn(timeline: Timeline, moment: Moment): Promise<ArchivedLog[]> {
-    const entry = await this.#entryOf(timeline, moment);
+  async #logsIn(timeline: Timeline, target: RestoreTarget): Promise<ArchivedLog[]> {
+    const entry = await this.#resolveEntry(timeline, target);
     try {
       return [await ArchivedLog.open(this.reader, timeline, entry)];
     } catch (error) {
-      const from = isConfiguration(error) ? await this.#continued(timeline) : undefined;
+      const from = isConfigurationError(error) ? await this.#predecessorContinuedBy(timeline) : undefined;
       const end = from && ((await timeline.head())?.last ?? from.entry);
       if (from === undefined || (entry ?? 0) > end!) throw error;
-      const earlier = await this.#archiveOf(from);
+      const earlier = await this.#openPredecessor(from);
       const [archive, base] = await earlier.#locate(from.entry, from.timeline);
       const own = await ArchivedLog.after(this.reader, timeline, from.entry, entry ?? end!);
       return [...(await archive.#logsIn(base, from.entry)), own];
@@ -238,40 +243,40 @@ export class Archive {
 
   async *#changesUpTo(
     { timeline, lastIndex }: RestorePoint,
-    database: Selection,
+    database: DatabaseSelector,
   ): AsyncGenerator<[RestorePoint, Change]> {
     for await (const change of changesBetween(this.reader, timeline, 0, lastIndex, database)) {
       yield [{ timeline, lastIndex: change.entry }, change];
     }
-    const from = await this.#continued(timeline);
+    const from = await this.#predecessorContinuedBy(timeline);
     if (from === undefined) return;
     try {
-      const earlier = await this.#archiveOf(from);
+      const earlier = await this.#openPredecessor(from);
       const point = { timeline: earlier.#timelineOf(from.entry, from.timeline), lastIndex: from.entry };
       yield* earlier.#changesUpTo(point, database);
     } catch (error) {
       // End the list here if the earlier archive was deleted or needs another secret.
-      if (!isConfiguration(error)) throw error;
+      if (!isConfigurationError(error)) throw error;
     }
   }
 
-  async #locate(moment: Moment, lastTimeline?: number): Promise<[Archive, Timeline]> {
-    const from = moment === undefined ? undefined : await this.#from();
-    if (from !== undefined && moment instanceof Date && moment.getTime() < from.untilMs) {
-      return (await this.#archiveOf(from)).#locate(moment);
+  async #locate(target: RestoreTarget, lastTimeline?: number): Promise<[Archive, Timeline]> {
+    const from = target === undefined ? undefined : await this.#loadPredecessor();
+    if (from !== undefined && target instanceof Date && target.getTime() < from.untilMs) {
+      return (await this.#openPredecessor(from)).#locate(target);
     }
-    if (from !== undefined && moment instanceof Date) await this.#checkAfterRestore(from, moment.getTime());
-    if (from?.timeline !== undefined && typeof moment === 'number' && moment < from.entry) {
-      return (await this.#archiveOf(from)).#locate(moment, from.timeline);
+    if (from !== undefined && target instanceof Date) await this.#checkAfterRestore(from, target.getTime());
+    if (from?.timeline !== undefined && typeof target === 'number' && target < from.entry) {
+      return (await this.#openPredecessor(from)).#locate(target, from.timeline);
     }
-    return [this, await this.#timelineAt(moment, lastTimeline)];
+    return [this, await this.#timelineAt(target, lastTimeline)];
   }
 
   /** Rejects a time that is after the restore but before the commit of the restored entry, which happens only if a clock was wrong. */
   async #checkAfterRestore(from: Predecessor, timeMs: number): Promise<void> {
     const end = await newestExtent(this.reader.objects, from.cluster);
-    const isFuture = (ms: number): boolean => ms > this.#opening.clock.wallMs() + SKEW_MS;
-    if (end?.last !== from.entry || end.toMs <= timeMs + SKEW_MS || isFuture(end.toMs)) return;
+    const isFuture = (ms: number): boolean => ms > this.#openOptions.clock.wallMs() + MAX_CLOCK_SKEW_MS;
+    if (end?.last !== from.entry || end.toMs <= timeMs + MAX_CLOCK_SKEW_MS || isFuture(end.toMs)) return;
     const [time, ended, began] = [timeMs, end.toMs, from.untilMs].map(ms => new Date(ms).toISOString());
     const message = `the time ${time} is ambiguous, because a clock was wrong: cluster ${from.cluster} ends at ${ended}, but its restore is dated ${began}`;
     throw new DqliteError('CONFIGURATION', message, {
@@ -280,9 +285,9 @@ export class Archive {
   }
 
   /** A log index refers to the current history. A time refers to the history that was current at that time. */
-  async #timelineAt(moment: Moment, lastTimeline?: number): Promise<Timeline> {
-    if (!(moment instanceof Date)) return this.#timelineOf(moment ?? Infinity, lastTimeline);
-    return timelineAt(this.reader, this.#timelines, moment.getTime(), this.#opening.clock.wallMs());
+  async #timelineAt(target: RestoreTarget, lastTimeline?: number): Promise<Timeline> {
+    if (!(target instanceof Date)) return this.#timelineOf(target ?? Infinity, lastTimeline);
+    return timelineAt(this.reader, this.#timelines, target.getTime(), this.#openOptions.clock.wallMs());
   }
 
   #timelineOf(index: Index, lastTimeline = Infinity): Timeline {
@@ -290,24 +295,24 @@ export class Archive {
   }
 
   /** Returns the predecessor cluster if this timeline starts directly after the entry that was restored from it. */
-  async #continued(timeline: Timeline): Promise<Predecessor | undefined> {
-    const from = await this.#from();
+  async #predecessorContinuedBy(timeline: Timeline): Promise<Predecessor | undefined> {
+    const from = await this.#loadPredecessor();
     if (from?.timeline === undefined) return undefined;
     const [oldest] = await oldestObjects(timeline);
     const first = oldest?.first ?? ((await timeline.snapshots.page(0, 1)).items[0]?.index ?? from.entry) + 1;
     return first === from.entry + 1 ? from : undefined;
   }
 
-  #from(): Promise<Predecessor | undefined> {
-    return (this.#predecessor ??= readPredecessor(this.#timelines[0]!, this.#opening.restoredFrom));
+  #loadPredecessor(): Promise<Predecessor | undefined> {
+    return (this.#predecessor ??= readPredecessor(this.#timelines[0]!, this.#openOptions.restoredFrom));
   }
 
-  #archiveOf({ cluster }: Predecessor): Promise<Archive> {
+  #openPredecessor({ cluster }: Predecessor): Promise<Archive> {
     const { objects } = this.reader;
-    const successors = [...this.#opening.successors, this.cluster];
-    return (this.#earlier ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
+    const successors = [...this.#openOptions.successors, this.cluster];
+    return (this.#predecessorArchive ??= objects.list(`${cluster}/`, { limit: 1 }).then(({ length }) => {
       if (length > 0 && !successors.includes(cluster)) {
-        return Archive.#open(objects, cluster, { ...this.#opening, restoredFrom: undefined, successors });
+        return Archive.#open(objects, cluster, { ...this.#openOptions, restoredFrom: undefined, successors });
       }
       const message = `this restore point needs the archive of cluster ${cluster}, from which ${this.cluster} was restored`;
       throw new DqliteError('CONFIGURATION', `${message}, but ${objects.name} does not have it`, {
@@ -317,7 +322,8 @@ export class Archive {
   }
 }
 
-const isConfiguration = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
+const isConfigurationError = (error: unknown): boolean =>
+  error instanceof DqliteError && error.code === 'CONFIGURATION';
 
 async function readPredecessor(first: Timeline, reported: RestoredFrom | undefined): Promise<Predecessor | undefined> {
   const record = await readRecord(first.objects, first.cluster);

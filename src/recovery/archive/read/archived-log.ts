@@ -9,10 +9,10 @@ import type { SnapshotSink } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import type { PackedObject, ReplayResult } from '../jobs.ts';
 import { readSnapshot } from './base-snapshot.ts';
-import { chainOf, clipped, gapsIn, type Gap, type Slice } from './chain.ts';
+import { buildChain, clipChain, gapsIn, type Gap, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import { isDamage, MissingError, type ArchiveReader } from './reader.ts';
-import { extentOf, oldestObjects } from './spans.ts';
+import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 export interface ReadProgress {
@@ -32,14 +32,17 @@ export interface RestoreBasis {
 }
 
 /** With `last` = Infinity, the chain ends with the newest entry. */
-export async function basisOf(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<RestoreBasis> {
+export async function findRestoreBasis(reader: ArchiveReader, timeline: Timeline, last: Index): Promise<RestoreBasis> {
   for await (const snapshot of timeline.snapshotsUpTo(last)) {
     const chain = reader.unreadable.has(snapshot.path) ? undefined : await logAfter(reader, timeline, snapshot, last);
     if (chain !== undefined) return { snapshot, chain };
   }
   // A log that does not start at 1 is unusable without a snapshot, so list only its first object in that case.
   const start = (await oldestObjects(timeline))[0]?.first ?? 1;
-  return { snapshot: undefined, chain: clipped(await reader.chain(timeline, 1, start === 1 ? last : start), 1, last) };
+  return {
+    snapshot: undefined,
+    chain: clipChain(await reader.chain(timeline, 1, start === 1 ? last : start), 1, last),
+  };
 }
 
 /** Returns the chain from a snapshot up to `last`, or undefined if the snapshot belongs to an abandoned history. */
@@ -50,7 +53,7 @@ export async function logAfter(
   last: Index,
 ): Promise<Slice[] | undefined> {
   const objects = await timeline.logBetween(index, last);
-  const chain = chainOf(objects, reader.unreadable);
+  const chain = buildChain(objects, reader.unreadable);
   const hasEntry = (range: Gap): boolean => range.first <= index && range.last >= index;
   if (objects.some(hasEntry) && !chain.some(hasEntry)) return undefined;
   const near = chain.findLast(slice => slice.first <= index + 1 && slice.last >= index);
@@ -60,7 +63,7 @@ export async function logAfter(
     // Keep the snapshot if the log object is damaged, because that does not make the snapshot invalid.
     if (!isDamage(error)) throw error;
   }
-  return clipped(chain, index + 1, last);
+  return clipChain(chain, index + 1, last);
 }
 
 export class ArchivedLog {
@@ -85,15 +88,15 @@ export class ArchivedLog {
    */
   static open(reader: ArchiveReader, timeline: Timeline, entry?: Index): Promise<ArchivedLog> {
     let last = entry;
-    return reader.retrying(async () => {
-      const basis = await basisOf(reader, timeline, last ?? Infinity);
+    return reader.withRetries(async () => {
+      const basis = await findRestoreBasis(reader, timeline, last ?? Infinity);
       const { snapshot, chain } = basis;
       const base = snapshot?.index ?? 0;
       // The first listing sets the target. Otherwise retries would chase a cluster that keeps writing.
       last ??= chain.at(-1)?.last ?? base;
       const [gap] = gapsIn(chain, base + 1, last);
       if (gap === undefined && last > 0) return new ArchivedLog(reader, timeline, basis, last);
-      const extent = await extentOf(timeline);
+      const extent = await readExtent(timeline);
       const { name } = reader.objects;
       if (extent === undefined || (entry === undefined && base === 0 && extent.first > 1)) {
         throw new DqliteError('CONFIGURATION', `${name}: nothing can be restored yet`, {
@@ -106,13 +109,13 @@ export class ArchivedLog {
           hint: 'restore --list shows what can be restored',
         });
       }
-      throw missingEntries(name, gap.first, gap.last);
+      throw missingEntriesError(name, gap.first, gap.last);
     });
   }
 
   /** Opens only the entries after `base`, for a caller that already has the state at `base`. Rejects like `open`. */
   static async after(reader: ArchiveReader, timeline: Timeline, base: Index, last: Index): Promise<ArchivedLog> {
-    const chain = last > base ? await reader.retrying(() => listedWithoutGaps(reader, timeline, base + 1, last)) : [];
+    const chain = last > base ? await reader.withRetries(() => listWithoutGaps(reader, timeline, base + 1, last)) : [];
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
   }
 
@@ -120,15 +123,15 @@ export class ArchivedLog {
    * Lists the same log again, avoiding unreadable objects. An unreadable snapshot is replaced by an earlier one and more
    * of the log, if they exist. Rejects with `MissingError` if the listing has a gap.
    */
-  async relisted(): Promise<ArchivedLog> {
+  async relist(): Promise<ArchivedLog> {
     const { reader, timeline, snapshot, lastIndex } = this;
     if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {
-      const earlier = await basisOf(reader, timeline, lastIndex);
+      const earlier = await findRestoreBasis(reader, timeline, lastIndex);
       const isComplete = gapsIn(earlier.chain, (earlier.snapshot?.index ?? 0) + 1, lastIndex).length === 0;
       if (isComplete) return new ArchivedLog(reader, timeline, earlier, lastIndex);
     }
     const first = this.chain[0]?.first;
-    const chain = first === undefined ? [] : await listedWithoutGaps(reader, timeline, first, lastIndex);
+    const chain = first === undefined ? [] : await listWithoutGaps(reader, timeline, first, lastIndex);
     return new ArchivedLog(reader, timeline, { snapshot, chain }, lastIndex);
   }
 
@@ -146,27 +149,29 @@ export class ArchivedLog {
       onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
     if (snapshot !== undefined) await readSnapshot(this.reader, snapshot, sink(), bytes => report(base, bytes));
     let done = snapshot?.size ?? 0;
-    for await (const [slice, entries] of this.decoded((packed, range) => this.reader.run('replay', packed, range))) {
+    for await (const [slice, entries] of this.decodeObjects((packed, range) =>
+      this.reader.run('replay', packed, range),
+    )) {
       for (const entry of entries) await apply(entry);
       await report(slice.last, slice.last === lastIndex ? total : (done += sizeOf(slice)));
     }
   }
 
   /** Yields what `decode` returns for each object after the snapshot. It decodes one object at a time, on demand. */
-  async *decoded<Entries>(
+  async *decodeObjects<Entries>(
     decode: (packed: PackedObject, slice: Slice) => Promise<ReplayResult<Entries>>,
   ): AsyncGenerator<[Slice, Entries]> {
     const reader = this.reader;
     let next = this.chain[0]?.first ?? this.lastIndex + 1;
     let term: Term | undefined = this.snapshot?.term;
     let chain: readonly Slice[] | undefined = this.chain;
-    const retry = reader.retries(() => next);
+    const retry = reader.createRetrier(() => next);
     while (next <= this.lastIndex) {
       try {
-        chain ??= await listedWithoutGaps(reader, this.timeline, next, this.lastIndex);
+        chain ??= await listWithoutGaps(reader, this.timeline, next, this.lastIndex);
         const fetch = ({ object }: Slice): ReturnType<ArchiveReader['fetch']> => reader.fetch(object.path);
         for (const [slice, fetched] of prefetched(chain, reader.parallel, ({ object }) => object.size, fetch)) {
-          const replayed = await reader.using(slice.object.path, async () => {
+          const replayed = await reader.trackingDamage(slice.object.path, async () => {
             const packed = await fetched;
             const result = await decode(packed, slice);
             if (term === undefined || result.previousTerm === term) return result;
@@ -184,19 +189,14 @@ export class ArchivedLog {
 }
 
 /** Rejects with `MissingError` if the listing has a gap. */
-async function listedWithoutGaps(
-  reader: ArchiveReader,
-  timeline: Timeline,
-  first: Index,
-  last: Index,
-): Promise<Slice[]> {
-  const chain = clipped(await reader.chain(timeline, first, last), first, last);
+async function listWithoutGaps(reader: ArchiveReader, timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
+  const chain = clipChain(await reader.chain(timeline, first, last), first, last);
   const [gap] = gapsIn(chain, first, last);
-  if (gap !== undefined) throw missingEntries(reader.objects.name, gap.first, gap.last);
+  if (gap !== undefined) throw missingEntriesError(reader.objects.name, gap.first, gap.last);
   return chain;
 }
 
-export function missingEntries(location: string, first: Index, last: Index): MissingError {
+export function missingEntriesError(location: string, first: Index, last: Index): MissingError {
   const entries = first === last ? `entry ${first} is` : `entries ${first} to ${last} are`;
   return new MissingError('DAMAGED', `${entries} missing from ${location}`, {
     hint: `--at ${first - 1} restores the state before the gap; restore --list shows all restore points`,

@@ -4,8 +4,8 @@ import { DecodeError } from '../../../base/lib/bytes.ts';
 import { PAGE_SIZE } from '../../../core/pages/index.ts';
 import { SnapshotContentReader, type SnapshotSink } from '../../../core/disk-format/index.ts';
 import { decodeSnapshotIndex, PART_SLOTS, slotCount, type SnapshotDatabase } from '../format/snapshot.ts';
-import { decoding } from '../jobs.ts';
-import { PageSums, UNREAD } from '../page-sums.ts';
+import { reportingDamage } from '../jobs.ts';
+import { PageSums, UNREAD_SUM } from '../page-sums.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { BaseSnapshot, SnapshotPart } from './timeline.ts';
@@ -25,12 +25,12 @@ export function readSnapshot(
   sink: SnapshotSink,
   onRead: (bytes: number) => Promise<void> | void,
 ): Promise<void> {
-  return reader.using(path, async () => {
+  return reader.trackingDamage(path, async () => {
     const source = `${reader.objects.name}/${path}`;
     const content: ContentReader =
       indexPath === undefined
         ? new SnapshotContentReader(sink)
-        : slotReader(new Slots(await reader.decoded(indexPath, undefined, decodeSnapshotIndex)), sink);
+        : slotReader(new SlotIterator(await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex)), sink);
     let done = 0;
     for (const [part, fetched] of prefetched(
       parts,
@@ -43,12 +43,12 @@ export function readSnapshot(
         ? reader.run('unpack', packed)
         : reader.run('unpackPart', packed, part.number));
       for (let offset = 0; offset < bytes.length; offset += SLICE_BYTES) {
-        decoding(source, () => content.push(bytes.subarray(offset, offset + SLICE_BYTES)));
+        reportingDamage(source, () => content.push(bytes.subarray(offset, offset + SLICE_BYTES)));
         await onRead(done + part.size * Math.min(1, (offset + SLICE_BYTES) / bytes.length));
       }
       done += part.size;
     }
-    decoding(source, () => content.finish());
+    reportingDamage(source, () => content.finish());
   });
 }
 
@@ -66,9 +66,9 @@ export function sumSnapshot(
 ): Promise<void> {
   const { path, parts, indexPath } = snapshot;
   if (indexPath === undefined) return readSnapshot(reader, snapshot, sums, pause);
-  return reader.using(path, async () => {
+  return reader.trackingDamage(path, async () => {
     const source = `${reader.objects.name}/${path}`;
-    const slots = new Slots(await reader.decoded(indexPath, undefined, decodeSnapshotIndex));
+    const slots = new SlotIterator(await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex));
     // Always read an empty part: it costs nothing, and the read reports the part as damaged.
     const isRead = (part: SnapshotPart): boolean => part.size === 0 || isWanted(part);
     for (const [part, fetched] of prefetched(
@@ -80,10 +80,11 @@ export function sumSnapshot(
       const [packed, taken] = [await fetched, slots.take(PART_SLOTS)];
       const pages = taken.map(({ page }) => page);
       const read = packed && (await reader.run('sumPart', packed, part.number, pages));
-      for (const [i, slot] of taken.entries()) fill(sums, slot, () => sums.pageSum(slot.page, read?.[i] ?? UNREAD));
+      for (const [i, slot] of taken.entries())
+        writeSlot(sums, slot, () => sums.pageSum(slot.page, read?.[i] ?? UNREAD_SUM));
       await pause();
     }
-    decoding(source, () => slots.finish());
+    reportingDamage(source, () => slots.finish());
   });
 }
 
@@ -106,7 +107,7 @@ interface Slot {
 }
 
 /** Iterates over the slots of a format 2 snapshot. */
-class Slots {
+class SlotIterator {
   readonly #databases: readonly SnapshotDatabase[];
   #database = 0;
   #position = 0;
@@ -133,21 +134,21 @@ class Slots {
 }
 
 /** Calls `put`, and begins or ends the slot's database if this is its first or last slot. */
-function fill(sink: SnapshotSink, { database, position }: Slot, put: () => void): void {
+function writeSlot(sink: SnapshotSink, { database, position }: Slot, put: () => void): void {
   if (position === 0) sink.beginDatabase(database.name, database.mainPages);
   put();
   if (position + 1 >= slotCount(database)) sink.endDatabase(database.pageCount);
 }
 
 /** Passes the pages of a format 2 snapshot to a sink. */
-function slotReader(slots: Slots, sink: SnapshotSink): ContentReader {
+function slotReader(slots: SlotIterator, sink: SnapshotSink): ContentReader {
   return {
     push(pages) {
       const taken = slots.take(pages.length / PAGE_SIZE);
       const size = taken.length * PAGE_SIZE;
       if (size < pages.length) throw new DecodeError('unexpected pages after the last database', size);
       for (const [i, slot] of taken.entries())
-        fill(sink, slot, () => sink.page(slot.page, pages.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE)));
+        writeSlot(sink, slot, () => sink.page(slot.page, pages.subarray(i * PAGE_SIZE, (i + 1) * PAGE_SIZE)));
     },
     finish: () => slots.finish(),
   };

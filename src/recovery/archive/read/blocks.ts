@@ -1,7 +1,7 @@
 /** Reads packed blocks of archive objects with range requests. Unpacking verifies the checksum of each block. */
 
 import type { ByteRange } from '../../../base/host/index.ts';
-import { decoding } from '../jobs.ts';
+import { reportingDamage } from '../jobs.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 
@@ -33,7 +33,7 @@ export async function readBlocks<Block extends BlockRange>(
   const fetch = ({ path, offset, size }: BlockRange): ReturnType<ArchiveReader['fetch']> =>
     reader.fetch(path, { offset, size });
   for (const [request, fetched] of prefetched(requests, reader.parallel, ({ size }) => size, fetch)) {
-    await reader.using(request.path, async () => {
+    await reader.trackingDamage(request.path, async () => {
       const packed = await fetched;
       for (const block of request.blocks) {
         const start = block.offset - request.offset;
@@ -41,7 +41,7 @@ export async function readBlocks<Block extends BlockRange>(
           ...packed,
           bytes: packed.bytes.subarray(start, start + block.size),
         });
-        decoding(packed.source, () => use(block, content));
+        reportingDamage(packed.source, () => use(block, content));
       }
     });
   }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { chainOf, gapsIn, type LogObject } from './chain.ts';
+import { buildChain, gapsIn, type LogObject } from './chain.ts';
 
 /** `FIRST-LAST PREVIOUSTERM>TERM @TIME`, and `late` or `merged`. */
 function objectOf(path: string): LogObject {
@@ -29,7 +29,7 @@ function objectOf(path: string): LogObject {
 }
 
 function chain(paths: readonly string[], avoided: readonly string[] = []): string[] {
-  return chainOf(paths.map(objectOf), new Set(avoided)).map(
+  return buildChain(paths.map(objectOf), new Set(avoided)).map(
     ({ object, first, last }) => `${first}-${last} of ${object.path}`,
   );
 }
@@ -45,7 +45,7 @@ test('the restore chain uses an unreadable object only if no other object contai
 });
 
 test('reports gaps in the archived log', () => {
-  const slices = chainOf(['3-4 1>1 @1', '8-9 1>1 @2'].map(objectOf));
+  const slices = buildChain(['3-4 1>1 @1', '8-9 1>1 @2'].map(objectOf));
   assert.deepEqual(gapsIn(slices, 1, 10), [
     { first: 1, last: 2 },
     { first: 5, last: 7 },

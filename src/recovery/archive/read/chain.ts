@@ -22,8 +22,8 @@ export interface Gap {
 }
 
 /** Returns ascending slices that cover each entry exactly once. Objects in `avoided` are used only as a last resort. */
-export function chainOf(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): Slice[] {
-  const waiting = survivors(objects);
+export function buildChain(objects: readonly LogObject[], avoided?: { has(path: string): boolean }): Slice[] {
+  const waiting = withoutAbandonedEntries(objects);
   const rank = ({ object, last }: Slice): number[] => [
     avoided?.has(object.path) === true ? 0 : 1,
     object.kind === 'merged' ? 2 : Number(!object.isLate),
@@ -54,16 +54,16 @@ function outranks(a: readonly number[], b: readonly number[]): boolean {
  * Returns the objects sorted by first entry, excluding entries of abandoned histories. Version 0.3.0 had no timelines,
  * so one directory can hold two histories. If object names conflict, the later commit wins.
  */
-function survivors(objects: readonly LogObject[]): Slice[] {
+function withoutAbandonedEntries(objects: readonly LogObject[]): Slice[] {
   const sorted = objects.toSorted((a, b) => a.first - b.first || b.toMs - a.toMs);
   // Several objects can hold the same range. Compare each distinct range only once.
   const ranges = new Map<string, LogRange>();
-  for (const object of sorted) if (!ranges.has(keyOf(object))) ranges.set(keyOf(object), object);
+  for (const object of sorted) if (!ranges.has(rangeKey(object))) ranges.set(rangeKey(object), object);
   const winners = new Map<LogRange, LogRange>();
   let touching: LogRange[] = [];
   for (const range of ranges.values()) {
     touching = touching.filter(({ last }) => last >= range.first - 1);
-    for (const other of touching.filter(candidate => contradict(candidate, range))) {
+    for (const other of touching.filter(candidate => termsConflict(candidate, range))) {
       const [winner, loser] = outranks([range.toMs, range.term], [other.toMs, other.term])
         ? [range, other]
         : [other, range];
@@ -76,7 +76,7 @@ function survivors(objects: readonly LogObject[]): Slice[] {
     const { first, last, previousTerm, term, toMs } = object;
     const inherited = abandonedEnds.get(`${first - 1} ${previousTerm}`);
     const continuesLoser = inherited !== undefined && toMs <= inherited.toMs;
-    const winner = continuesLoser ? inherited : winners.get(ranges.get(keyOf(object))!);
+    const winner = continuesLoser ? inherited : winners.get(ranges.get(rangeKey(object))!);
     if (winner === undefined) return [{ object, first, last }];
     abandonedEnds.set(`${last} ${term}`, winner);
     const shared = continuesLoser ? 0 : Math.min(last, winner.first - 1);
@@ -84,9 +84,9 @@ function survivors(objects: readonly LogObject[]): Slice[] {
   });
 }
 
-const keyOf = ({ first, last, previousTerm, term }: LogRange): string => `${first} ${last} ${previousTerm} ${term}`;
+const rangeKey = ({ first, last, previousTerm, term }: LogRange): string => `${first} ${last} ${previousTerm} ${term}`;
 
-function contradict(a: LogRange, b: LogRange): boolean {
+function termsConflict(a: LogRange, b: LogRange): boolean {
   return [a.first - 1, a.last, b.first - 1, b.last].some(index => {
     const [termOfA, termOfB] = [termByName(a, index), termByName(b, index)];
     return termOfA !== undefined && termOfB !== undefined && termOfA !== termOfB;
@@ -100,7 +100,7 @@ export function termByName({ first, last, previousTerm, term }: LogRange, index:
 }
 
 /** Returns the part of a chain from `first` to `last`. */
-export function clipped(chain: readonly Slice[], first: Index, last: Index): Slice[] {
+export function clipChain(chain: readonly Slice[], first: Index, last: Index): Slice[] {
   return chain
     .map(slice => ({ ...slice, first: Math.max(slice.first, first), last: Math.min(slice.last, last) }))
     .filter(slice => slice.first <= slice.last);
@@ -110,7 +110,7 @@ export function clipped(chain: readonly Slice[], first: Index, last: Index): Sli
 export function gapsIn(chain: readonly Slice[], first: Index, last: Index): Gap[] {
   const gaps: Gap[] = [];
   let next = first;
-  for (const slice of clipped(chain, first, last)) {
+  for (const slice of clipChain(chain, first, last)) {
     if (slice.first > next) gaps.push({ first: next, last: slice.first - 1 });
     next = slice.last + 1;
   }

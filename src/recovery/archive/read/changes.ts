@@ -6,27 +6,27 @@ import { Queue } from '../../../base/lib/queue.ts';
 import { statedSize } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { commitTimes, type Chunk } from '../format/chunk.ts';
-import { framesOf } from '../format/merged-builder.ts';
+import { tryDecodeFrames } from '../format/merged-builder.ts';
 import { commandsOf, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
-import { clipped, type Slice } from './chain.ts';
+import { clipChain, type Slice } from './chain.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Selects databases: either one database name, or a predicate on names. */
-export type Selection = string | ((name: string) => boolean);
+export type DatabaseSelector = string | ((name: string) => boolean);
 
-export type NameTest = (name: Uint8Array) => boolean;
+export type NamePredicate = (name: Uint8Array) => boolean;
 
-export function nameTest(selection: Selection): NameTest {
+export function toNamePredicate(selection: DatabaseSelector): NamePredicate {
   if (typeof selection !== 'string') return name => selection(decodeUtf8(name));
   const wanted = encodeUtf8(selection);
   return name => isSameName(name, wanted);
 }
 
-export const keyOf = (name: Uint8Array): string => String.fromCharCode(...name);
+export const databaseKey = (name: Uint8Array): string => String.fromCharCode(...name);
 
 export interface Change {
   /** Set if the databases were selected by a pattern. */
@@ -55,8 +55,8 @@ interface Command extends Commit {
 }
 
 /** Each listing reaches further back in the log than the previous listing, until it covers about this many objects. */
-const MAX_LISTED = 4000;
-const GROWTH = 8;
+const MAX_LISTED_OBJECTS = 4000;
+const LISTING_GROWTH = 8;
 
 /** Yields the commits in a range of entries, newest first, stopping at the first gap. Rejects with DqliteError. */
 export async function* commitsBetween(
@@ -64,26 +64,26 @@ export async function* commitsBetween(
   timeline: Timeline,
   after: Index,
   last: Index,
-  selection: Selection,
+  selection: DatabaseSelector,
 ): AsyncGenerator<Commit> {
-  const whole = (parts: readonly Command[]): Commit => {
+  const joinParts = (parts: readonly Command[]): Commit => {
     const { name, entry, timeMs } = parts[0]!;
     return { name, entry, timeMs, pageNumbers: parts.toReversed().flatMap(({ pageNumbers }) => pageNumbers) };
   };
   // To keep the order, commits of other databases are held back until all parts of a large transaction have been read.
   const waiting = new Queue<Command[]>();
   const incomplete = new Map<string, Command[]>();
-  for await (const command of commandsBetween(reader, timeline, after, last, nameTest(selection))) {
-    const key = keyOf(command.name);
+  for await (const command of commandsBetween(reader, timeline, after, last, toNamePredicate(selection))) {
+    const key = databaseKey(command.name);
     const parts = command.isLast ? [] : incomplete.get(key);
     // If the last part is missing, the transaction never took effect.
     if (parts === undefined) continue;
     if (parts.push(command) === 1) waiting.push(parts);
     if (command.isFirst) incomplete.delete(key);
     else incomplete.set(key, parts);
-    while (waiting.peek()?.at(-1)!.isFirst === true) yield whole(waiting.shift()!);
+    while (waiting.peek()?.at(-1)!.isFirst === true) yield joinParts(waiting.shift()!);
   }
-  for (const parts of waiting.drain()) yield whole(parts);
+  for (const parts of waiting.drain()) yield joinParts(parts);
 }
 
 export async function* changesBetween(...range: Parameters<typeof commitsBetween>): AsyncGenerator<Change> {
@@ -98,7 +98,7 @@ export async function startOfTransaction(
   reader: ArchiveReader,
   timeline: Timeline,
   last: Index,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
 ): Promise<Index> {
   for await (const { entry, isFirst } of commandsBetween(reader, timeline, 0, last, isWanted)) {
     if (isFirst) return entry;
@@ -111,13 +111,13 @@ async function* commandsBetween(
   timeline: Timeline,
   after: Index,
   last: Index,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
 ): AsyncGenerator<Command> {
   let [end, reach] = [last, 0];
-  const retry = reader.retries(() => end);
+  const retry = reader.createRetrier(() => end);
   while (end > after) {
     try {
-      const listed = clipped(
+      const listed = clipChain(
         await reader.chain(timeline, Math.max(after + 1, end - reach), end),
         after + 1,
         end,
@@ -125,11 +125,13 @@ async function* commandsBetween(
       const gap = listed.findIndex((slice, i) => slice.last !== (i === 0 ? end : listed[i - 1]!.first - 1));
       const slices = gap === -1 ? listed : listed.slice(0, gap);
       if (slices.length === 0) return;
-      reach = Math.floor((end + 1 - slices.at(-1)!.first) * Math.min(GROWTH, MAX_LISTED / slices.length));
+      reach = Math.floor(
+        (end + 1 - slices.at(-1)!.first) * Math.min(LISTING_GROWTH, MAX_LISTED_OBJECTS / slices.length),
+      );
       const indexes = await reader.chunkIndexes(timeline, slices);
       const read = (slice: Slice): Promise<Command[]> =>
         commandsIn(reader, slice, indexes.get(slice.object.path), isWanted);
-      for (const [slice, commands] of prefetched(slices, reader.parallel, memoryOf, read)) {
+      for (const [slice, commands] of prefetched(slices, reader.parallel, estimateMemory, read)) {
         yield* (await commands).toReversed();
         end = slice.first - 1;
       }
@@ -140,35 +142,35 @@ async function* commandsBetween(
 }
 
 /** Estimates the memory needed for the commands of a slice. */
-const memoryOf = ({ object }: Slice): number =>
+const estimateMemory = ({ object }: Slice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 
 async function commandsIn(
   reader: ArchiveReader,
   slice: Slice,
   chunkIndex: StoredObject<ChunkName> | undefined,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
 ): Promise<Command[]> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.index(object);
-    const positions = positionsOf(index, isWanted);
+    const positions = findDatabasePositions(index, isWanted);
     return positions.length === 0 ? [] : commandsInTable(index, await reader.commits(object, index), positions, slice);
   }
   if (chunkIndex !== undefined) {
     const { index, commits } = await reader.chunkIndex(chunkIndex);
-    const positions = positionsOf(index, isWanted);
+    const positions = findDatabasePositions(index, isWanted);
     if (positions.length === 0) return [];
     if (commits !== undefined) return commandsInTable(index, commits, positions, slice);
   }
   return commandsInChunk(await reader.chunk(object), isWanted, slice);
 }
 
-function commandsInChunk(chunk: Chunk, isWanted: NameTest, { first, last }: Slice): Command[] {
+function commandsInChunk(chunk: Chunk, isWanted: NamePredicate, { first, last }: Slice): Command[] {
   const commands: Command[] = [];
-  const timeOf = commitTimes(chunk.moments);
+  const timeOf = commitTimes(chunk.times);
   for (let entry = first; entry <= last; entry++) {
-    const command = framesOf(chunk.entries[entry - chunk.first]!);
+    const command = tryDecodeFrames(chunk.entries[entry - chunk.first]!);
     if (command === undefined || !isWanted(command.name)) continue;
     const pageNumbers =
       command.source === undefined
@@ -190,7 +192,7 @@ function commandsInChunk(chunk: Chunk, isWanted: NameTest, { first, last }: Slic
 
 function commandsInTable(index: MergedIndex, commits: CommitTable, positions: number[], slice: Slice): Command[] {
   const boundaries = new Map(positions.flatMap(i => index.databases[i]!.boundaries).map(one => [one.entry, one]));
-  const timeOf = commitTimes(commits.moments);
+  const timeOf = commitTimes(commits.times);
   return Array.from(commandsOf(index, commits, new Set(positions), slice), ([entry, pages, position]) => {
     const { isFirst = true, isLast = true, source, size } = boundaries.get(entry) ?? {};
     return {
@@ -205,7 +207,7 @@ function commandsInTable(index: MergedIndex, commits: CommitTable, positions: nu
 }
 
 /** Returns the positions of the wanted databases in an index. */
-export const positionsOf = ({ databases }: MergedIndex, isWanted: NameTest): number[] =>
+export const findDatabasePositions = ({ databases }: MergedIndex, isWanted: NamePredicate): number[] =>
   [...databases.keys()].filter(position => isWanted(databases[position]!.name));
 
 /** A fork counts as a write of all its pages. */

@@ -5,7 +5,7 @@ import type { Index } from '../../../core/raft/index.ts';
 import { readRecord, type Origin } from '../cluster-record.ts';
 import type { LogRange } from '../format/names.ts';
 import type { SortedListing } from './sorted-listing.ts';
-import { extentOf, type Extent } from './spans.ts';
+import { readExtent, type Extent } from './spans.ts';
 import { readTimelines, type Timeline } from './timeline.ts';
 
 export interface ArchivedCluster {
@@ -45,7 +45,7 @@ export async function listClusters(objects: Objects): Promise<ArchivedCluster[]>
 /** Returns the extent of a cluster's last timeline that has entries. */
 export async function newestExtent(objects: Objects, cluster: string): Promise<Extent | undefined> {
   for (const timeline of (await readTimelines(objects, cluster)).toReversed()) {
-    const extent = await extentOf(timeline);
+    const extent = await readExtent(timeline);
     if (extent !== undefined) return extent;
   }
   return undefined;
@@ -56,7 +56,7 @@ async function describe(objects: Objects, cluster: string): Promise<ArchivedClus
   let extent: Extent | undefined;
   let approximateBytes = 0;
   for (const timeline of timelines) {
-    const own = await extentOf(timeline);
+    const own = await readExtent(timeline);
     if (own === undefined) continue;
     extent = { ...own, fromMs: extent?.fromMs ?? own.fromMs };
     const sizes = [logBytes(timeline.chunks, own.last), logBytes(timeline.merged, own.last), snapshotBytes(timeline)];

@@ -31,7 +31,8 @@ export async function* mergeSlices(
       // A job may take ownership of the bytes, so the rest of a slice is fetched again.
       for (let { first } = slice, fetched = prefetch; ; fetched = fetch(slice)) {
         const wanted = { ...slice, first };
-        first = 1 + (await reader.using(slice.object.path, async () => reader.run('merge', await fetched, wanted)));
+        first =
+          1 + (await reader.trackingDamage(slice.object.path, async () => reader.run('merge', await fetched, wanted)));
         if (first > slice.last) break;
         yield (await reader.run('finishMerge', key))!;
       }

@@ -4,7 +4,7 @@ import { MergedContent } from '../format/merged-content.ts';
 import { commandsOf, type MergedIndex } from '../format/merged-index.ts';
 import type { MergedName } from '../format/names.ts';
 import { decodeBlock, type PageVersions } from '../format/page-block.ts';
-import { decoding } from '../jobs.ts';
+import { reportingDamage } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
 import type { Slice } from './chain.ts';
 import type { ArchiveReader } from './reader.ts';
@@ -17,7 +17,7 @@ const MIN_BLOCKS = 4;
  * Reads only the blocks that `slice` needs for one database, given by its position in the index. Returns undefined if reading the
  * whole object is cheaper. Rejects with DqliteError.
  */
-export async function excerptOf(
+export async function readExcerpt(
   reader: ArchiveReader,
   object: StoredObject<MergedName>,
   index: MergedIndex,
@@ -43,5 +43,7 @@ export async function excerptOf(
     ({ number }, content) => void (decoded[number] = decodeBlock(content)),
   );
   const source = `${reader.objects.name}/${path}`;
-  return reader.using(path, async () => decoding(source, () => new MergedContent(index, commits, decoded, database)));
+  return reader.trackingDamage(path, async () =>
+    reportingDamage(source, () => new MergedContent(index, commits, decoded, database)),
+  );
 }

@@ -56,7 +56,7 @@ export class ArchivePageCache {
   static async *stream(reader: PageReader, keys: readonly string[]): AsyncGenerator<PageRange> {
     const cache = new ArchivePageCache(reader);
     try {
-      const windows = windowsOf(keys, await cache.open(keys));
+      const windows = splitIntoWindows(keys, await cache.open(keys));
       let fetched = reader.read(windows[0] ?? [], cache.#sink);
       for (const [position, runs] of windows.entries()) {
         await fetched;
@@ -180,7 +180,7 @@ export class ArchivePageCache {
 }
 
 /** Splits the pages into windows of `WINDOW_PAGES`. One window may span many small databases, because they share blocks. */
-function windowsOf(keys: readonly string[], sizes: readonly number[]): PageRun[][] {
+function splitIntoWindows(keys: readonly string[], sizes: readonly number[]): PageRun[][] {
   const windows: PageRun[][] = [];
   let room = 0;
   for (const [position, key] of keys.entries()) {

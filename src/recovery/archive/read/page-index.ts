@@ -14,11 +14,11 @@ import { decodeCommand, type FramesCommand, type SnapshotSink } from '../../../c
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { BoundaryFinder } from '../format/boundaries.ts';
 import { termInChunk, type Chunk } from '../format/chunk.ts';
-import { checkedIndex } from '../format/merged-content.ts';
+import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { termIn, type Boundary, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName } from '../format/names.ts';
 import { decodeSnapshotIndex, slotCount } from '../format/snapshot.ts';
-import { checkedChunk, decoding } from '../jobs.ts';
+import { decodeAndCheckChunk, reportingDamage } from '../jobs.ts';
 import type { ArchivedLog, ReadProgress } from './archived-log.ts';
 import { readSnapshot } from './base-snapshot.ts';
 import type { BlockRange } from './blocks.ts';
@@ -55,7 +55,7 @@ export class PageIndex {
   readonly #spooledEntries: Index[] = [];
   readonly #blocks: MergedBlock[] = [];
   /** For each record, the next older one of the same page, or 0. */
-  readonly #older = new IntTable();
+  readonly #olderRecords = new IntTable();
   /** For each record, the number of its block, or the bitwise complement of its slot in the spool. */
   readonly #locations = new IntTable();
   /** The boundary finder of each database, for the current run of unindexed chunks. */
@@ -75,7 +75,7 @@ export class PageIndex {
     const { reader, snapshot } = logs[0]!;
     const snapshotBytes = snapshot !== undefined && snapshot.indexPath === undefined ? snapshot.size : 0;
     const chunkIndexes = await chunkIndexesOf(logs);
-    const bytesToRead = ({ object }: Slice): number => indexPlace(object, chunkIndexes)?.size ?? object.size;
+    const bytesToRead = ({ object }: Slice): number => indexRange(object, chunkIndexes)?.size ?? object.size;
     const total = logs.flatMap(({ chain }) => chain).reduce((sum, slice) => sum + bytesToRead(slice), snapshotBytes);
     const report = (entry: Index, bytes: number): void =>
       onProgress({ entry, share: bytes >= total ? 1 : bytes / total });
@@ -97,13 +97,13 @@ export class PageIndex {
    * effect at the restore point.
    */
   find(database: IndexedDatabase, page: number, after = 0): number {
-    let record = after === 0 ? database.newest.get(page) : this.#older.get(after);
+    let record = after === 0 ? database.newest.get(page) : this.#olderRecords.get(after);
     const droppedAt = record === 0 ? 0 : database.droppedAt(page);
-    for (; record !== 0; record = this.#older.get(record)) {
-      const place = this.#locations.get(record);
-      const entry = place < 0 ? this.#spooledEntries[~place]! : this.#blocks[place]!.slice.last;
+    for (; record !== 0; record = this.#olderRecords.get(record)) {
+      const location = this.#locations.get(record);
+      const entry = location < 0 ? this.#spooledEntries[~location]! : this.#blocks[location]!.slice.last;
       if (entry <= droppedAt) return 0;
-      if (place < 0 ? database.hasTakenEffect(entry) : this.#blocks[place]!.slice.first <= database.until)
+      if (location < 0 ? database.hasTakenEffect(entry) : this.#blocks[location]!.slice.first <= database.until)
         return record;
     }
     return 0;
@@ -111,8 +111,8 @@ export class PageIndex {
 
   /** Returns undefined if the record is spooled, or is 0. */
   blockOf(record: number): MergedBlock | undefined {
-    const place = this.#locations.get(record);
-    return record === 0 || place < 0 ? undefined : this.#blocks[place];
+    const location = this.#locations.get(record);
+    return record === 0 || location < 0 ? undefined : this.#blocks[location];
   }
 
   readSpooled(record: number, target: Uint8Array): void {
@@ -125,10 +125,12 @@ export class PageIndex {
 
   async #addSnapshot(reader: ArchiveReader, snapshot: BaseSnapshot, onRead: (bytes: number) => void): Promise<void> {
     const { path, indexPath, index } = snapshot;
-    if (indexPath === undefined) return readSnapshot(reader, snapshot, this.#spooler(index), onRead);
+    if (indexPath === undefined) return readSnapshot(reader, snapshot, this.#spoolingSink(index), onRead);
     let firstSlot = 0;
-    for (const stored of await reader.using(path, () => reader.decoded(indexPath, undefined, decodeSnapshotIndex))) {
-      const database = this.#database(stored.name);
+    for (const stored of await reader.trackingDamage(path, () =>
+      reader.readDecoded(indexPath, undefined, decodeSnapshotIndex),
+    )) {
+      const database = this.#ensureDatabase(stored.name);
       [database.baseSize, database.slots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
       firstSlot += slotCount(stored);
     }
@@ -136,10 +138,10 @@ export class PageIndex {
     onRead(0);
   }
 
-  #spooler(entry: Index): SnapshotSink {
+  #spoolingSink(entry: Index): SnapshotSink {
     let database: IndexedDatabase;
     return {
-      beginDatabase: name => void (database = this.#database(name)),
+      beginDatabase: name => void (database = this.#ensureDatabase(name)),
       page: (page, bytes) => this.#addSpooled(database, page, bytes, entry, true),
       endDatabase: pageCount => {
         database.baseSize = pageCount;
@@ -154,7 +156,7 @@ export class PageIndex {
     onRead: (slice: Slice) => void,
   ): Promise<void> {
     let term: Term | undefined = snapshot?.term;
-    const placeOf = ({ object }: Slice): BlockRange | undefined => indexPlace(object, chunkIndexes);
+    const placeOf = ({ object }: Slice): BlockRange | undefined => indexRange(object, chunkIndexes);
     const fetch = (slice: Slice): ReturnType<ArchiveReader['fetch']> =>
       reader.fetch((placeOf(slice) ?? slice.object).path, placeOf(slice));
     for (const [slice, fetched] of prefetched(
@@ -164,8 +166,8 @@ export class PageIndex {
       fetch,
     )) {
       const { object, first, last } = slice;
-      const place = placeOf(slice);
-      await reader.using((place ?? object).path, async () => {
+      const location = placeOf(slice);
+      await reader.trackingDamage((location ?? object).path, async () => {
         const packed = await fetched;
         const content = await reader.run('unpack', packed);
         const checkTerms = (termAt: (index: Index) => Term | undefined): void => {
@@ -174,13 +176,13 @@ export class PageIndex {
           }
           term = termAt(last);
         };
-        decoding(packed.source, () => {
-          if (object.kind === 'merged' || place !== undefined) {
-            const index = checkedIndex(object, content);
+        reportingDamage(packed.source, () => {
+          if (object.kind === 'merged' || location !== undefined) {
+            const index = decodeAndCheckIndex(object, content);
             checkTerms(entry => termIn(index.terms, entry));
             this.#addMerged(reader, slice, index, object.kind === 'merged' ? object.indexSize : 0);
           } else {
-            const chunk = checkedChunk(object, content);
+            const chunk = decodeAndCheckChunk(object, content);
             checkTerms(entry => termInChunk(chunk, entry));
             this.#addChunk(slice, chunk);
           }
@@ -192,7 +194,13 @@ export class PageIndex {
 
   #addMerged(reader: ArchiveReader, { object, first, last }: Slice, index: MergedIndex, indexSize: number): void {
     this.#finders.clear();
-    const slice = { reader, object, first, last, databases: index.databases.map(({ name }) => this.#database(name)) };
+    const slice = {
+      reader,
+      object,
+      first,
+      last,
+      databases: index.databases.map(({ name }) => this.#ensureDatabase(name)),
+    };
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitsSize;
     for (const size of index.blockSizes) {
@@ -219,9 +227,9 @@ export class PageIndex {
   #addChunk({ first, last }: Slice, chunk: Chunk): void {
     for (let entry = first; entry <= last; entry++) {
       const { type, data } = chunk.entries[entry - chunk.first]!;
-      const command = type === 'command' ? framesIn(entry, data) : undefined;
+      const command = type === 'command' ? decodeFrames(entry, data) : undefined;
       if (command === undefined) continue;
-      const database = this.#database(command.name);
+      const database = this.#ensureDatabase(command.name);
       if (!this.#finders.has(database)) this.#finders.set(database, new BoundaryFinder());
       const boundary = this.#finders.get(database)!.next(entry, command);
       if (boundary !== undefined) this.#addBoundary(database, boundary);
@@ -232,7 +240,7 @@ export class PageIndex {
   }
 
   #addBoundary(database: IndexedDatabase, boundary: Boundary): void {
-    const source = boundary.source && this.#database(boundary.source);
+    const source = boundary.source && this.#ensureDatabase(boundary.source);
     if (source !== undefined && source.lastSize === undefined) {
       throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
     }
@@ -250,14 +258,14 @@ export class PageIndex {
     this.#spooledEntries[slot] = entry;
   }
 
-  #addRecord(database: IndexedDatabase, page: number, place: number): void {
+  #addRecord(database: IndexedDatabase, page: number, location: number): void {
     const record = Math.max(1, this.#locations.length);
-    this.#locations.set(record, place);
-    this.#older.set(record, database.newest.get(page));
+    this.#locations.set(record, location);
+    this.#olderRecords.set(record, database.newest.get(page));
     database.newest.set(page, record);
   }
 
-  #database(name: Uint8Array): IndexedDatabase {
+  #ensureDatabase(name: Uint8Array): IndexedDatabase {
     const key = String.fromCharCode(...name);
     if (!this.databases.has(key)) this.databases.set(key, new IndexedDatabase(key));
     return this.databases.get(key)!;
@@ -276,13 +284,13 @@ async function chunkIndexesOf(logs: readonly ArchivedLog[]): Promise<ChunkIndexe
   return found;
 }
 
-function indexPlace(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
+function indexRange(object: LogObject, chunkIndexes: ChunkIndexes): BlockRange | undefined {
   if (object.kind === 'merged') return { path: object.path, offset: 0, size: object.indexSize };
   const index = chunkIndexes.get(object.path);
   return index && { path: index.path, offset: 0, size: index.size };
 }
 
-function framesIn(entry: Index, data: Uint8Array): FramesCommand | undefined {
+function decodeFrames(entry: Index, data: Uint8Array): FramesCommand | undefined {
   try {
     const command = decodeCommand(data);
     return command.kind === 'frames' ? command : undefined;

@@ -3,9 +3,9 @@
 import { DecodeError } from '../../../base/lib/bytes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE } from '../../../core/pages/index.ts';
 import type { Index } from '../../../core/raft/index.ts';
-import { databasesIn } from '../format/chunk-index.ts';
+import { groupByDatabase } from '../format/chunk-index.ts';
 import { decodeBlock, PageCursor } from '../format/page-block.ts';
-import { checkedChunk } from '../jobs.ts';
+import { decodeAndCheckChunk } from '../jobs.ts';
 import { readBlocks } from './blocks.ts';
 import type { IndexedDatabase } from './indexed-database.ts';
 import type { MergedBlock, PageIndex } from './page-index.ts';
@@ -32,7 +32,7 @@ interface Versions {
   image(position: number): Uint8Array;
 }
 
-interface WantedRange {
+interface PageRequest {
   /** `target` is the database whose page is requested, and `database` is searched. They differ if a fork inherits the page. */
   readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
@@ -43,7 +43,7 @@ interface WantedRange {
 
 /** Rejects with DqliteError or `FileError`. */
 export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], sink: PageSink): Promise<void> {
-  let pending: WantedRange[] = [];
+  let pending: PageRequest[] = [];
   for (const { key, first, count } of runs) {
     const database = index.databases.get(key);
     for (let page = first; page < first + count; page++) {
@@ -52,10 +52,10 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
       else pending.push(locate(index, database, page));
     }
   }
-  const inSnapshot: (WantedRange & { readonly slot: number })[] = [];
+  const inSnapshot: (PageRequest & { readonly slot: number })[] = [];
   const image = new Uint8Array(PAGE_SIZE);
   while (pending.length > 0) {
-    const inBlocks = new Map<MergedBlock, WantedRange[]>();
+    const inBlocks = new Map<MergedBlock, PageRequest[]>();
     for (const wanted of pending) {
       const { target, database, page, record } = wanted;
       const block = index.blockOf(record);
@@ -70,13 +70,13 @@ export async function lookUpPages(index: PageIndex, runs: readonly PageRun[], si
         else inSnapshot.push({ ...wanted, slot });
       }
     }
-    pending = await fromMerged(index, inBlocks, sink);
+    pending = await readFromLogBlocks(index, inBlocks, sink);
   }
-  if (inSnapshot.length > 0) await fromSnapshot(index, inSnapshot, sink);
+  if (inSnapshot.length > 0) await readFromSnapshot(index, inSnapshot, sink);
 }
 
 /** Returns the next record to try: the newest one, or the one before `tried`. Follows forks to their sources. */
-function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: WantedRange): WantedRange {
+function locate(index: PageIndex, target: IndexedDatabase, page: number, tried?: PageRequest): PageRequest {
   let database = tried?.database ?? target;
   let record = index.find(database, page, tried?.record);
   for (let origin; record === 0 && (origin = database.originOf(page)) !== undefined; database = origin) {
@@ -89,12 +89,12 @@ const snapshotSlot = (database: IndexedDatabase, page: number): number | undefin
   database.droppedAt(page) > 0 ? undefined : database.slots?.slotOf(page);
 
 /** Reads pages from log blocks. Returns the pages whose block had no version in effect, each with its next older record. */
-async function fromMerged(
+async function readFromLogBlocks(
   index: PageIndex,
-  inBlocks: ReadonlyMap<MergedBlock, readonly WantedRange[]>,
+  inBlocks: ReadonlyMap<MergedBlock, readonly PageRequest[]>,
   sink: PageSink,
-): Promise<WantedRange[]> {
-  const older: WantedRange[] = [];
+): Promise<PageRequest[]> {
+  const older: PageRequest[] = [];
   const use = (block: MergedBlock, content: Uint8Array): void => {
     const stored = new Map<IndexedDatabase | undefined, Map<number, Versions>>();
     for (const versions of versionsIn(block, content)) {
@@ -144,7 +144,7 @@ function versionsIn({ slice: { object } }: MergedBlock, content: Uint8Array): Ve
       },
     }));
   }
-  return databasesIn(checkedChunk(object, content)).flatMap(({ commands }, database) => {
+  return groupByDatabase(decodeAndCheckChunk(object, content)).flatMap(({ commands }, database) => {
     const pages = new Map<number, { entries: Index[]; images: Uint8Array[] }>();
     for (const [entry, command] of commands) {
       for (let i = 0; i < command.count; i++) {
@@ -174,9 +174,9 @@ function newestImage({ slice }: MergedBlock, database: IndexedDatabase, versions
   return versions.image(newest);
 }
 
-function fromSnapshot(
+function readFromSnapshot(
   index: PageIndex,
-  wanted: readonly (WantedRange & { readonly slot: number })[],
+  wanted: readonly (PageRequest & { readonly slot: number })[],
   sink: PageSink,
 ): Promise<void> {
   return index.snapshot!.read(wanted, (items, pageIn) => {

@@ -31,7 +31,7 @@ export interface VersionPair {
 }
 
 /** Returns a pair of unrelated versions, in which every page counts as changed. */
-export function wholePair(before: ArchivedVersionPages, after: ArchivedVersionPages): VersionPair {
+export function fullyChangedPair(before: ArchivedVersionPages, after: ArchivedVersionPages): VersionPair {
   let fetch = (): Promise<void> => Promise.resolve();
   const watched = (version: ArchivedVersionPages): ArchivedVersionPages => ({
     ...version,
@@ -90,7 +90,7 @@ export class PageOverlay {
   readonly #staged = new PageSlots();
   #size: number;
   #stagedSize: number;
-  #missed = 0;
+  #lastMissingPage = 0;
 
   /** Several overlays can share one `PageSpool`. The caller then closes the spool itself, instead of calling `close`. */
   constructor(base: ArchivedVersionPages, spool: SpoolOptions | PageSpool) {
@@ -169,7 +169,7 @@ export class PageOverlay {
   }
 
   #pair(before: ArchivedVersionPages, after: ArchivedVersionPages, changed: OverlayPages): VersionPair {
-    return { before, after, changed, fetch: () => this.#base.fetch(this.#missed) };
+    return { before, after, changed, fetch: () => this.#base.fetch(this.#lastMissingPage) };
   }
 
   #view(size: number, ...layers: PageSlots[]): ArchivedVersionPages {
@@ -195,7 +195,7 @@ export class PageOverlay {
     // A page beyond the base is all zeros, because SQLite does not write a page that one transaction allocates and
     // frees.
     const bytes = page > this.#base.size ? new Uint8Array(PAGE_SIZE) : this.#base.page(page);
-    if (bytes === undefined) this.#missed = page;
+    if (bytes === undefined) this.#lastMissingPage = page;
     return bytes;
   }
 }

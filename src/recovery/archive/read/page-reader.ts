@@ -37,7 +37,7 @@ export class PageReader {
   ): Promise<PageReader> {
     const reader = new PageReader(logs, spool);
     try {
-      const all = await reader.#attempt(async index => [...index.databases.values()], onProgress);
+      const all = await reader.#withIndex(async index => [...index.databases.values()], onProgress);
       await reader.sizesOf(all.filter(({ mayBeDeleted }) => mayBeDeleted).map(({ key }) => key));
       const existing = all.filter(({ key, lastSize }) => lastSize !== undefined && reader.#sizes.get(key) !== 0);
       reader.keys = existing.toSorted((a, b) => a.createdAt - b.createdAt).map(({ key }) => key);
@@ -50,7 +50,7 @@ export class PageReader {
 
   /** Passes pages to `sink` in any order, as they are stored in the log or the snapshot. */
   read(runs: readonly PageRun[], sink: PageSink): Promise<void> {
-    return this.#attempt(index => lookUpPages(index, runs, sink));
+    return this.#withIndex(index => lookUpPages(index, runs, sink));
   }
 
   /** Returns the sizes of existing databases, in pages. */
@@ -69,7 +69,7 @@ export class PageReader {
         put: (key, _page, bytes) => sizes.set(key, sizeOf(index, index.databases.get(key)!, bytes)),
       });
     };
-    if (unknown.size > 0) await this.#attempt(readSizes);
+    if (unknown.size > 0) await this.#withIndex(readSizes);
     return keys.map(key => sizes.get(key)!);
   }
 
@@ -78,12 +78,12 @@ export class PageReader {
     this.#index?.close();
   }
 
-  #attempt<Result>(
+  #withIndex<Result>(
     work: (index: PageIndex) => Promise<Result>,
     onProgress: (progress: ReadProgress) => void = () => {},
   ): Promise<Result> {
     const run = async (): Promise<Result> => {
-      const retries = this.#logs.map(({ reader }) => reader.retries());
+      const retries = this.#logs.map(({ reader }) => reader.createRetrier());
       for (let isStale = false; ; isStale = true) {
         try {
           this.#checkOpen();
@@ -102,7 +102,7 @@ export class PageReader {
 
   /** If building the index fails, the previous index is kept, because it may still serve other pages. */
   async #buildIndex(isStale: boolean, onProgress: (progress: ReadProgress) => void): Promise<void> {
-    if (isStale) this.#logs = await Promise.all(this.#logs.map(log => log.relisted()));
+    if (isStale) this.#logs = await Promise.all(this.#logs.map(log => log.relist()));
     const index = await PageIndex.of(this.#logs, this.spool, progress => {
       this.#checkOpen();
       onProgress(progress);

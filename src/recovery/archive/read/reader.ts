@@ -5,11 +5,11 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, Term } from '../../../core/raft/index.ts';
 import { decodeChunkIndex, type ChunkIndex } from '../format/chunk-index.ts';
 import { termInChunk, type Chunk, type CommitTime } from '../format/chunk.ts';
-import { checkedIndex } from '../format/merged-content.ts';
+import { decodeAndCheckIndex } from '../format/merged-content.ts';
 import { decodeCommits, termIn, type CommitTable, type MergedIndex } from '../format/merged-index.ts';
 import type { ChunkName, MergedName } from '../format/names.ts';
-import { checkedChunk, decoding, type PackedObject, type RunJob } from '../jobs.ts';
-import { chainOf, termByName, type LogObject, type Slice } from './chain.ts';
+import { decodeAndCheckChunk, reportingDamage, type PackedObject, type RunJob } from '../jobs.ts';
+import { buildChain, termByName, type LogObject, type Slice } from './chain.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { Timeline } from './timeline.ts';
 
@@ -57,7 +57,7 @@ export class ArchiveReader {
 
   /** Returns a chain that covers the entries from `first` to `last`, and possibly some neighboring entries. */
   async chain(timeline: Timeline, first: Index, last: Index): Promise<Slice[]> {
-    return chainOf(await timeline.logBetween(first, last), this.unreadable);
+    return buildChain(await timeline.logBetween(first, last), this.unreadable);
   }
 
   async fetch(path: string, range?: ByteRange): Promise<PackedObject> {
@@ -70,12 +70,12 @@ export class ArchiveReader {
   }
 
   /** Runs `work`, which reads the object at `path`. If the object is missing or damaged, later chains avoid it. */
-  async using<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
+  async trackingDamage<Result>(path: string, work: () => Promise<Result>): Promise<Result> {
     try {
       return await work();
     } catch (error) {
       if (!isDamage(error)) throw error;
-      this.avoid(path);
+      this.markUnreadable(path);
       if (error.hint !== undefined) throw error;
       const hint =
         'earlier restore points are not affected. To make new writes restorable, run "dqlite-node verify", which triggers a new base snapshot';
@@ -83,7 +83,7 @@ export class ArchiveReader {
     }
   }
 
-  avoid(path: string): void {
+  markUnreadable(path: string): void {
     if (this.unreadable.has(path)) return;
     if (this.unreadable.size >= MAX_UNREADABLE) this.unreadable.delete(this.unreadable.values().next().value!);
     this.unreadable.add(path);
@@ -95,7 +95,7 @@ export class ArchiveReader {
    * and otherwise rejects with the error. The backoff restarts whenever `position` changes. Do not call `retries` again to
    * restart it: the new function would miss the objects that read-ahead has found unreadable.
    */
-  retries(position: () => Index = () => 0): (error: unknown) => Promise<void> {
+  createRetrier(position: () => Index = () => 0): (error: unknown) => Promise<void> {
     let [failures, pauses, failedAt] = [this.#failures, 0, position()];
     return async error => {
       if (position() !== failedAt) [pauses, failedAt] = [0, position()];
@@ -109,8 +109,8 @@ export class ArchiveReader {
   }
 
   /** Retries an operation that lists and reads objects. See `retries`. */
-  async retrying<Result>(attempt: () => Promise<Result>): Promise<Result> {
-    const retry = this.retries();
+  async withRetries<Result>(attempt: () => Promise<Result>): Promise<Result> {
+    const retry = this.createRetrier();
     for (;;) {
       try {
         return await attempt();
@@ -121,20 +121,20 @@ export class ArchiveReader {
   }
 
   /** Reads, unpacks and decodes an object or a range of it. */
-  decoded<Result>(
+  readDecoded<Result>(
     path: string,
     range: ByteRange | undefined,
     decode: (content: Uint8Array) => Result,
   ): Promise<Result> {
-    return this.using(path, async () => {
+    return this.trackingDamage(path, async () => {
       const packed = await this.fetch(path, range);
       const content = await this.run('unpack', packed);
-      return decoding(packed.source, () => decode(content));
+      return reportingDamage(packed.source, () => decode(content));
     });
   }
 
   chunk(object: StoredObject<ChunkName>): Promise<Chunk> {
-    return this.decoded(object.path, undefined, content => checkedChunk(object, content));
+    return this.readDecoded(object.path, undefined, content => decodeAndCheckChunk(object, content));
   }
 
   /** Returns the readable indexes of the chunks among `slices`, by chunk path. */
@@ -144,20 +144,22 @@ export class ArchiveReader {
   }
 
   chunkIndex(index: StoredObject<ChunkName>): Promise<ChunkIndex> {
-    return this.decoded(index.path, undefined, content => decodeChunkIndex(index, content));
+    return this.readDecoded(index.path, undefined, content => decodeChunkIndex(index, content));
   }
 
   index(object: StoredObject<MergedName>): Promise<MergedIndex> {
-    return this.decoded(object.path, { offset: 0, size: object.indexSize }, content => checkedIndex(object, content));
+    return this.readDecoded(object.path, { offset: 0, size: object.indexSize }, content =>
+      decodeAndCheckIndex(object, content),
+    );
   }
 
   commits(object: StoredObject<MergedName>, { commitsSize }: MergedIndex): Promise<CommitTable> {
-    return this.decoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
+    return this.readDecoded(object.path, { offset: object.indexSize, size: commitsSize }, decodeCommits);
   }
 
-  async moments(object: LogObject): Promise<readonly CommitTime[]> {
+  async readCommitTimes(object: LogObject): Promise<readonly CommitTime[]> {
     return (object.kind === 'chunk' ? await this.chunk(object) : await this.commits(object, await this.index(object)))
-      .moments;
+      .times;
   }
 
   /** Returns the term of an entry in the object, or of the entry just before the object. */

@@ -3,10 +3,10 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import { MINUTE_MS } from '../archived-node.ts';
-import { missingEntries } from './archived-log.ts';
-import { chainOf, type Slice } from './chain.ts';
+import { missingEntriesError } from './archived-log.ts';
+import { buildChain, type Slice } from './chain.ts';
 import type { ArchiveReader } from './reader.ts';
-import { extentOf, oldestObjects } from './spans.ts';
+import { readExtent, oldestObjects } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Consecutive entries that were all committed on the same side of the target time. */
@@ -25,7 +25,7 @@ interface TimeCrossing {
 }
 
 /** The maximum difference between two clocks that are both considered correct. */
-export const SKEW_MS: number = MINUTE_MS;
+export const MAX_CLOCK_SKEW_MS: number = MINUTE_MS;
 
 /**
  * Rejects with DqliteError: DAMAGED if the time falls in a gap; CONFIGURATION if it precedes the archive, or is
@@ -34,17 +34,17 @@ export const SKEW_MS: number = MINUTE_MS;
  */
 export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: number, nowMs: number): Promise<Index> {
   const time = new Date(timeMs).toISOString();
-  return reader.retrying(async () => {
+  return reader.withRetries(async () => {
     const isBefore = ({ toMs }: { toMs: number }): boolean => toMs <= timeMs;
     const objects = [...(await timeline.chunks.around(isBefore)), ...(await timeline.merged.around(isBefore))];
-    let stretches: TimeSegment[] = [];
-    for (const slice of chainOf(objects, reader.unreadable))
-      stretches = stretches.concat(await timeSegmentsOf(reader, slice, timeMs));
-    const all = stretches.flatMap((before, i): TimeCrossing[] => {
-      const after = stretches[i + 1];
+    let segments: TimeSegment[] = [];
+    for (const slice of buildChain(objects, reader.unreadable))
+      segments = segments.concat(await timeSegmentsOf(reader, slice, timeMs));
+    const all = segments.flatMap((before, i): TimeCrossing[] => {
+      const after = segments[i + 1];
       return before.isBefore && after?.isBefore !== true ? [{ before, after }] : [];
     });
-    const crossings = (all.length > 1 ? await plausible(all, timeline, timeMs, nowMs) : all).map(
+    const crossings = (all.length > 1 ? await dropImpossibleCrossings(all, timeline, timeMs, nowMs) : all).map(
       ({ before, after }) => ({ entry: before.last, next: after?.first }),
     );
     if (crossings.length > 1) {
@@ -54,7 +54,7 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
         hint: `choose one of these entries, for example --at ${entries[0]}`,
       });
     }
-    const { entry, next } = crossings[0] ?? { entry: undefined, next: stretches[0]?.first };
+    const { entry, next } = crossings[0] ?? { entry: undefined, next: segments[0]?.first };
     if (entry !== undefined && next === entry + 1) return entry;
     // A snapshot may cover a time for which the log has no entries.
     const taken = (await timeline.snapshots.around(name => name.timeMs <= timeMs)).findLast(
@@ -62,8 +62,8 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
     );
     const newest = Math.max(entry ?? 0, taken?.index ?? 0);
     if (newest > 0 && (next === undefined || next === newest + 1)) return newest;
-    if (entry !== undefined) throw missingEntries(reader.objects.name, entry + 1, next! - 1);
-    const extent = await extentOf(timeline);
+    if (entry !== undefined) throw missingEntriesError(reader.objects.name, entry + 1, next! - 1);
+    const extent = await readExtent(timeline);
     const begin =
       extent === undefined ? 'the archive is empty' : `the archive begins at ${new Date(extent.fromMs).toISOString()}`;
     throw new DqliteError('CONFIGURATION', `the archive has no restore point at or before ${time}: ${begin}`);
@@ -74,15 +74,15 @@ export function entryAt(reader: ArchiveReader, timeline: Timeline, timeMs: numbe
  * Drops the crossings that involve an impossible date: a date in the future, or before the timeline's first entry. Otherwise a
  * clock that was briefly off by a year would make every time in that year ambiguous.
  */
-async function plausible(
+async function dropImpossibleCrossings(
   all: TimeCrossing[],
   timeline: Timeline,
   timeMs: number,
   nowMs: number,
 ): Promise<TimeCrossing[]> {
   const startMs = (await oldestObjects(timeline))[0]?.fromMs ?? Infinity;
-  const isTooEarly = (ms: number): boolean => startMs <= timeMs && ms < startMs - SKEW_MS;
-  const isTooLate = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
+  const isTooEarly = (ms: number): boolean => startMs <= timeMs && ms < startMs - MAX_CLOCK_SKEW_MS;
+  const isTooLate = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + MAX_CLOCK_SKEW_MS;
   const kept = all.filter(({ before, after }) => !isTooEarly(before.ms) && !(after && isTooLate(after.ms)));
   return kept.length > 0 ? kept : all;
 }
@@ -94,7 +94,7 @@ async function timeSegmentsOf(
 ): Promise<TimeSegment[]> {
   if (object.toMs <= timeMs) return [{ first, last, isBefore: true, ms: object.toMs }];
   if (object.fromMs > timeMs) return [{ first, last, isBefore: false, ms: object.fromMs }];
-  const all = await reader.moments(object);
+  const all = await reader.readCommitTimes(object);
   return all
     .map(({ index, ms }, i) => ({
       first: Math.max(first, index),
@@ -102,5 +102,5 @@ async function timeSegmentsOf(
       isBefore: ms <= timeMs,
       ms,
     }))
-    .filter(stretch => stretch.first <= stretch.last);
+    .filter(segment => segment.first <= segment.last);
 }

@@ -29,7 +29,7 @@ export async function openLastRewrite(
   spool: SpoolOptions,
 ): Promise<Rewrite | undefined> {
   const { reader, timeline, after, last, database } = log;
-  if (!(await reader.retrying(() => hasLargeTransaction(log)))) return undefined;
+  if (!(await reader.withRetries(() => hasLargeTransaction(log)))) return undefined;
   for await (const commit of commitsBetween(reader, timeline, after, last, database)) {
     const written = writtenPrefix(commit);
     if (written < MIN_PAGES) continue;

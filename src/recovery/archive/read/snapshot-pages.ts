@@ -10,7 +10,7 @@ import {
   PART_SLOTS,
   type SnapshotDatabase,
 } from '../format/snapshot.ts';
-import { decoding } from '../jobs.ts';
+import { reportingDamage } from '../jobs.ts';
 import { readBlocks, type BlockRange } from './blocks.ts';
 import { prefetched } from './prefetch.ts';
 import type { ArchiveReader } from './reader.ts';
@@ -61,7 +61,7 @@ export class SnapshotPages {
       const firstSlot = item.slot - (item.slot % BLOCK_SLOTS);
       if (itemsByBlock.get(firstSlot)?.push(item) === undefined) itemsByBlock.set(firstSlot, [item]);
     }
-    return this.#reader.using(this.#snapshot.path, async () => {
+    return this.#reader.trackingDamage(this.#snapshot.path, async () => {
       const blocks = await this.#locate([...itemsByBlock.keys()].toSorted((a, b) => a - b));
       await readBlocks(this.#reader, blocks, ({ firstSlot }, content) => {
         const pages = pagesOfBlock(content, firstSlot);
@@ -85,7 +85,7 @@ export class SnapshotPages {
       if (object === undefined) return [];
       const table =
         this.#tables.get(part) ?? (await reader.fetch(object.path, { offset: 0, size: BLOCK_TABLE_SIZE })).bytes;
-      const found = decoding(`${reader.objects.name}/${object.path}`, () => blockRanges(table));
+      const found = reportingDamage(`${reader.objects.name}/${object.path}`, () => blockRanges(table));
       // Copy the table, because it may be a view of a much larger buffer.
       this.#tables.set(part, new Uint8Array(table));
       return found;
@@ -95,7 +95,7 @@ export class SnapshotPages {
     for (const [part, read] of prefetched(needed, reader.parallel, () => BLOCK_TABLE_SIZE, readRanges)) {
       ranges.set(part, await read);
     }
-    return decoding(`${reader.objects.name}/${path}`, () =>
+    return reportingDamage(`${reader.objects.name}/${path}`, () =>
       firstSlots.map(firstSlot => {
         const range = ranges.get(partOf(firstSlot))![(firstSlot % PART_SLOTS) / BLOCK_SLOTS];
         if (range === undefined) throw new DecodeError('a block is missing', 0);

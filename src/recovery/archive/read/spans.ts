@@ -2,7 +2,7 @@
 
 import type { Index } from '../../../core/raft/index.ts';
 import type { BaseSnapshotName } from '../format/names.ts';
-import { chainOf, type LogObject } from './chain.ts';
+import { buildChain, type LogObject } from './chain.ts';
 import type { StoredObject } from './sorted-listing.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
@@ -38,7 +38,7 @@ export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogOb
 }
 
 /** Lists only the start and end of the timeline. Returns undefined if the timeline is empty. */
-export async function extentOf(timeline: Timeline): Promise<Extent | undefined> {
+export async function readExtent(timeline: Timeline): Promise<Extent | undefined> {
   const [[oldest], head, { items: early }, late] = await Promise.all([
     oldestObjects(timeline),
     timeline.head(),
@@ -59,18 +59,18 @@ function extentOfSnapshot({ index, timeMs }: BaseSnapshotName): Extent {
 }
 
 /** Lists the whole timeline to find every gap, but keeps only one page of names in memory at a time. */
-export async function spansOf(timeline: Timeline): Promise<Span[]> {
+export async function listSpans(timeline: Timeline): Promise<Span[]> {
   let runs: Run[] = [];
   for (const directory of [timeline.chunks, timeline.merged]) {
     for await (const objects of directory.pages()) {
-      const slices = chainOf(objects).map(({ object: { fromMs, toMs, isLate }, first, last }) => ({
+      const slices = buildChain(objects).map(({ object: { fromMs, toMs, isLate }, first, last }) => ({
         first,
         last,
         fromMs,
         toMs,
         isLate,
       }));
-      runs = joinedRuns([...runs, ...slices]);
+      runs = mergeRuns([...runs, ...slices]);
     }
   }
   const snapshots = await timeline.snapshots.from(0);
@@ -91,7 +91,7 @@ export async function spansOf(timeline: Timeline): Promise<Span[]> {
   }
   for (const name of snapshots) {
     if (spans.some(({ first, last }) => name.index >= first && name.index <= last)) continue;
-    if ((await timeline.complete(name)) !== undefined) spans.push({ ...extentOfSnapshot(name), isLate: false });
+    if ((await timeline.completeSnapshot(name)) !== undefined) spans.push({ ...extentOfSnapshot(name), isLate: false });
   }
   return spans.toSorted((a, b) => a.first - b.first);
 }
@@ -101,13 +101,13 @@ async function firstComplete(
   names: readonly StoredObject<BaseSnapshotName>[],
 ): Promise<BaseSnapshot | undefined> {
   for (const name of names) {
-    const snapshot = await timeline.complete(name);
+    const snapshot = await timeline.completeSnapshot(name);
     if (snapshot !== undefined) return snapshot;
   }
   return undefined;
 }
 
-function joinedRuns(ranges: readonly Run[]): Run[] {
+function mergeRuns(ranges: readonly Run[]): Run[] {
   const runs: Run[] = [];
   for (const range of ranges.toSorted((a, b) => a.first - b.first)) {
     const run = runs.at(-1);

@@ -5,9 +5,9 @@
  */
 
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { SKEW_MS } from './restore-points.ts';
+import { MAX_CLOCK_SKEW_MS } from './restore-points.ts';
 import type { ArchiveReader } from './reader.ts';
-import { extentOf } from './spans.ts';
+import { readExtent } from './spans.ts';
 import type { Timeline } from './timeline.ts';
 
 /** Rejects with DqliteError CONFIGURATION if the time could belong to two timelines. */
@@ -19,7 +19,7 @@ export async function timelineAt(
 ): Promise<Timeline> {
   let chosen = timelines[0]!;
   for (const later of timelines.slice(1)) {
-    if (await reader.retrying(() => hasReplaced(reader, chosen, later, timeMs, nowMs))) chosen = later;
+    if (await reader.withRetries(() => hasReplaced(reader, chosen, later, timeMs, nowMs))) chosen = later;
   }
   return chosen;
 }
@@ -33,15 +33,15 @@ async function hasReplaced(
   nowMs: number,
 ): Promise<boolean> {
   const { beganMs } = later.start;
-  const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await extentOf(t))?.toMs));
+  const [endMs, laterEndMs = beganMs] = await Promise.all([earlier, later].map(async t => (await readExtent(t))?.toMs));
   if (endMs === undefined) return beganMs <= timeMs || (await lastCommitBy(reader, later, timeMs)) > -Infinity;
   // A date in the reader's future is wrong, unless `timeMs` comes from the same wrong clock.
-  const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + SKEW_MS;
+  const isFuture = (ms: number): boolean => timeMs <= nowMs && ms > nowMs + MAX_CLOCK_SKEW_MS;
   if (timeMs < beganMs) {
-    const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + SKEW_MS;
+    const isDatedAhead = isFuture(beganMs) || beganMs > laterEndMs + MAX_CLOCK_SKEW_MS;
     if (!isDatedAhead || timeMs <= endMs) return false;
     if ((await lastCommitBy(reader, later, timeMs)) > endMs) return true;
-    throw ambiguous(earlier, later, timeMs, endMs);
+    throw ambiguousTimeError(earlier, later, timeMs, endMs);
   }
   if (endMs <= beganMs || isFuture(endMs)) return true;
   const laterMs = Math.max(beganMs, await lastCommitBy(reader, later, Math.max(timeMs, endMs)));
@@ -49,7 +49,7 @@ async function hasReplaced(
   // If the later timeline's commits skip the rest of the earlier timeline, its clock was corrected in between.
   const isSkipped = timeMs <= Math.max(endMs, laterEndMs) && (await lastCommitBy(reader, earlier, timeMs)) > laterMs;
   if (isSkipped || timeMs === endMs) return false;
-  throw ambiguous(earlier, later, timeMs, endMs);
+  throw ambiguousTimeError(earlier, later, timeMs, endMs);
 }
 
 /** Returns the latest commit time that is not after `timeMs`, or -Infinity. */
@@ -58,13 +58,13 @@ async function lastCommitBy(reader: ArchiveReader, { chunks, merged }: Timeline,
   let latestMs = -Infinity;
   for (const object of [...(await chunks.around(isBefore)), ...(await merged.around(isBefore))]) {
     if (object.fromMs > timeMs) continue;
-    const moments = isBefore(object) ? [{ ms: object.toMs }] : await reader.moments(object);
-    for (const { ms } of moments) if (ms <= timeMs) latestMs = Math.max(latestMs, ms);
+    const times = isBefore(object) ? [{ ms: object.toMs }] : await reader.readCommitTimes(object);
+    for (const { ms } of times) if (ms <= timeMs) latestMs = Math.max(latestMs, ms);
   }
   return latestMs;
 }
 
-function ambiguous(earlier: Timeline, later: Timeline, timeMs: number, endMs: number): DqliteError {
+function ambiguousTimeError(earlier: Timeline, later: Timeline, timeMs: number, endMs: number): DqliteError {
   const [time, end, began] = [timeMs, endMs, later.start.beganMs].map(ms => new Date(ms).toISOString());
   return new DqliteError(
     'CONFIGURATION',

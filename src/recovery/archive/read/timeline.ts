@@ -13,7 +13,7 @@ import { MIN_INDEXED_BYTES } from '../format/chunk-index.ts';
 import { MAX_CHUNK_ENTRIES } from '../format/chunk.ts';
 import {
   formatPart,
-  numbered,
+  padNumber,
   parseChunk,
   parseMerged,
   parseSnapshot,
@@ -22,7 +22,7 @@ import {
   type PartKind,
   type BaseSnapshotName,
 } from '../format/names.ts';
-import { chainOf, type LogObject, type Slice } from './chain.ts';
+import { buildChain, type LogObject, type Slice } from './chain.ts';
 import { SortedListing, type StoredObject } from './sorted-listing.ts';
 
 export interface TimelineStart {
@@ -61,7 +61,7 @@ export class Timeline {
     this.cluster = cluster;
     this.number = number;
     this.start = start;
-    const directory = number === 0 ? `${cluster}/` : `${cluster}/timelines/${numbered(number)}/`;
+    const directory = number === 0 ? `${cluster}/` : `${cluster}/timelines/${padNumber(number)}/`;
     this.chunks = new SortedListing(objects, `${directory}log/`, parseChunk);
     this.chunkIndexes = new SortedListing(objects, `${directory}log-index/`, parseChunk);
     this.merged = new SortedListing(objects, `${directory}merged/`, parseMerged);
@@ -73,7 +73,7 @@ export class Timeline {
   }
 
   /** Returns the timelines after this one. Reads their records directly by name, because a listing could lag. */
-  async later(): Promise<Timeline[]> {
+  async laterTimelines(): Promise<Timeline[]> {
     const { objects, cluster } = this;
     const found: Timeline[] = [];
     for (let number = this.number + 1; ; number++) {
@@ -119,7 +119,7 @@ export class Timeline {
   /** Returns the last slices of the log. `hint` is an index that is probably just before the newest entry. */
   async tail(hint: Index = 0): Promise<Slice[]> {
     const newest = await Promise.all([this.chunks.around(() => true, hint), this.merged.around(() => true, hint)]);
-    const chain = chainOf(newest.flat());
+    const chain = buildChain(newest.flat());
     return chain.length === 0 && hint > 0 ? this.tail() : chain;
   }
 
@@ -135,7 +135,7 @@ export class Timeline {
       const names = (await this.snapshots.around(isEarly)).filter(isEarly);
       if (names.length === 0) return;
       for (const name of names.toReversed()) {
-        const snapshot = await this.complete(name);
+        const snapshot = await this.completeSnapshot(name);
         if (snapshot !== undefined) yield snapshot;
       }
       limit = names[0]!.index - 1;
@@ -143,7 +143,7 @@ export class Timeline {
   }
 
   /** Returns undefined if the snapshot's upload has not finished, or if retention has begun to remove it. */
-  async complete(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
+  async completeSnapshot(name: StoredObject<BaseSnapshotName>): Promise<BaseSnapshot | undefined> {
     const sizes = new Map((await this.objects.list(name.path)).map(listed => [listed.name, listed.size]));
     for (const ending of ['index', 'last'] as const) {
       const final = [...sizes.keys()].find(part => new RegExp(`^\\d{5,}\\.${ending}$`).test(part));
@@ -163,10 +163,10 @@ export class Timeline {
 /** Returns all timelines of a cluster, oldest first. */
 export async function readTimelines(objects: Objects, cluster: string): Promise<Timeline[]> {
   const first = new Timeline(objects, cluster);
-  return [first, ...(await first.later())];
+  return [first, ...(await first.laterTimelines())];
 }
 
-const recordPath = (cluster: string, number: number): string => `${cluster}/timelines/${numbered(number)}.json`;
+const recordPath = (cluster: string, number: number): string => `${cluster}/timelines/${padNumber(number)}.json`;
 
 function parseStart(record: Uint8Array, source: string): TimelineStart {
   try {

@@ -5,24 +5,24 @@ import { decodeUtf8, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { FramesCommand } from '../../../core/disk-format/index.ts';
 import type { RaftEntry, Index, Term } from '../../../core/raft/index.ts';
 import { commitTimes, type CommitTime } from '../format/chunk.ts';
-import { framesOf } from '../format/merged-builder.ts';
+import { tryDecodeFrames } from '../format/merged-builder.ts';
 import { MergedContent } from '../format/merged-content.ts';
 import type { ChunkName } from '../format/names.ts';
-import { checkedChunk, decoding, type PackedObject } from '../jobs.ts';
+import { decodeAndCheckChunk, reportingDamage, type PackedObject } from '../jobs.ts';
 import { ArchivedLog } from './archived-log.ts';
 import type { Slice } from './chain.ts';
 import {
   isSameName,
-  keyOf,
-  nameTest,
-  positionsOf,
+  databaseKey,
+  toNamePredicate,
+  findDatabasePositions,
   startOfTransaction,
-  type NameTest,
-  type Selection,
+  type NamePredicate,
+  type DatabaseSelector,
 } from './changes.ts';
-import { excerptOf } from './merged-excerpt.ts';
+import { readExcerpt } from './merged-excerpt.ts';
 import { ArchivePageCache } from './page-cache.ts';
-import { PageOverlay, wholePair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
+import { PageOverlay, fullyChangedPair, type ArchivedVersionPages, type VersionPair } from './page-overlay.ts';
 import { PageReader } from './page-reader.ts';
 import { PageSpool, type SpoolOptions } from './page-spool.ts';
 import { prefetched } from './prefetch.ts';
@@ -39,7 +39,7 @@ export interface VersionStep extends VersionPair {
 }
 
 /** The log entries of some databases after index `after`, up to and including `last`. */
-export interface DatabaseLog<Databases extends Selection = string> {
+export interface DatabaseLog<Databases extends DatabaseSelector = string> {
   readonly reader: ArchiveReader;
   readonly timeline: Timeline;
   readonly database: Databases;
@@ -47,7 +47,7 @@ export interface DatabaseLog<Databases extends Selection = string> {
   readonly last: Index;
 }
 
-interface Written {
+interface LoggedCommand {
   readonly entry: Index;
   readonly term: Term;
   readonly timeMs: number;
@@ -60,7 +60,7 @@ const BATCH_PAGES = 1024;
  * The earlier versions of a large transaction's pages are fetched in bulk only after this many single fetches, because a reader
  * of one small table needs few of them.
  */
-const SINGLE_FETCHES = 8;
+const MAX_SINGLE_FETCHES = 8;
 /** The page cache of the base version is cleared at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
 
@@ -68,9 +68,9 @@ const MAX_CACHE_BYTES = 1024 * 1024 * 1024;
  * Yields each commit in `log`. `base` is the result of `Archive.logsAt` for `log.after`. `onPages` counts each written page up to
  * twice: when it is read, and when its earlier version is read. Rejects with DqliteError or `FileError`.
  */
-export async function* stepsOf(
+export async function* walkCommits(
   base: readonly ArchivedLog[],
-  log: DatabaseLog<Selection>,
+  log: DatabaseLog<DatabaseSelector>,
   spool: SpoolOptions,
   onPages: (count: number) => void = () => {},
 ): AsyncGenerator<VersionStep & { readonly database: string }> {
@@ -81,7 +81,7 @@ export async function* stepsOf(
       await walk.prepare(small);
       onPages(small.reduce((sum, { count }) => sum + count, 0));
       for (const { command, ...commit } of batch) {
-        const [key, about] = [keyOf(command.name), { ...commit, database: decodeUtf8(command.name) }];
+        const [key, about] = [databaseKey(command.name), { ...commit, database: decodeUtf8(command.name) }];
         const state = await walk.stateOf(key);
         const { overlay } = state;
         onPages(command.count);
@@ -90,7 +90,7 @@ export async function* stepsOf(
           // A fork does not contain its pages, so continue from the restore point after it.
           const later = await ArchivedLog.after(log.reader, log.timeline, log.after, commit.entry);
           walk.continueFrom(await openCache([...base, later], spool));
-          yield { ...wholePair(overlay.total.after, (await walk.stateOf(key)).overlay.total.after), ...about };
+          yield { ...fullyChangedPair(overlay.total.after, (await walk.stateOf(key)).overlay.total.after), ...about };
           walk.closeUnused();
         } else if (!state.isIncomplete) {
           const fetchEarlier = async (pages: readonly number[]): Promise<void> => {
@@ -108,12 +108,12 @@ export async function* stepsOf(
 }
 
 /** A restore point, and the spool for the pages that later commits have written. */
-interface Base extends OpenCache {
+interface BaseVersion extends OpenCache {
   readonly written: PageSpool;
 }
 
 interface DatabaseState {
-  readonly base: Base;
+  readonly base: BaseVersion;
   readonly overlay: PageOverlay;
   /** Whether some parts of a transaction are staged. */
   isIncomplete: boolean;
@@ -124,7 +124,7 @@ class VersionCursor {
   readonly #spool: SpoolOptions;
   readonly #states = new Map<string, DatabaseState>();
   /** The open restore points, oldest first. */
-  #bases: Base[] = [];
+  #bases: BaseVersion[] = [];
 
   constructor(first: OpenCache, spool: SpoolOptions) {
     this.#spool = spool;
@@ -151,10 +151,10 @@ class VersionCursor {
   async prepare(commands: readonly FramesCommand[]): Promise<void> {
     const base = this.#bases.at(-1)!;
     base.cache.trim(MAX_CACHE_BYTES);
-    const wanted = new Map(commands.map(({ name }) => [keyOf(name), new Set<number>()]));
+    const wanted = new Map(commands.map(({ name }) => [databaseKey(name), new Set<number>()]));
     await base.cache.open([...wanted.keys()].filter(key => base.cache.exists(key)));
     for (const command of commands) {
-      const key = keyOf(command.name);
+      const key = databaseKey(command.name);
       const { overlay } = await this.stateOf(key);
       for (const page of pageNumbersOf(command)) if (!overlay.covers(page)) wanted.get(key)!.add(page);
     }
@@ -172,7 +172,7 @@ class VersionCursor {
   }
 }
 
-const closeBase = (base: Base): void => [base.written, base].forEach(part => part.close());
+const closeBase = (base: BaseVersion): void => [base.written, base].forEach(part => part.close());
 
 const isLarge = ({ part, count }: FramesCommand): boolean => part !== undefined || count > BATCH_PAGES;
 
@@ -180,7 +180,7 @@ function withBulkFetch(pair: VersionPair, fetchEarlier: (pages: readonly number[
   let fetches = 0;
   const fetch = async (): Promise<void> => {
     await pair.fetch();
-    if (++fetches !== SINGLE_FETCHES) return;
+    if (++fetches !== MAX_SINGLE_FETCHES) return;
     const pages: number[] = [];
     for (const page of pair.changed) if (pages.push(page) === BATCH_PAGES) await fetchEarlier(pages.splice(0));
     await fetchEarlier(pages);
@@ -199,7 +199,7 @@ async function openCache(logs: readonly ArchivedLog[], spool: SpoolOptions): Pro
   return { cache, close: () => [cache, pages].forEach(part => part.close()) };
 }
 
-/** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `stepsOf`. */
+/** `logs` is the result of `Archive.logsAt`. The caller must close the result. Rejects like `walkCommits`. */
 export async function openVersion(
   logs: readonly ArchivedLog[],
   database: string,
@@ -207,7 +207,7 @@ export async function openVersion(
 ): Promise<OpenCache & { readonly version: ArchivedVersionPages }> {
   const opened = await openCache(logs, spool);
   try {
-    return { ...opened, version: await opened.cache.version(keyOf(encodeUtf8(database))) };
+    return { ...opened, version: await opened.cache.version(databaseKey(encodeUtf8(database))) };
   } catch (error) {
     opened.close();
     throw error;
@@ -215,7 +215,7 @@ export async function openVersion(
 }
 
 /** Yields commands with the same effect as the log. They may skip page versions that were overwritten later. */
-export async function* effectOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
+export async function* combinedCommands(log: DatabaseLog): AsyncGenerator<FramesCommand> {
   for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
 }
 
@@ -228,14 +228,14 @@ const pageNumbersOf = (command: FramesCommand): number[] =>
   Array.from({ length: command.count }, (_, i) => command.pageNumber(i));
 
 /** If the log begins inside a large transaction, the batches begin with its first part. */
-async function* batchesOf(log: DatabaseLog<Selection>, isCombined: boolean): AsyncGenerator<Written[]> {
+async function* batchesOf(log: DatabaseLog<DatabaseSelector>, isCombined: boolean): AsyncGenerator<LoggedCommand[]> {
   const { reader, timeline, after, database } = log;
   const seen = new Set<string>();
-  for await (const batch of readBatches(log, nameTest(database), isCombined)) {
+  for await (const batch of readBatches(log, toNamePredicate(database), isCombined)) {
     for (const { command } of batch) {
-      const key = keyOf(command.name);
+      const key = databaseKey(command.name);
       if (!seen.has(key) && (command.part?.pagesBefore ?? 0) > 0) {
-        const isOwn: NameTest = name => isSameName(name, command.name);
+        const isOwn: NamePredicate = name => isSameName(name, command.name);
         const start = await startOfTransaction(reader, timeline, after, isOwn);
         yield* readBatches({ reader, timeline, after: start - 1, last: after }, isOwn, isCombined);
       }
@@ -248,12 +248,12 @@ async function* batchesOf(log: DatabaseLog<Selection>, isCombined: boolean): Asy
 /** Merging can replace objects at any time, so a failed read continues with a new listing. */
 async function* readBatches(
   log: Omit<DatabaseLog, 'database'>,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
   isCombined: boolean,
-): AsyncGenerator<Written[]> {
+): AsyncGenerator<LoggedCommand[]> {
   const { reader, timeline, last } = log;
   let done = log.after;
-  const retry = reader.retries(() => done);
+  const retry = reader.createRetrier(() => done);
   while (done < last) {
     try {
       const { chain } = await ArchivedLog.after(reader, timeline, done, last);
@@ -264,8 +264,8 @@ async function* readBatches(
         const fetched = await pending;
         const batches = fetched && batchesIn(fetched, slice, isWanted, isCombined);
         while (batches !== undefined) {
-          const next = await reader.using(slice.object.path, async () =>
-            decoding(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
+          const next = await reader.trackingDamage(slice.object.path, async () =>
+            reportingDamage(`${reader.objects.name}/${slice.object.path}`, () => batches.next()),
           );
           if (next.done === true) break;
           yield next.value;
@@ -286,32 +286,32 @@ async function fetchSlice(
   reader: ArchiveReader,
   slice: Slice,
   chunkIndex: StoredObject<ChunkName> | undefined,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
 ): Promise<FetchedObject | undefined> {
   const { object } = slice;
   if (object.kind === 'merged') {
     const index = await reader.index(object);
-    const [database, ...others] = positionsOf(index, isWanted);
+    const [database, ...others] = findDatabasePositions(index, isWanted);
     if (database === undefined) return undefined;
-    const excerpt = others.length > 0 ? undefined : await excerptOf(reader, object, index, database, slice);
+    const excerpt = others.length > 0 ? undefined : await readExcerpt(reader, object, index, database, slice);
     if (excerpt !== undefined) return excerpt;
-  } else if (chunkIndex && positionsOf((await reader.chunkIndex(chunkIndex)).index, isWanted).length === 0)
+  } else if (chunkIndex && findDatabasePositions((await reader.chunkIndex(chunkIndex)).index, isWanted).length === 0)
     return undefined;
-  return reader.using(object.path, () => reader.fetch(object.path));
+  return reader.trackingDamage(object.path, () => reader.fetch(object.path));
 }
 
 /** Combined commands have no meaningful `entry`, `term` and `timeMs`. Throws DecodeError or DqliteError. */
 function* batchesIn(
   fetched: FetchedObject,
   slice: Slice,
-  isWanted: NameTest,
+  isWanted: NamePredicate,
   isCombined: boolean,
-): Generator<Written[]> {
-  const { moments, entries } = entriesIn(fetched, slice, isCombined);
-  const timeOf = commitTimes(moments);
-  let [entry, batch, pages] = [slice.first - 1, [] as Written[], 0];
+): Generator<LoggedCommand[]> {
+  const { times, entries } = entriesIn(fetched, slice, isCombined);
+  const timeOf = commitTimes(times);
+  let [entry, batch, pages] = [slice.first - 1, [] as LoggedCommand[], 0];
   for (const next of entries) {
-    const command = framesOf(next);
+    const command = tryDecodeFrames(next);
     entry++;
     if (command === undefined || !isWanted(command.name)) continue;
     batch.push({ entry, term: next.term, timeMs: timeOf(entry), command });
@@ -326,14 +326,14 @@ function entriesIn(
   fetched: FetchedObject,
   { object, first, last }: Slice,
   isCombined: boolean,
-): { moments: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
+): { times: readonly CommitTime[]; entries: Iterable<RaftEntry> } {
   const decode = (content: MergedContent): ReturnType<typeof entriesIn> => ({
-    moments: content.commits.moments,
+    times: content.commits.times,
     entries: content[isCombined ? 'combined' : 'entries'](first, last),
   });
   if (fetched instanceof MergedContent) return decode(fetched);
   const { source, bytes, keys } = fetched;
-  if (object.kind === 'merged') return decode(MergedContent.whole(object, bytes, part => unpack(part, source, keys)));
-  const { moments, entries } = checkedChunk(object, unpack(bytes, source, keys));
-  return { moments, entries: entries.slice(first - object.first, last + 1 - object.first) };
+  if (object.kind === 'merged') return decode(MergedContent.decode(object, bytes, part => unpack(part, source, keys)));
+  const { times, entries } = decodeAndCheckChunk(object, unpack(bytes, source, keys));
+  return { times, entries: entries.slice(first - object.first, last + 1 - object.first) };
 }

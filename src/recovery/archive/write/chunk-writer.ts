@@ -19,7 +19,7 @@ import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type Keys } from '../keys.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
-import { landmarkOf, relationByTerm, relationOf, type Landmark } from './history-check.ts';
+import { lastEntryRef, relationByTerm, relationByContent, type ArchivedEntryRef } from './history-check.ts';
 import type { CommitTimestamps } from './timestamps.ts';
 
 /** The target amount of entry data per chunk. */
@@ -47,10 +47,10 @@ export class ChunkWriter {
   readonly #run: RunJob;
   readonly #needsSnapshot: (index: Index) => void;
   #endTerm: Term = 0;
-  #hint: Index | undefined = undefined;
+  #endSearchHint: Index | undefined = undefined;
   /** Archived entries that must be compared with the log before the next chunk is written. */
-  #unchecked: Landmark[] = [];
-  #suspect: Landmark | undefined = undefined;
+  #uncheckedEntries: ArchivedEntryRef[] = [];
+  #suspectEntry: ArchivedEntryRef | undefined = undefined;
   #hasBranched = false;
   #keys: (Keys & { readonly secrets: string }) | undefined = undefined;
 
@@ -58,14 +58,14 @@ export class ChunkWriter {
   constructor(
     options: ArchiverOptions,
     cluster: string,
-    stamps: CommitTimestamps,
+    timestamps: CommitTimestamps,
     run: RunJob,
     needsSnapshot: (index: Index) => void,
   ) {
     this.cluster = cluster;
     this.timelines = [new Timeline(options.objects, cluster)];
     this.#options = options;
-    this.#timestamps = stamps;
+    this.#timestamps = timestamps;
     this.#run = run;
     this.#needsSnapshot = needsSnapshot;
   }
@@ -77,13 +77,13 @@ export class ChunkWriter {
   /** Whether the current timeline matches this node's history, as far as the node has checked. */
   get isOnTimeline(): boolean {
     const { node } = this.#options;
-    return this.end !== undefined && this.#unchecked.every(landmark => relationByTerm(node, landmark) === 'own');
+    return this.end !== undefined && this.#uncheckedEntries.every(landmark => relationByTerm(node, landmark) === 'own');
   }
 
   /** Forces `findEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
-  distrust(suspect?: Landmark): void {
+  invalidateEnd(suspect?: ArchivedEntryRef): void {
     this.isStale = true;
-    this.#suspect ??= suspect;
+    this.#suspectEntry ??= suspect;
   }
 
   /** Returns the keys, and stores them under any new secret. With `isFresh`, also checks that they are still stored. */
@@ -100,8 +100,8 @@ export class ChunkWriter {
   /** Finds the index at which to resume archiving. Takes a few requests to list the newest objects. */
   async findEnd(): Promise<void> {
     const { node } = this.#options;
-    const hint = this.#hint ?? Math.max(0, node.appliedIndex - HINT_ENTRIES);
-    const [later, known] = await Promise.all([this.timeline.later(), this.timeline.tail(hint), this.keys()]);
+    const hint = this.#endSearchHint ?? Math.max(0, node.appliedIndex - HINT_ENTRIES);
+    const [later, known] = await Promise.all([this.timeline.laterTimelines(), this.timeline.tail(hint), this.keys()]);
     const timeline = later.at(-1) ?? this.timeline;
     const tail = later.length === 0 ? known : await timeline.tail(hint);
     const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
@@ -109,16 +109,16 @@ export class ChunkWriter {
     // it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
-    const isRoutine = continued !== undefined && this.#hint !== undefined && later.length === 0;
+    const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;
     const base = isRoutine ? undefined : (await timeline.snapshotsUpTo(Infinity).next()).value;
-    const snapshot: Landmark | undefined = base && { last: base.index, term: base.term };
+    const snapshot: ArchivedEntryRef | undefined = base && { last: base.index, term: base.term };
     const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
-    const suspect = later.length === 0 ? this.#suspect : undefined;
+    const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
     this.floorMs = tail.findLast(({ object }) => !object.isLate && object.last <= (end?.last ?? 0))?.object.toMs;
-    this.#unchecked = [head && landmarkOf(head), snapshot, suspect].filter(landmark => landmark !== undefined);
-    [this.end, this.#endTerm, this.#hint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
-    [this.isStale, this.#suspect] = [false, undefined];
+    this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(landmark => landmark !== undefined);
+    [this.end, this.#endTerm, this.#endSearchHint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
+    [this.isStale, this.#suspectEntry] = [false, undefined];
     if (!node.isLeading) this.#timestamps.forget(Math.min(this.end, node.appliedIndex));
   }
 
@@ -137,24 +137,24 @@ export class ChunkWriter {
   }
 
   async #checkHistory(): Promise<boolean> {
-    if (this.#unchecked.length === 0) return true;
+    if (this.#uncheckedEntries.length === 0) return true;
     const { objects, clock, node } = this.#options;
     const { all: keys } = await this.keys();
     const reader = new ArchiveReader({ objects, clock, keys, run: this.#run, parallel: BACKGROUND_REQUESTS });
-    for (const landmark of this.#unchecked) {
-      const relation = await relationOf(node, reader, landmark);
+    for (const landmark of this.#uncheckedEntries) {
+      const relation = await relationByContent(node, reader, landmark);
       if (relation === 'ahead') return false;
       if (relation === 'foreign') return this.#branch(landmark);
     }
-    this.#unchecked = [];
+    this.#uncheckedEntries = [];
     return true;
   }
 
   /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
-  async #branch(foreign: Landmark): Promise<true> {
+  async #branch(foreign: ArchivedEntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
-      this.distrust(foreign);
+      this.invalidateEnd(foreign);
       throw new DqliteError(
         'CONFIGURATION',
         `entry ${foreign.last} in ${objects.name} belongs to a different history of this cluster`,
@@ -171,7 +171,7 @@ export class ChunkWriter {
     this.timelines.push(
       await this.timeline.branch({ firstEntry, beganMs: this.#timestamps.firstMs ?? Math.floor(clock.wallMs()) }),
     );
-    [this.end, this.#endTerm, this.#hint, this.#unchecked, this.#hasBranched] = [0, 0, 0, [], true];
+    [this.end, this.#endTerm, this.#endSearchHint, this.#uncheckedEntries, this.#hasBranched] = [0, 0, 0, [], true];
     logger.warn(
       { entry: foreign.last, timeline: this.timeline.number },
       'the archive has entries that this cluster does not have: starting a new timeline. To restore from the abandoned timeline, specify a time',
@@ -193,24 +193,24 @@ export class ChunkWriter {
 
   async #writeChunk(first: Index): Promise<void> {
     const { objects, node, clock } = this.#options;
-    const stamps = this.#timestamps;
-    const isLate = first < stamps.first;
-    const limit = Math.min(node.appliedIndex, first + MAX_CHUNK_ENTRIES - 1, isLate ? stamps.first - 1 : Infinity);
+    const timestamps = this.#timestamps;
+    const isLate = first < timestamps.first;
+    const limit = Math.min(node.appliedIndex, first + MAX_CHUNK_ENTRIES - 1, isLate ? timestamps.first - 1 : Infinity);
     const all = await node.log.readEntries(first, limit, CHUNK_BYTES);
     const seen = isLate
-      ? [{ index: first, ms: stamps.firstMs ?? Math.floor(clock.wallMs()) }]
-      : stamps.between(first, first + all.length - 1);
+      ? [{ index: first, ms: timestamps.firstMs ?? Math.floor(clock.wallMs()) }]
+      : timestamps.between(first, first + all.length - 1);
     // Times must not decrease within a chunk, so start a new chunk if the clock was set back.
     const cut = seen.findIndex(({ ms }, position) => position > 0 && ms < seen[position - 1]!.ms);
-    const moments = cut === -1 ? seen : seen.slice(0, cut);
+    const times = cut === -1 ? seen : seen.slice(0, cut);
     const entries = cut === -1 ? all : all.slice(0, seen[cut]!.index - first);
     const [last, previousTerm] = [first + entries.length - 1, this.#endTerm];
     const name: ChunkName = {
       ...{ kind: 'chunk', first, last, previousTerm, term: entries.at(-1)!.term, isLate },
-      ...{ fromMs: moments[0]!.ms, toMs: moments.at(-1)!.ms, node: node.id },
+      ...{ fromMs: times[0]!.ms, toMs: times.at(-1)!.ms, node: node.id },
     };
     const quality = node.log.bytesAfter(last) > BEHIND_BYTES ? QUICK_QUALITY : QUALITY;
-    const chunk = { first, previousTerm, moments, entries };
+    const chunk = { first, previousTerm, times, entries };
     const packed = await this.#run('pack', encodeChunk(chunk), quality, this.#keys!.current);
     const index = encodeChunkIndex(chunk, packed.length);
     if (index !== undefined) {
@@ -218,7 +218,7 @@ export class ChunkWriter {
       await objects.write(this.timeline.chunkIndexes.path + formatChunk(name), bytes);
     }
     await objects.write(this.timeline.chunks.path + formatChunk(name), packed);
-    [this.end, this.#endTerm, this.#hint] = [last, name.term, first];
-    stamps.forget(last);
+    [this.end, this.#endTerm, this.#endSearchHint] = [last, name.term, first];
+    timestamps.forget(last);
   }
 }

@@ -8,19 +8,19 @@ import type { LogObject } from '../read/chain.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 
 /** An archived entry to compare with the node's log: the last entry of `object`, or of a base snapshot if `object` is undefined. */
-export interface Landmark {
+export interface ArchivedEntryRef {
   readonly last: Index;
   readonly term: Term;
   readonly object?: LogObject | undefined;
 }
 
-export const landmarkOf = (object: LogObject): Landmark => ({ last: object.last, term: object.term, object });
+export const lastEntryRef = (object: LogObject): ArchivedEntryRef => ({ last: object.last, term: object.term, object });
 
 /** How an archived entry relates to this node's history. `ahead`: the node has not applied that index yet, so it cannot compare. */
-export type Relation = 'own' | 'ahead' | 'foreign';
+export type HistoryRelation = 'own' | 'ahead' | 'foreign';
 
 /** Compares terms only. An entry that was compacted out of the log is assumed to match. */
-export function relationByTerm(node: ArchivedNode, { last, term }: Landmark): Relation {
+export function relationByTerm(node: ArchivedNode, { last, term }: ArchivedEntryRef): HistoryRelation {
   if (last > node.appliedIndex) return 'ahead';
   return (node.termAt(last) ?? term) === term ? 'own' : 'foreign';
 }
@@ -29,7 +29,11 @@ export function relationByTerm(node: ArchivedNode, { last, term }: Landmark): Re
  * Like `relationByTerm`, but also compares the content, because a cluster reuses terms if all its members revert to older copies.
  * A confirmed leader has every committed entry, so it treats an entry beyond its log as foreign. A follower cannot.
  */
-export async function relationOf(node: ArchivedNode, reader: ArchiveReader, landmark: Landmark): Promise<Relation> {
+export async function relationByContent(
+  node: ArchivedNode,
+  reader: ArchiveReader,
+  landmark: ArchivedEntryRef,
+): Promise<HistoryRelation> {
   const isInLog = (): boolean => node.termAt(landmark.last) === landmark.term;
   if (relationByTerm(node, landmark) === 'ahead' && node.isLeading && !isInLog()) {
     const isConfirmed = await node.confirmLeadership();
@@ -42,7 +46,7 @@ export async function relationOf(node: ArchivedNode, reader: ArchiveReader, land
 async function contentDiffers(
   { log }: ArchivedNode,
   reader: ArchiveReader,
-  { last, object }: Landmark,
+  { last, object }: ArchivedEntryRef,
 ): Promise<boolean> {
   if (object === undefined || last < log.firstIndex || last > log.lastIndex) return false;
   const [entry] = await log.readEntries(last, last, 0);

@@ -13,36 +13,36 @@ export interface Age {
 export class ArchiveLag {
   readonly #options: ArchiverOptions;
   /** When each entry was applied. The times are monotonic, so a wall-clock jump can neither hide lag nor cause false lag. */
-  readonly #applied: CommitTimestamps;
+  readonly #appliedTimes: CommitTimestamps;
   readonly #startMs: number;
   /** Entries up to this one may have been committed long before this node applied them, while it was down or cut off. */
-  #inherited: Index = Infinity;
+  #lastInheritedIndex: Index = Infinity;
 
   constructor(options: ArchiverOptions) {
     this.#options = options;
-    this.#applied = new CommitTimestamps(options.node.log.lastIndex);
+    this.#appliedTimes = new CommitTimestamps(options.node.log.lastIndex);
     this.#startMs = options.clock.monotonicMs();
   }
 
-  applied(index: Index): void {
-    this.#applied.note(index, this.#options.clock.monotonicMs());
+  onApplied(index: Index): void {
+    this.#appliedTimes.record(index, this.#options.clock.monotonicMs());
   }
 
-  archived(index: Index): void {
-    this.#applied.forget(index);
+  onArchived(index: Index): void {
+    this.#appliedTimes.forget(index);
   }
 
-  dutyBegan(): void {
-    this.#inherited = this.#options.node.appliedIndex;
+  onBecameWriter(): void {
+    this.#lastInheritedIndex = this.#options.node.appliedIndex;
   }
 
   /** Returns the time since an entry's commit. If this node did not observe it, `floorMs` is a wall-clock lower bound for the commit. */
   ageOf(index: Index, floorMs: number | undefined): Age {
     const { node, clock } = this.#options;
     if (index > node.appliedIndex) return { ms: 0, isKnown: true };
-    const [seen] = index < this.#applied.first ? [] : this.#applied.between(index, index);
+    const [seen] = index < this.#appliedTimes.first ? [] : this.#appliedTimes.between(index, index);
     const ms = Math.floor(clock.monotonicMs() - (seen?.ms ?? this.#startMs));
-    const isWitnessed = index > this.#inherited || (node.isLeading && node.termAt(index) === node.term);
+    const isWitnessed = index > this.#lastInheritedIndex || (node.isLeading && node.termAt(index) === node.term);
     if (seen !== undefined && isWitnessed) return { ms, isKnown: true };
     const sinceFloorMs = Math.floor(clock.wallMs() - (floorMs ?? Infinity));
     return { ms: Math.max(ms, sinceFloorMs), isKnown: sinceFloorMs >= 0 };

@@ -13,7 +13,7 @@ const MAX_BYTES = 1024 * MIB;
 const MIN_BYTES = 80 * MIB;
 /** Disk space kept free for the next snapshot and the log before it, because entries can be removed only up to a snapshot. */
 export const RESERVE_BYTES: number = 256 * MIB;
-const MEASURE_MS = 1000;
+const MEASURE_INTERVAL_MS = 1000;
 
 type ArchiveQueueOptions = Pick<ArchiverOptions, 'clock' | 'freeBytes'> & {
   readonly node: { readonly log: Pick<ArchivedNode['log'], 'firstIndex' | 'lastIndex' | 'bytesAfter'> };
@@ -64,7 +64,7 @@ export class ArchiveQueue {
         // Keep the previous measurement. The Raft log reports a failing disk itself.
         () => {},
       )
-      .then(() => (this.#nextMeasureMs = clock.monotonicMs() + MEASURE_MS));
+      .then(() => (this.#nextMeasureMs = clock.monotonicMs() + MEASURE_INTERVAL_MS));
   }
 
   get #limitBytes(): number {

@@ -13,11 +13,11 @@ import type { Index, Term } from '../../../core/raft/index.ts';
 import { BACKGROUND_REQUESTS, MINUTE_MS, type ArchiverOptions } from '../archived-node.ts';
 import { decodeSnapshotIndex } from '../format/snapshot.ts';
 import type { RunJob } from '../jobs.ts';
-import { basisOf, type RestoreBasis } from '../read/archived-log.ts';
+import { findRestoreBasis, type RestoreBasis } from '../read/archived-log.ts';
 import { gapsIn, type Gap } from '../read/chain.ts';
 import { ArchiveReader, isDamage, isMissing } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
-import { landmarkOf, relationByTerm, type Landmark } from './history-check.ts';
+import { lastEntryRef, relationByTerm, type ArchivedEntryRef } from './history-check.ts';
 
 const INTERVAL_MS = MINUTE_MS;
 /** Without new entries, a passing result is extended for up to this long without a request. */
@@ -33,42 +33,42 @@ export interface RestoreCheckDependencies {
   readonly isSnapshotWanted: () => boolean;
   readonly wantSnapshot: (index: Index) => void;
   /** Called when the writer must find the end of the archive again. */
-  readonly distrust: (suspect?: Landmark) => void;
+  readonly invalidateEnd: (suspect?: ArchivedEntryRef) => void;
   /** Called when objects have disappeared. */
   readonly onLoss: () => void;
 }
 
 export class RestoreCheck {
   /** Unavailable entries that a restore needs. If `first` is 1, the archive has no usable base snapshot. */
-  shortfall: Gap | undefined = undefined;
+  missingRange: Gap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #links: RestoreCheckDependencies;
+  readonly #dependencies: RestoreCheckDependencies;
   /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
   /** Changes whenever the result of a running check becomes outdated. */
   #version = 0;
   #checkedMs = -Infinity;
   /** The last check, if it found nothing wrong. */
-  #passed: { readonly end: Index; readonly startMs: number } | undefined = undefined;
+  #lastPassedCheck: { readonly end: Index; readonly startMs: number } | undefined = undefined;
   #failure: string | undefined = undefined;
   /** The last entry that a listing has shown. If an entry up to this index is missing later, a lagging listing is not the cause. */
-  #listed: Index = 0;
-  #suspected: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
+  #lastListedIndex: Index = 0;
+  #suspectedGap: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
   /** The path of the base snapshot (or first log object) that was last decrypted successfully. */
-  #decrypted: string | undefined = undefined;
+  #decryptedBasePath: string | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #isRunning = false;
   #pauseMs = 0;
 
-  constructor(options: ArchiverOptions, writer: ChunkWriter, links: RestoreCheckDependencies) {
+  constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: RestoreCheckDependencies) {
     this.#options = options;
     this.#writer = writer;
-    this.#links = links;
+    this.#dependencies = dependencies;
   }
 
   /** Returns why the archive is not known to be restorable in this term, or undefined if a recent check is still valid. */
-  doubtIn(term: Term): string | undefined {
+  uncheckedReason(term: Term): string | undefined {
     const isValid = term === this.#term && this.#options.clock.monotonicMs() - this.#checkedMs <= VALID_MS;
     return isValid ? undefined : (this.#failure ?? 'the check has not finished yet');
   }
@@ -76,21 +76,21 @@ export class RestoreCheck {
   /** `term` is undefined if the node is not responsible for archiving. Results from another term are discarded. */
   setTerm(term: Term | undefined): void {
     if (term === this.#term) return;
-    [this.#term, this.#checkedMs, this.#listed] = [term, -Infinity, 0];
-    this.shortfall = this.#failure = this.#suspected = this.#decrypted = undefined;
-    this.#outdate();
+    [this.#term, this.#checkedMs, this.#lastListedIndex] = [term, -Infinity, 0];
+    this.missingRange = this.#failure = this.#suspectedGap = this.#decryptedBasePath = undefined;
+    this.#invalidate();
   }
 
   /** Records that the writer had to skip entries. */
-  skipped(shortfall: Gap): void {
-    this.shortfall ??= shortfall;
-    this.#outdate();
+  recordSkipped(shortfall: Gap): void {
+    this.missingRange ??= shortfall;
+    this.#invalidate();
   }
 
   /** Checks again now, because the archive has a new base snapshot or timeline. */
-  again(): void {
-    this.#suspected = undefined;
-    this.#outdate();
+  recheck(): void {
+    this.#suspectedGap = undefined;
+    this.#invalidate();
     this.tick();
   }
 
@@ -101,9 +101,9 @@ export class RestoreCheck {
     if (!writer.isStale && writer.isOnTimeline) void this.#run();
   }
 
-  #outdate(): void {
+  #invalidate(): void {
     this.#version++;
-    this.#passed = undefined;
+    this.#lastPassedCheck = undefined;
     this.#timer?.cancel();
     this.#timer = undefined;
   }
@@ -111,11 +111,11 @@ export class RestoreCheck {
   async #run(): Promise<void> {
     const { clock } = this.#options;
     const [version, startMs, end] = [this.#version, clock.monotonicMs(), this.#writer.end!];
-    if (end === this.#passed?.end && startMs - this.#passed.startMs < IDLE_MS) {
+    if (end === this.#lastPassedCheck?.end && startMs - this.#lastPassedCheck.startMs < IDLE_MS) {
       this.#checkedMs = startMs;
       return this.#schedule(INTERVAL_MS);
     }
-    [this.#isRunning, this.#passed] = [true, undefined];
+    [this.#isRunning, this.#lastPassedCheck] = [true, undefined];
     let delayMs = 0;
     try {
       const basis = await this.#usableBasis();
@@ -144,21 +144,27 @@ export class RestoreCheck {
     const [{ all: keys }, , later] = await Promise.all([
       this.#writer.keys(true),
       Promise.all(timelines.slice(1).map(each => each.ensureRecord())),
-      timeline.later(),
+      timeline.laterTimelines(),
     ]);
-    const reader = new ArchiveReader({ objects, clock, keys, run: this.#links.run, parallel: BACKGROUND_REQUESTS });
-    const basis = await basisOf(reader, timeline, Infinity);
+    const reader = new ArchiveReader({
+      objects,
+      clock,
+      keys,
+      run: this.#dependencies.run,
+      parallel: BACKGROUND_REQUESTS,
+    });
+    const basis = await findRestoreBasis(reader, timeline, Infinity);
     const { snapshot, chain } = basis;
-    const landmarks = chain.map(({ object }) => landmarkOf(object));
+    const landmarks = chain.map(({ object }) => lastEntryRef(object));
     if (snapshot !== undefined) landmarks.push({ last: snapshot.index, term: snapshot.term });
     // Only the leader treats entries that it has not applied as foreign. A deputy may simply be behind the node that
     // archived them.
-    const isForeign = (landmark: Landmark): boolean =>
+    const isForeign = (landmark: ArchivedEntryRef): boolean =>
       (node.isLeading || landmark.last <= node.appliedIndex) && relationByTerm(node, landmark) !== 'own';
     const foreign = landmarks.find(isForeign);
     if (later.length > 0 || foreign !== undefined) {
       this.#checkedMs = -Infinity;
-      this.#links.distrust(foreign);
+      this.#dependencies.invalidateEnd(foreign);
       throw new DqliteError('CONFIGURATION', `${objects.name} ends with a different history of this cluster`);
     }
     if (!(await this.#isBaseUsable(reader, basis))) return { snapshot: undefined, chain: [] };
@@ -170,20 +176,20 @@ export class RestoreCheck {
     const { indexPath, parts = [] } = snapshot ?? {};
     const path = snapshot?.path ?? chain[0]?.object.path;
     if (parts.some(({ size }) => size === 0)) return false;
-    if (path === this.#decrypted || path === undefined) {
+    if (path === this.#decryptedBasePath || path === undefined) {
       return indexPath === undefined || (await reader.objects.read(indexPath, { offset: 0, size: 1 }))?.length === 1;
     }
     try {
-      if (snapshot === undefined) await reader.moments(chain[0]!.object);
-      else if (indexPath === undefined) await reader.decoded(parts.at(-1)!.path, undefined, () => {});
-      else await reader.decoded(indexPath, undefined, decodeSnapshotIndex);
+      if (snapshot === undefined) await reader.readCommitTimes(chain[0]!.object);
+      else if (indexPath === undefined) await reader.readDecoded(parts.at(-1)!.path, undefined, () => {});
+      else await reader.readDecoded(indexPath, undefined, decodeSnapshotIndex);
     } catch (error) {
       // A merge may have replaced the object since it was listed. The next listing shows whether it is really missing.
       if (isMissing(error)) throw error;
       if (isDamage(error) || (error instanceof DqliteError && error.code === 'CONFIGURATION')) return false;
       throw error;
     }
-    this.#decrypted = path;
+    this.#decryptedBasePath = path;
     return true;
   }
 
@@ -194,25 +200,30 @@ export class RestoreCheck {
     const last = Math.max(end, chain.at(-1)?.last ?? base);
     const [gap] = gapsIn(chain, base + 1, last);
     if (gap === undefined) {
-      [this.#checkedMs, this.#listed, this.#suspected, this.shortfall] = [startMs, last, undefined, undefined];
-      this.#passed = { end, startMs };
+      [this.#checkedMs, this.#lastListedIndex, this.#suspectedGap, this.missingRange] = [
+        startMs,
+        last,
+        undefined,
+        undefined,
+      ];
+      this.#lastPassedCheck = { end, startMs };
       return INTERVAL_MS;
     }
-    if (this.#suspected?.first !== gap.first) this.#suspected = { first: gap.first, sinceMs: startMs };
-    const isConfirmed = startMs - this.#suspected.sinceMs >= CONFIRM_MS;
-    const isLoss = gap.first <= this.#listed;
+    if (this.#suspectedGap?.first !== gap.first) this.#suspectedGap = { first: gap.first, sinceMs: startMs };
+    const isConfirmed = startMs - this.#suspectedGap.sinceMs >= CONFIRM_MS;
+    const isLoss = gap.first <= this.#lastListedIndex;
     // The previous result stays valid for a while, so a listing that merely lags causes no report.
-    if (!isConfirmed && !isLoss && this.#listed > 0 && this.shortfall === undefined) return CONFIRM_MS;
-    if (isLoss && this.shortfall === undefined) {
+    if (!isConfirmed && !isLoss && this.#lastListedIndex > 0 && this.missingRange === undefined) return CONFIRM_MS;
+    if (isLoss && this.missingRange === undefined) {
       logger.error(gap, 'objects have disappeared from the archive: repairing it');
-      this.#links.onLoss();
+      this.#dependencies.onLoss();
     }
-    [this.#checkedMs, this.shortfall] = [startMs, gap];
-    if (this.#links.isSnapshotWanted()) return INTERVAL_MS;
+    [this.#checkedMs, this.missingRange] = [startMs, gap];
+    if (this.#dependencies.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
-    this.#links.distrust();
-    if (isConfirmed && this.#suspected.isRewriteTried) this.#links.wantSnapshot(node.appliedIndex);
-    this.#suspected.isRewriteTried = true;
+    this.#dependencies.invalidateEnd();
+    if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#dependencies.wantSnapshot(node.appliedIndex);
+    this.#suspectedGap.isRewriteTried = true;
     return CONFIRM_MS;
   }
 }

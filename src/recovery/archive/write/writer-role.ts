@@ -18,13 +18,13 @@ const INTERVAL_MS = 5 * MINUTE_MS;
 /** The query interval while the leader is not known to archive. It is shorter because the leader's deputy may stop at any time. */
 const DEPUTY_INTERVAL_MS = MINUTE_MS;
 /** Under a dqlite-node leader, a follower learns the real identity well within this time. */
-const IDENTITY_MS = 5000;
+const IDENTITY_WAIT_MS = 5000;
 const ID_BYTES = 16;
 
 export class WriterRole {
   readonly #options: ArchiverOptions;
   readonly #formats: MemberFormats;
-  readonly #changed: () => void;
+  readonly #onChange: () => void;
   /** The leader under which `#isDeputy` was determined. */
   #leaderId: ServerId | undefined = undefined;
   #term: Term | undefined = undefined;
@@ -32,14 +32,14 @@ export class WriterRole {
   #lastAskedLeader: ServerId | undefined = undefined;
   #nextMs = 0;
   /** No provisional identity is created before this time. */
-  #createMs = 0;
+  #earliestCreateIdMs = 0;
   #isAsking = false;
 
   /** `changed` is called after the members have responded. */
   constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
     this.#options = options;
     this.#formats = formats;
-    this.#changed = changed;
+    this.#onChange = changed;
   }
 
   get isDeputy(): boolean {
@@ -59,20 +59,20 @@ export class WriterRole {
     const hasId = (node.clusterId ?? node.provisionalId) !== undefined;
     if (node.leaderId !== this.#leaderId) {
       [this.#leaderId, this.#isDeputy] = [node.leaderId, false];
-      [this.#nextMs, this.#createMs] = [nowMs, nowMs + IDENTITY_MS];
+      [this.#nextMs, this.#earliestCreateIdMs] = [nowMs, nowMs + IDENTITY_WAIT_MS];
     }
     // Query again in a new term, because the same leader may have restarted with different options.
     if (node.term !== this.#term) [this.#term, this.#nextMs] = [node.term, nowMs];
-    if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
+    if (node.leaderId === undefined) return nowMs + (hasId ? INTERVAL_MS : IDENTITY_WAIT_MS);
     if (node.leaderId === node.id && hasId) return Infinity;
     if (nowMs >= this.#nextMs && !this.#isAsking) {
-      this.#nextMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_MS);
-      void this.#ask();
+      this.#nextMs = nowMs + (hasId ? INTERVAL_MS : IDENTITY_WAIT_MS);
+      void this.#queryMembers();
     }
     return this.#nextMs;
   }
 
-  async #ask(): Promise<void> {
+  async #queryMembers(): Promise<void> {
     const { node, logger, clock } = this.#options;
     const leaderId = this.#leaderId;
     this.#isAsking = true;
@@ -85,12 +85,12 @@ export class WriterRole {
       if (leaderId === this.#leaderId) this.#isDeputy = isFirst && isReplaced;
       if (leader?.canArchive !== true) this.#nextMs = Math.min(this.#nextMs, clock.monotonicMs() + DEPUTY_INTERVAL_MS);
       if (node.clusterId === undefined)
-        await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#createMs);
+        await this.#agreeOnId(members, isFirst && clock.monotonicMs() >= this.#earliestCreateIdMs);
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'could not determine which node is writing the archive');
     } finally {
       [this.#isAsking, this.#lastAskedLeader] = [false, leaderId];
-      this.#changed();
+      this.#onChange();
     }
   }
 

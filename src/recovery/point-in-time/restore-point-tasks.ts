@@ -41,7 +41,7 @@ export interface RevertTask {
 }
 
 /** A point-in-time operation on a database. */
-export type PastTask = { readonly database: string } & (
+export type RestorePointTask = { readonly database: string } & (
   | HistoryTask
   | RowsTask
   | RevertTask
@@ -57,16 +57,16 @@ export type PastTask = { readonly database: string } & (
 );
 
 /** Restore progress: the last restored entry and the target entry. */
-export interface PastProgress {
+export interface RestoreProgress {
   readonly entry: number;
   readonly last: number;
 }
 
 /** The methods that the node calls on the thread. With `hasKeyCallback`, the thread requests archive credentials from the node. */
-export interface PastMethods<Options> {
+export interface RestorePointMethods<Options> {
   /** Runs a task. `at` in the result identifies the restore point (`Past.at`), if one has been opened. */
   ask(
-    task: PastTask,
+    task: RestorePointTask,
     at: RestorePointText | undefined,
     options: Options,
     hasKeyCallback: boolean,
@@ -75,7 +75,7 @@ export interface PastMethods<Options> {
 }
 
 /** The methods that the thread calls on the node. */
-export interface PastCallbacks {
-  progress(progress: PastProgress): void;
+export interface RestorePointCallbacks {
+  progress(progress: RestoreProgress): void;
   keys(): Promise<S3Keys>;
 }

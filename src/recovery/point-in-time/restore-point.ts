@@ -12,12 +12,12 @@ import {
 } from '../archive/index.ts';
 import { Client, type ConnectOptions } from '../../client/index.ts';
 import { nodeHost, parseAddress, temporaryDirectory, type Protection } from '../../base/host/index.ts';
-import { restorePointText } from './past-question.ts';
+import { restorePointText } from './restore-point-tasks.ts';
 import { writeIdentity } from '../directory/restored-identity.ts';
 import {
   databaseNames,
   fork,
-  keyOf,
+  requireDatabaseKey,
   originOf,
   previewUndo,
   restore,
@@ -35,21 +35,21 @@ import {
   type UndoTarget,
 } from '../index.ts';
 import {
-  archiveOf,
+  locateArchive,
   checkArchived,
-  currentArchiveOf,
-  momentOf,
-  runningCluster,
+  locateCurrentArchive,
+  restoreTargetOf,
+  requireRunningCluster,
   undoTarget,
   type ArchiveAccess,
   type PastOptions,
 } from './locate.ts';
-import { PastServer } from './past-server.ts';
+import { RestorePointServer } from './restore-point-server.ts';
 
 /** The options of `connect` that `Past` does not supply itself. */
 export type PastClientOptions = Omit<ConnectOptions, 'servers' | 'database' | 'dial' | keyof Protection>;
 
-const RESTORED_ID = 1n;
+const RESTORED_NODE_ID = 1n;
 
 /**
  * Opens a restore point without affecting the cluster. Pages are read from the archive when they are needed, so the
@@ -58,14 +58,14 @@ const RESTORED_ID = 1n;
 export async function openPast(options: PastOptions): Promise<Past> {
   await checkArchived(options);
   const { onProgress, scratch = { directory: temporaryDirectory() } } = options;
-  const at = momentOf(options);
-  const { access, archive } = await archiveOf({ ...options, at });
+  const at = restoreTargetOf(options);
+  const { access, archive } = await locateArchive({ ...options, at });
   const host = nodeHost();
   const restored = await restore(host, archive, at, { ...scratch, onProgress });
   try {
     const { pages, point } = restored;
-    const name = at instanceof Date && !(await archive.isNumbered(point)) ? at : point.lastIndex;
-    const server = new PastServer(
+    const name = at instanceof Date && !(await archive.isAddressableByIndex(point)) ? at : point.lastIndex;
+    const server = new RestorePointServer(
       host,
       pages,
       { index: point.lastIndex, at: restorePointText(name) },
@@ -90,7 +90,7 @@ export async function listClusters(archive: string | PlaceOptions): Promise<Arch
 export async function listMoments(
   options: PastOptions,
 ): Promise<{ cluster: string; spans: readonly Span[]; abandoned?: readonly AbandonedHistory[] }> {
-  const { archive } = await archiveOf(options);
+  const { archive } = await locateArchive(options);
   const { spans, abandoned } = await archive.spans();
   return { cluster: archive.cluster, spans, ...(abandoned.length > 0 && { abandoned }) };
 }
@@ -100,8 +100,8 @@ export async function listMoments(
  * change, use its `entry` minus 1.
  */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
-  const { archive } = await currentArchiveOf(options);
-  yield* archive.changesUpTo(momentOf(options), database);
+  const { archive } = await locateCurrentArchive(options);
+  yield* archive.changesUpTo(restoreTargetOf(options), database);
 }
 
 /** All databases of a cluster as of a restore point. Call `close` to free its threads and temporary files. */
@@ -115,17 +115,17 @@ export class Past implements AsyncDisposable {
   /** Receives the progress of operations that read whole databases, from 0 to 1. @internal */
   onProgress: (share: number) => void = () => {};
   readonly #restored: RestoredState;
-  readonly #server: PastServer;
+  readonly #server: RestorePointServer;
   readonly #access: ArchiveAccess | undefined;
   readonly #archive: Archive;
   /** The database of the last undo, preview or fork, with its fetched pages and the number of operations that use it. */
-  #last: { readonly source: RestoredSource; users: number } | undefined = undefined;
+  #cachedSource: { readonly source: RestoredSource; users: number } | undefined = undefined;
 
   /** Use `openPast`. @internal */
   constructor(
     restored: RestoredState,
     at: number | Date,
-    server: PastServer,
+    server: RestorePointServer,
     access: ArchiveAccess | undefined,
     archive: Archive,
   ) {
@@ -152,14 +152,14 @@ export class Past implements AsyncDisposable {
   /** Returns the host and addresses for connecting to a restored database. @internal */
   access(database: string): ArchiveAccess {
     // Throws if the database did not exist at the restore point. Otherwise connecting would create it.
-    keyOf(this.#restored.pages, database);
+    requireDatabaseKey(this.#restored.pages, database);
     const { host, servers } = this.#server;
     return { host, servers };
   }
 
   /** Reports what `undo` would change, what would still differ, and whether it would fail. Takes no write lock. */
   async preview(database: string, options: UndoOptions = {}): Promise<UndoPreview> {
-    const target = this.#target(database);
+    const target = this.#undoTargetFor(database);
     return this.#withSource(database, restored => withOpened(restored, source => previewUndo(source, target, options)));
   }
 
@@ -184,7 +184,7 @@ export class Past implements AsyncDisposable {
    * inconsistent, it changes nothing and rejects with DqliteError CONFIGURATION.
    */
   async undo(database: string, options: UndoOptions = {}): Promise<readonly string[]> {
-    const target = this.#target(database);
+    const target = this.#undoTargetFor(database);
     return this.#withSource(database, async restored => {
       // Undoing a whole database uploads it, so fetch all its pages first.
       if (options.tables === undefined) await restored.fill(this.onProgress);
@@ -194,7 +194,7 @@ export class Past implements AsyncDisposable {
 
   /** Copies a database to a new name in the running cluster. */
   async fork(database: string, name: string): Promise<void> {
-    const target = { ...runningCluster(this.#access), database: name };
+    const target = { ...requireRunningCluster(this.#access), database: name };
     return this.#withSource(database, async restored => {
       await restored.fill(this.onProgress);
       await withOpened(restored, source => fork(source, `${database} ${this.at.valueOf()}`, target));
@@ -225,7 +225,7 @@ export class Past implements AsyncDisposable {
   async saveDirectory(directory: string, address: string): Promise<void> {
     parseAddress(address);
     const host = nodeHost();
-    const self = { id: RESTORED_ID, address };
+    const self = { id: RESTORED_NODE_ID, address };
     await writeDirectory(host, this.#restored, { directory, self, onProgress: this.onProgress }, () =>
       writeIdentity(host, directory, self, originOf(this.#restored.point)),
     );
@@ -234,7 +234,7 @@ export class Past implements AsyncDisposable {
   /** Frees the threads, memory and temporary files. First close any clients returned by `connect`. */
   close(): Promise<void> {
     this.#restored.pages.close();
-    this.#last?.source.close();
+    this.#cachedSource?.source.close();
     return this.#server.close();
   }
 
@@ -242,7 +242,7 @@ export class Past implements AsyncDisposable {
     return this.close();
   }
 
-  #target(database: string): UndoTarget {
+  #undoTargetFor(database: string): UndoTarget {
     const { point, pages } = this.#restored;
     return undoTarget(this.#access, { archive: this.#archive, point, spool: pages.spool }, database);
   }
@@ -250,17 +250,17 @@ export class Past implements AsyncDisposable {
   /** Keeps the fetched pages of the last database, because an undo usually follows its preview. */
   async #withSource<T>(database: string, use: (source: RestoredSource) => Promise<T>): Promise<T> {
     const { pages } = this.#restored;
-    const key = keyOf(pages, database);
-    if (this.#last?.source.key !== key) {
-      if (this.#last?.users === 0) this.#last.source.close();
-      this.#last = { source: new RestoredSource(pages, key), users: 0 };
+    const key = requireDatabaseKey(pages, database);
+    if (this.#cachedSource?.source.key !== key) {
+      if (this.#cachedSource?.users === 0) this.#cachedSource.source.close();
+      this.#cachedSource = { source: new RestoredSource(pages, key), users: 0 };
     }
-    const current = this.#last;
+    const current = this.#cachedSource;
     current.users++;
     try {
       return await use(current.source);
     } finally {
-      if (--current.users === 0 && current !== this.#last) current.source.close();
+      if (--current.users === 0 && current !== this.#cachedSource) current.source.close();
     }
   }
 }

@@ -9,44 +9,44 @@ import type { PastOptions, PastPlace } from './locate.ts';
 import {
   restorePointText,
   type RestorePointText,
-  type PastTask,
+  type RestorePointTask,
   type RevertTask,
-  type PastCallbacks,
-  type PastMethods,
-} from './past-question.ts';
-import { listChanges, openPast, type Past } from './past.ts';
+  type RestorePointCallbacks,
+  type RestorePointMethods,
+} from './restore-point-tasks.ts';
+import { listChanges, openPast, type Past } from './restore-point.ts';
 
 /** The minimum interval between progress messages. */
 const PROGRESS_MS = 300;
 /** The number of recent changes to return, which is enough to fill one page of the console. */
 const MAX_CHANGES = 30;
 
-type Source = Omit<PastOptions, 'archive'> & { readonly archive: PastPlace };
+type ArchiveSourceOptions = Omit<PastOptions, 'archive'> & { readonly archive: PastPlace };
 
 export const main: ThreadMain = (port, { clock }) => {
-  const node = new Rpc<PastCallbacks>(port);
-  let toldMs = -Infinity;
+  const node = new Rpc<RestorePointCallbacks>(port);
+  let lastProgressMs = -Infinity;
   const onProgress = (entry: number, last: number): void => {
     const nowMs = clock.monotonicMs();
-    if (nowMs - toldMs < PROGRESS_MS) return;
-    toldMs = nowMs;
+    if (nowMs - lastProgressMs < PROGRESS_MS) return;
+    lastProgressMs = nowMs;
     node.send('progress', { entry, last });
   };
   let opened: Promise<Past> | undefined;
   let restored: RestorePointText | undefined;
   // History, rows and revert tasks each open their own restore points. Running one task at a time bounds their memory.
   let queue: Promise<unknown> = Promise.resolve();
-  const inTurn = (work: () => Promise<string>): Promise<string> => {
+  const enqueue = (work: () => Promise<string>): Promise<string> => {
     const result = queue.then(work);
     queue = result.catch(() => {});
     return result;
   };
-  const answer = async (task: PastTask, options: PastOptions): Promise<string> => {
+  const answer = async (task: RestorePointTask, options: PastOptions): Promise<string> => {
     const { database } = task;
     if (task.kind === 'changes') return JSON.stringify(await latestChanges(options, database));
-    if (task.kind === 'history') return inTurn(() => historyPage(options, task));
-    if (task.kind === 'rows') return inTurn(() => withEntry(options, task, entry => rowsPage(entry, task)));
-    if (task.kind === 'revert') return inTurn(() => withEntry(options, task, entry => reverted(entry, task)));
+    if (task.kind === 'history') return enqueue(() => historyPage(options, task));
+    if (task.kind === 'rows') return enqueue(() => withEntry(options, task, entry => rowsPage(entry, task)));
+    if (task.kind === 'revert') return enqueue(() => withEntry(options, task, entry => runRevertTask(entry, task)));
     opened ??= openPast({ ...options, onProgress });
     const past = await opened;
     restored = restorePointText(past.at);
@@ -66,9 +66,9 @@ export const main: ThreadMain = (port, { clock }) => {
     }
   };
   const replays = new FeedReplays();
-  const withKeys = (options: Source, hasCallback: boolean): PastOptions =>
+  const withKeys = (options: ArchiveSourceOptions, hasCallback: boolean): PastOptions =>
     hasCallback ? { ...options, archive: { ...options.archive, keys: () => node.call('keys') } } : options;
-  return node.serve<PastMethods<Source>>({
+  return node.serve<RestorePointMethods<ArchiveSourceOptions>>({
     async ask(task, point, options, hasKeyCallback) {
       const at = typeof point === 'string' ? new Date(point) : point;
       return { json: await answer(task, { ...withKeys(options, hasKeyCallback), at }), at: restored };
@@ -86,7 +86,7 @@ async function withEntry(
   return use(opened).finally(() => opened.close());
 }
 
-async function reverted(opened: PastEntry, task: RevertTask): Promise<string> {
+async function runRevertTask(opened: PastEntry, task: RevertTask): Promise<string> {
   const { entry } = opened;
   if (!task.isPreview) return JSON.stringify({ entry, notes: await opened.revert(task) });
   const { differences, notes, refusal } = await opened.preview(task);

@@ -38,7 +38,7 @@ class UntimedNet extends ChannelNet {
   }
 }
 
-export class PastServer {
+export class RestorePointServer {
   /** Clients connect to this server by using `host` and `servers`. */
   readonly host: Host;
   readonly servers: readonly string[] = [ADDRESS];
@@ -108,7 +108,7 @@ class QueryThread implements Backend {
   readonly #streams = new Map<number, LentStream>();
   #lastStream = 0;
   /** The number of stream messages sent to the thread. `#isIdle` is true once the thread has processed all of them. */
-  #messages = 0;
+  #sentMessages = 0;
   #isIdle = true;
   /** A timer that keeps the process alive while a request runs or the thread starts or stops, but not while clients are idle. */
   #keepAlive: Timer | undefined = undefined;
@@ -124,16 +124,16 @@ class QueryThread implements Backend {
       received: received => {
         const message = received as FromQueryThread;
         if (message.kind === 'pages') void servePages(cache, setup.keys[message.database - 1]!, message);
-        else if (message.kind === 'idle') this.#setIdle(message.messages === this.#messages);
+        else if (message.kind === 'idle') this.#setIdle(message.messages === this.#sentMessages);
         else if (message.kind !== 'ready') this.#streams.get(message.stream)?.received(message);
         else {
-          this.#enter('running');
+          this.#setState('running');
           started(this);
         }
       },
       ended: error => {
         for (const stream of this.#streams.values()) stream.destroy();
-        this.#enter('ended');
+        this.#setState('ended');
         const cause = error === undefined ? 'it was stopped' : messageOf(error);
         failed(new DqliteError('CLOSED', `the worker thread for historical queries exited: ${cause}`));
         onEnded();
@@ -141,7 +141,7 @@ class QueryThread implements Backend {
       },
     });
     this.#thread.post({ kind: 'begin', setup, directory } satisfies ToQueryThread);
-    this.#enter('starting');
+    this.#setState('starting');
   }
 
   accept(stream: ByteStream): void {
@@ -152,7 +152,7 @@ class QueryThread implements Backend {
 
   readonly #port: ThreadPort = {
     post: (...message) => {
-      this.#messages++;
+      this.#sentMessages++;
       this.#setIdle(false);
       this.#thread.post(...message);
     },
@@ -165,12 +165,12 @@ class QueryThread implements Backend {
   }
 
   close(): Promise<void> {
-    if (this.#state !== 'ended') this.#enter('stopping');
+    if (this.#state !== 'ended') this.#setState('stopping');
     this.#thread.stop();
     return this.#ended;
   }
 
-  #enter(state: 'starting' | 'running' | 'stopping' | 'ended'): void {
+  #setState(state: 'starting' | 'running' | 'stopping' | 'ended'): void {
     this.#state = state;
     this.#updateKeepAlive();
   }
