@@ -3,7 +3,7 @@
 import { bytesText } from '../base/lib/bytes-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { SQLITE_READONLY_FROZEN } from '../base/lib/sqlite-codes.ts';
-import { absentDatabase, LeaderAccess } from '../client/internal.ts';
+import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { askConfirmation } from './confirm.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, optionsHelp, parseArguments } from './options.ts';
@@ -29,7 +29,7 @@ export async function run(args: string[]): Promise<number> {
   const { servers, host } = connectionOf(values);
   const access = new LeaderAccess(host, servers);
   const { address } = await access.cluster.leader();
-  const absent = await absentDatabase(access.cluster, database);
+  const absent = await checkDatabaseExists(access.cluster, database);
   if (absent !== undefined) throw absent;
   // Ignore errors, because C dqlite cannot list its databases.
   const listed = (await access.cluster.databases().catch(() => [])).find(({ name }) => name === database);

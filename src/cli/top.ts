@@ -8,7 +8,7 @@ import {
   type StatementTotals,
   type StatisticsReport,
 } from '../base/lib/statement-statistics.ts';
-import { absentDatabase, LeaderAccess } from '../client/internal.ts';
+import { checkDatabaseExists, LeaderAccess } from '../client/internal.ts';
 import { addressOption, CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { choice, flag, text, optionsHelp, parseArguments } from './options.ts';
 import { ShellOutput } from './shell/io.ts';
@@ -82,7 +82,7 @@ export async function run(args: string[]): Promise<number> {
   const wanted = values.databases ? { limit: 0 } : { limit, explain: limit <= MAX_EXPLAINED };
   const report = await cluster.statementStatistics({ database, sort, address, ...wanted });
   if (database !== undefined && report.databases.length === 0) {
-    const absent = await absentDatabase(cluster, database);
+    const absent = await checkDatabaseExists(cluster, database);
     if (absent !== undefined) throw absent;
   }
   const valueOf = (totals: StatementTotals): number => {

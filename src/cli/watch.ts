@@ -1,7 +1,7 @@
 /** `dqlite-node watch`: prints the change feed of a database as JSON lines. */
 
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
-import { absentDatabase, AS_STORED } from '../client/internal.ts';
+import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
 import { feedOptionsDefect } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
@@ -43,7 +43,7 @@ export async function run(args: string[]): Promise<number> {
 
 /** Warns of unknown names, because a misspelled table would otherwise look like a table without changes. */
 async function warnOfMissingTables(db: Client, database: string, tables: readonly string[]): Promise<void> {
-  const absent = await absentDatabase(db.cluster, database);
+  const absent = await checkDatabaseExists(db.cluster, database);
   if (absent !== undefined) return console.error(`${absent.message} (${absent.hint}): waiting for it to be created`);
   for (const name of tables) {
     const table = await db.sql<{ root: number }>`

@@ -5,7 +5,7 @@
 
 import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
-import { changeFeed } from './changes/feed.ts';
+import { openChangeFeed } from './changes/feed.ts';
 import type { StreamContext } from './changes/node-stream.ts';
 import {
   Locks,
@@ -28,16 +28,16 @@ import { ClientLiveQueries } from './live/live-queries.ts';
 import { MessageFeed } from './live/message-feed.ts';
 import { Subscription, type ListenOptions } from './live/subscription.ts';
 import { LocalReplica, type EmbeddedNode } from './local/local-replica.ts';
-import { checkCallOptions, settingsOf, type Settings } from './options.ts';
+import { checkCallOptions, resolveSettings, type Settings } from './options.ts';
 import type { ConnectionLimit } from './pool/connection-limit.ts';
 import { Pool, type PoolState } from './pool/pool.ts';
 import type { PooledSession } from './pool/pooled-session.ts';
 import { Retries } from './pool/retries.ts';
 import { SingleCaller } from './pool/single-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
-import { leftOpen, poolHazardError } from './query/connection-state.ts';
+import { transactionLeftOpenError, poolHazardError } from './query/connection-state.ts';
 import { Executor } from './query/executor.ts';
-import { Plan, Plans, impliedStatus, type Bound } from './query/plan.ts';
+import { Plan, PlanCache, impliedStatus, type BoundStatement } from './query/plan.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { requestToken, StatementRunner } from './query/statement-runner.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
@@ -59,7 +59,7 @@ import type {
   TransactionOptions,
 } from './types.ts';
 import type { Fragment } from './values/fragment.ts';
-import { combineResults, withJson } from './values/result.ts';
+import { combineResults, withToJson } from './values/result.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
 /**
@@ -69,9 +69,9 @@ const DEFAULT_CLOSE_MS = 10_000;
 const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
 /** The resources that the clients of a `Databases` object share. @internal */
-export interface SharedParts {
+export interface SharedResources {
   readonly finder: LeaderFinder;
-  readonly plans: Plans;
+  readonly plans: PlanCache;
   /** Undefined without multiplexing. */
   readonly sockets: NodeSockets | undefined;
   readonly limit: ConnectionLimit;
@@ -82,7 +82,7 @@ export interface SharedParts {
 interface ClientContext {
   readonly closed?: (() => void) | undefined;
   readonly embedded?: EmbeddedNode | undefined;
-  readonly shared?: SharedParts | undefined;
+  readonly shared?: SharedResources | undefined;
   /** The parent client, which closes this client. */
   readonly owner?: Client;
 }
@@ -102,11 +102,11 @@ export class Client extends Executor implements AsyncDisposable {
   readonly #context: TransactionContext;
   readonly #streams: StreamContext;
   readonly #onClosed: (() => void) | undefined;
-  readonly #shared: SharedParts | undefined;
+  readonly #shared: SharedResources | undefined;
   /** Whether `Databases.get` has returned this client, so that other callers may be using it. */
   #isShared = false;
-  #live: ClientLiveQueries | undefined = undefined;
-  #messages: MessageFeed | undefined = undefined;
+  #liveQueries: ClientLiveQueries | undefined = undefined;
+  #messageFeed: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
   /**
    * Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease
@@ -122,18 +122,18 @@ export class Client extends Executor implements AsyncDisposable {
    * @internal
    */
   static create(options: ConnectOptions, host: ClientHost, closed?: () => void, embedded?: EmbeddedNode): Client {
-    return new Client(settingsOf(options), host, { closed, embedded });
+    return new Client(resolveSettings(options), host, { closed, embedded });
   }
 
   /** Returns a client that uses shared resources. Its `close` only drops idle connections; `end` closes it. @internal */
-  static sharing(settings: Settings, host: ClientHost, shared: SharedParts): Client {
+  static createShared(settings: Settings, host: ClientHost, shared: SharedResources): Client {
     const client = new Client(settings, host, { shared });
     client.#isShared = true;
     return client;
   }
 
   private constructor(settings: Settings, host: ClientHost, { closed, embedded, shared, owner }: ClientContext = {}) {
-    const plans = shared?.plans ?? new Plans();
+    const plans = shared?.plans ?? new PlanCache();
     super(plans, settings);
     const channels = clientChannels();
     const { servers, connectTimeoutMs } = settings;
@@ -175,9 +175,9 @@ export class Client extends Executor implements AsyncDisposable {
       observe: this.#statements.observe,
       traces: this.#pool.traces,
       finalize: plan => this.finalize(plan),
-      ended: (session, startMs, failure) => {
+      onAttemptEnd: (session, startMs, failure) => {
         if (session !== undefined) {
-          this.#replica?.written(session, failure === undefined);
+          this.#replica?.recordWrite(session, failure === undefined);
           this.#pool.release(session, failure);
         }
         this.#publishTransaction(startMs, failure);
@@ -190,7 +190,7 @@ export class Client extends Executor implements AsyncDisposable {
 
   /** Rejects with DqliteError USAGE, NO_LEADER, or SQLITE if the database cannot be opened. @internal */
   static async connect(options: ConnectOptions, host: ClientHost): Promise<Client> {
-    const client = new Client(settingsOf(options, true), host);
+    const client = new Client(resolveSettings(options, true), host);
     try {
       await client.#pool.run(async () => client.#pool.release(await client.#pool.acquire()));
     } catch (error) {
@@ -254,7 +254,7 @@ export class Client extends Executor implements AsyncDisposable {
       token: (signal: AbortSignal) => this.token({ signal }),
       isClosed: () => this.#isClosing,
     };
-    return changeFeed(source, options) as AsyncGenerator<ChangeEvent<T>, void>;
+    return openChangeFeed(source, options) as AsyncGenerator<ChangeEvent<T>, void>;
   }
 
   /**
@@ -269,8 +269,9 @@ export class Client extends Executor implements AsyncDisposable {
     if (this.#isClosing) throw new DqliteError('CLOSED', 'the client was closed');
     checkCallOptions(options);
     return new Subscription<T>(channel, options, () => {
-      if (this.#messages === undefined || this.#messages.end !== undefined) this.#messages = this.#openMessageFeed();
-      return this.#messages;
+      if (this.#messageFeed === undefined || this.#messageFeed.end !== undefined)
+        this.#messageFeed = this.#openMessageFeed();
+      return this.#messageFeed;
     });
   }
 
@@ -282,31 +283,31 @@ export class Client extends Executor implements AsyncDisposable {
         const plan = Object.assign(new Plan(sql), { needsLeader: true });
         return this.iterate({ plan, parameters }, { integers: 'number', timeoutMs: 0, signal });
       },
-      seen: token => replica?.seen(token),
+      markSeen: token => replica?.markSeen(token),
     });
   }
 
   /** @internal */
-  override live(bound: Bound, options: QueryOptions): AsyncGenerator<unknown[], void> {
+  override live(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
     const { database, dateParameters, doubleQuotedStrings } = this.#settings;
-    this.#live ??= new ClientLiveQueries({
+    this.#liveQueries ??= new ClientLiveQueries({
       ...{ context: this.#streams, database, dateParameters, doubleQuotedStrings },
       token: signal => this.token({ signal }),
       isClosed: () => this.#isClosing,
     });
-    return this.#live.open(bound, this.format(options), options.signal);
+    return this.#liveQueries.open(bound, this.format(options), options.signal);
   }
 
   // --- Statements -----------------------------------------------------------------------------------------------
 
   /** @internal */
-  override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+  override collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
     return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#statements.collect(traced, options)));
   }
 
   /** @internal */
-  protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+  protected override openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
     return this.#pool.traces.stream(bound, traced =>
       this.#pool.run(() => this.#statements.openStream(traced, options)),
     );
@@ -327,16 +328,16 @@ export class Client extends Executor implements AsyncDisposable {
     if (all.length === 0) return combineResults([], integers);
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
-    const bound: Bound = { plan: new Plan(sql, { isAtomic: true }), parameters };
+    const bound: BoundStatement = { plan: new Plan(sql, { isAtomic: true }), parameters };
     if (bound.plan.statements.length !== all.reduce((sum, { plan }) => sum + plan.statements.length, 2)) {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
     this.#checkPoolSafety(bound.plan);
     if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
-      const run = (traced: Bound): Promise<Collected> => this.#statements.collect(traced, options);
+      const run = (traced: BoundStatement): Promise<Collected> => this.#statements.collect(traced, options);
       const { rowsAffected, lastInsertId } = (await this.#pool.traces.query(bound, run)).result;
       const isChange = all.at(-1)!.plan.changesRows;
-      return withJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
+      return withToJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);
     }
     // Run the statements one by one, because old servers bind all parameters to the first statement.
     const runEach = (transaction: Transaction): Promise<ExecResult> => transaction.collectAll(all, {});
@@ -389,7 +390,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   async #releaseReserved(session: PooledSession): Promise<void> {
-    this.#replica?.written(session, false);
+    this.#replica?.recordWrite(session, false);
     if (session.isAltered) return this.#pool.discard(session);
     // If the server has lost leadership, `rollback` fails and closes the connection.
     if (!session.isIdle) await session.rollback();
@@ -452,8 +453,8 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   migrateFrom(directory: MigrationDirectory, options?: MigrateOptions): Promise<string[]> {
     const settings = { ...this.#settings, minConnections: 0, doubleQuotedStrings: true };
-    const lenient = (): Client => new Client(settings, this.#host, { shared: this.#shared });
-    return migrate({ db: this, lenient }, this.#host, directory, options);
+    const openLenientClient = (): Client => new Client(settings, this.#host, { shared: this.#shared });
+    return migrate({ db: this, openLenientClient }, this.#host, directory, options);
   }
 
   /** Returns the state of each file in a migrations directory, without changing anything. */
@@ -489,7 +490,8 @@ export class Client extends Executor implements AsyncDisposable {
     if (plan.lastControl === undefined) return;
     // Reject SQL that is certain to leave a transaction open before any of it runs. Other scripts are checked
     // afterwards.
-    if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open') throw leftOpen(plan, false);
+    if (plan.first.verb !== 'BEGIN' || impliedStatus(plan, 'idle', true) === 'open')
+      throw transactionLeftOpenError(plan, false);
   }
 
   /**
@@ -505,7 +507,7 @@ export class Client extends Executor implements AsyncDisposable {
   /** @internal */
   async end({ timeoutMs = DEFAULT_CLOSE_MS }: { readonly timeoutMs?: number }): Promise<void> {
     this.#isClosing = true;
-    this.#messages?.stop();
+    this.#messageFeed?.stop();
     for (const stream of this.#streams.streams) stream.close();
     // Release the locks while their connections are still open.
     await this.#locks?.close(timeoutMs);

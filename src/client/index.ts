@@ -141,22 +141,23 @@ export function administer({
 }
 export type { ArchiveVerification, Server, ServerRole } from '../protocol/report.ts';
 
-interface Replaceable {
+interface ReplaceableClient {
   releaseIdle(): void;
 }
 
 /** The key of the latest clients on `globalThis`. Module state would be lost, because a bundler reloads this package too. */
-const LATEST = Symbol.for('dqlite-node.latestClients');
+const LATEST_CLIENTS = Symbol.for('dqlite-node.latestClients');
 
 /**
  * A development server evaluates a module again after each edit, and never closes the client that the old version
  * opened. So in development, a new client for a database makes the previous one release its idle connections. That
  * client still works, because two modules may also have connected on purpose.
  */
-function replacePrevious({ servers, database }: ConnectOptions, client: Replaceable): void {
+function replacePrevious({ servers, database }: ConnectOptions, client: ReplaceableClient): void {
   if (process.env['NODE_ENV'] !== 'development') return;
   // Use weak references, so that closed clients can be garbage-collected.
-  const latest = ((globalThis as { [LATEST]?: Map<string, WeakRef<Replaceable>> })[LATEST] ??= new Map());
+  const latest = ((globalThis as { [LATEST_CLIENTS]?: Map<string, WeakRef<ReplaceableClient>> })[LATEST_CLIENTS] ??=
+    new Map());
   const key = JSON.stringify([servers, database]);
   latest.get(key)?.deref()?.releaseIdle();
   latest.set(key, new WeakRef(client));

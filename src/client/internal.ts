@@ -2,11 +2,11 @@
 
 export { Dump } from './admin/dump.ts';
 export { acceptsFiles, requestReport, requestFork, uploadChunk } from './admin/requests.ts';
-export { absentDatabase } from './admin/cluster.ts';
-export { abortable } from './changes/feed.ts';
+export { checkDatabaseExists } from './admin/cluster.ts';
+export { abortableGenerator } from './changes/feed.ts';
 export { eachDatabase, listMatching } from './databases/each.ts';
 export type { ClientHost } from './host.ts';
-export { Plan, Plans } from './query/plan.ts';
+export { Plan, PlanCache } from './query/plan.ts';
 export { openBatches } from './query/row-batches.ts';
 export type { RowIterator } from './query/row-iterator.ts';
 export { holdLock, type HeldLock } from './transactions/held-lock.ts';
@@ -16,6 +16,6 @@ export { expectKind, WireConnection } from './transport/connection.ts';
 export { isBusy, withOutcome } from './transport/failure.ts';
 export { fencingOptions, requireFencing, sendEpoch } from './transport/fencing.ts';
 export { LeaderAccess } from './transport/leader-access.ts';
-export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED, type LeaderSession } from './transport/session.ts';
+export { plainSql, BEGIN_IMMEDIATE, COMMIT, ROLLBACK, STORED_FORMAT, type LeaderSession } from './transport/session.ts';
 export { isDate } from './values/dates.ts';
 export { AS_STORED, STORED_ROWS } from './values/row-decoder.ts';

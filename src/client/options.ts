@@ -37,7 +37,7 @@ const MAX_TIME_MS = 2 ** 31 - 1;
 const MAX_CONNECTIONS = 10_000;
 
 /** The minimum and maximum of each option. */
-const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, number]>>> = {
+const OPTION_RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, number]>>> = {
   minConnections: [0, MAX_CONNECTIONS],
   maxConnections: [1, MAX_CONNECTIONS],
   idleTimeoutMs: [0, MAX_TIME_MS],
@@ -50,7 +50,7 @@ const RANGES: Readonly<Partial<Record<keyof ConnectOptions, readonly [number, nu
   cancelGraceMs: [0, MAX_TIME_MS],
 };
 
-export const CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
+export const OPTION_CHOICES: Readonly<Partial<Record<keyof ConnectOptions, readonly unknown[]>>> = {
   create: [true, false],
   multiplex: [true, false],
   doubleQuotedStrings: [true, false],
@@ -65,7 +65,7 @@ export function throwUsage(message: string, hint?: string): never {
 }
 
 /** Validates the options and fills in defaults. See `checkServers` for `isDirect`. Throws DqliteError USAGE. */
-export function settingsOf(options: ConnectOptions, isDirect = false): Settings {
+export function resolveSettings(options: ConnectOptions, isDirect = false): Settings {
   if (typeof options !== 'object' || options === null)
     throwUsage('connect() requires an options object', 'pass { servers, database }');
   const names = [
@@ -83,12 +83,12 @@ export function settingsOf(options: ConnectOptions, isDirect = false): Settings 
   for (const [name, value] of Object.entries(options)) {
     if (!names.includes(name)) throwUsage(`unknown option "${name}"`, `valid options are ${names.join(', ')}`);
     if (value === undefined) continue;
-    const range = RANGES[name as keyof ConnectOptions];
+    const range = OPTION_RANGES[name as keyof ConnectOptions];
     if (range !== undefined) {
       const isValid = Number.isSafeInteger(value) && value >= range[0] && value <= range[1];
       if (!isValid) throwUsage(`${name} must be an integer from ${range[0]} to ${range[1]}, not ${String(value)}`);
     }
-    const choices = CHOICES[name as keyof ConnectOptions];
+    const choices = OPTION_CHOICES[name as keyof ConnectOptions];
     if (choices?.includes(value) === false) throwUsage(`${name} must be ${choices.join(' or ')}, not ${String(value)}`);
   }
   const { servers, database, dial, epoch, onFenced } = options;

@@ -1,7 +1,7 @@
 /** What the live queries of the ORM drivers share. */
 
 import type { CallOptions } from '../client/index.ts';
-import { abortable } from '../client/internal.ts';
+import { abortableGenerator } from '../client/internal.ts';
 
 export type LiveOptions = Pick<CallOptions, 'signal'>;
 
@@ -14,7 +14,7 @@ export type LiveRows = AsyncGenerator<unknown[], void>;
 export function mapLive<T>(
   open: () => Promise<{ readonly rows: LiveRows; readonly map: (rows: unknown[]) => T | Promise<T> }>,
 ): AsyncGenerator<T, void> {
-  return abortable(async function* ({ signal }) {
+  return abortableGenerator(async function* ({ signal }) {
     const { rows, map } = await open();
     if (signal.aborted) return;
     signal.addEventListener('abort', () => void rows.return());

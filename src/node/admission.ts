@@ -17,21 +17,21 @@ export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replic
     get isNew() {
       return replica.isNew;
     },
-    get former() {
+    get formerMembership() {
       return replica.isNew ? formerOf(idFile) : undefined;
     },
-    get isLed() {
+    get isVoterWithLeader() {
       return raft.leader !== undefined && findServer(raft.configuration, self.id)?.role === 'voter';
     },
     get clusterId() {
       return replica.identity.id;
     },
-    async admitted(clusterId) {
+    async onAdmitted(clusterId) {
       if (clusterId !== undefined) replica.identity.learn(clusterId);
       await idFile.write(self, { state: undefined, former: undefined });
       replica.admitted();
     },
-    async found() {
+    async bootstrap() {
       // If the node crashes during the next step, its log shows whether the cluster was bootstrapped.
       await idFile.write(self, { state: 'founding' });
       replica.found();

@@ -134,14 +134,17 @@ export class NodeClients {
   }
 
   /** Returns the server list and the host for a new client. Throws DqliteError CLOSED. */
-  #access(): { readonly servers: string[]; readonly host: Host & { nearest: string; sameThread: string | undefined } } {
+  #access(): {
+    readonly servers: string[];
+    readonly host: Host & { embeddedAddress: string; sameThreadAddress: string | undefined };
+  } {
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the node was closed');
     const { self, state } = this.#node;
     // Put the `join` list first, because `cluster.bootstrap` depends on its order.
     const members = state.configuration.servers.map(({ address }) => address);
     const servers = [...new Set([...(this.#options.join ?? []), self.address, ...members])];
-    const sameThread = this.#options.thread === false ? self.address : undefined;
-    return { servers, host: { ...this.#host, nearest: self.address, sameThread } };
+    const sameThreadAddress = this.#options.thread === false ? self.address : undefined;
+    return { servers, host: { ...this.#host, embeddedAddress: self.address, sameThreadAddress } };
   }
 
   /** Returns a reader that queries the replica from this thread. Undefined in the simulator, which has no shared memory. */

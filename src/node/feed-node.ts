@@ -53,7 +53,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
         return new Promise(resolve =>
           engine.whenSendable(error => resolve(error === undefined ? commitIndex : undefined)),
         );
-      return leader && (await import('../client/cluster/index.ts')).commitIndexAt(host, leader);
+      return leader && (await import('../client/cluster/index.ts')).fetchCommitIndex(host, leader);
     },
     receivesLog: () => receivesLog(raft, raft.id),
     addLocalReader: () => replica.addLocalReader(),

@@ -98,11 +98,11 @@ export function gatewayNode(
     },
     freezeObstacle: () => freezeObstacle(raft),
     witness: replica.witness,
-    greeted: id => joiner?.greeted(id),
+    greeted: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),
     found: (question, finished) => {
       if (joiner === undefined) return finished({ code: SQLITE_ERROR, message: 'it was started without --join' });
-      joiner.found(question).then(
+      joiner.handleBootstrapRequest(question).then(
         () => finished(),
         ({ sqliteCode, message }: DqliteError) => finished({ code: sqliteCode!, message }),
       );

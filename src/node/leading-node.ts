@@ -1,6 +1,6 @@
 /** Connects automatic role management (`client/cluster`) to this node. */
 
-import type { LeaderNode, FollowerState, RoleKeeper } from '../client/cluster/index.ts';
+import type { LeaderNode, FollowerState, RoleManager } from '../client/cluster/index.ts';
 import type { MembershipChange, ServerRole, ServerId } from '../core/raft/index.ts';
 import type { Followers, Replica } from '../core/replica/index.ts';
 import type { NodeParts } from './directory/open-directory.ts';
@@ -11,11 +11,11 @@ export async function makeRoleManager(
   { options, host, logger }: NodeParts,
   replica: Replica,
   followers: Followers,
-): Promise<RoleKeeper | undefined> {
+): Promise<RoleManager | undefined> {
   const roles = rolesOf(options);
   if (roles === undefined) return undefined;
   const cluster = await import('../client/cluster/index.ts');
-  return new cluster.RoleKeeper({ host, logger, node: leadingNode(replica, followers), roles });
+  return new cluster.RoleManager({ host, logger, node: leadingNode(replica, followers), roles });
 }
 
 function leadingNode(replica: Replica, followers: Followers): LeaderNode {

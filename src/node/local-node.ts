@@ -16,7 +16,7 @@ import type { AppliedIndex } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
-import type { ClusterStatus, Joiner, NodeMetrics, RoleKeeper } from '../client/cluster/index.ts';
+import type { ClusterStatus, Joiner, NodeMetrics, RoleManager } from '../client/cluster/index.ts';
 import { findServer, type RaftPeer } from '../core/raft/index.ts';
 import { Encryption } from './encryption.ts';
 import type { ReplicaEvent } from '../core/replica/index.ts';
@@ -41,7 +41,7 @@ export class LocalNode implements RunningNode {
   /** Aborts the attempts to join a cluster. */
   readonly #leaving = new AbortController();
   #joined: Promise<void> = Promise.resolve();
-  #roleManager: RoleKeeper | undefined = undefined;
+  #roleManager: RoleManager | undefined = undefined;
   #renouncing: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error, in which case it skips the handover. */
   #hasFailed = false;

@@ -188,7 +188,7 @@ function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent
     witness: {
       file: parts.idFile,
       open: location => openWitness(parts, location),
-      ask: async (address, json) => (await import('../client/cluster/index.ts')).askWitness(host, address, json),
+      ask: async (address, json) => (await import('../client/cluster/index.ts')).sendWitnessSync(host, address, json),
       option: initialWitness(options),
       promotes: options.roles !== false && options.roles?.voters !== 1,
       restoredFrom: () => restoredFrom(parts.idFile)?.cluster,
@@ -196,7 +196,7 @@ function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent
     followers,
     random: host.random,
     accepts: (address, timeoutMs) => host.accepts(address, timeoutMs),
-    readMembers: async address => (await import('../client/cluster/index.ts')).membersAt(host, address),
+    readMembers: async address => (await import('../client/cluster/index.ts')).fetchMembers(host, address),
     dedicatedThread: options.dedicatedThread ?? false,
     isNew: parts.isNew,
     flush: () => host.net.flush(),

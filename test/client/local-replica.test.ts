@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LocalReplica, type EmbeddedNode } from '../../src/client/local/local-replica.ts';
-import { settingsOf } from '../../src/client/options.ts';
+import { resolveSettings } from '../../src/client/options.ts';
 import { clientChannels } from '../../src/client/tracing/events.ts';
 import type { LeaderFinder } from '../../src/client/transport/leader.ts';
 import { formatToken } from '../../src/protocol/read-token.ts';
@@ -27,12 +27,12 @@ test("a local read with a read token goes to the leader if the node's thread is 
     close: () => {},
   };
   const finder = { connect: () => Promise.resolve(leader) } as unknown as LeaderFinder;
-  const settings = settingsOf({ servers: [address], database: 'app.db' });
+  const settings = resolveSettings({ servers: [address], database: 'app.db' });
   const replica = new LocalReplica(settings, node, host, finder, clientChannels());
   await scheduler.run(new Promise<void>(resolve => host.clock.setTimer(10, resolve)), 1000);
   assert.equal(replica.isFresh, true);
 
   isBlocked = true;
-  assert.equal(await scheduler.run(replica.hasWrite(formatToken(undefined, 6), undefined), 5000), false);
+  assert.equal(await scheduler.run(replica.waitForToken(formatToken(undefined, 6), undefined), 5000), false);
   replica.close();
 });

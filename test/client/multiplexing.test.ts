@@ -175,7 +175,7 @@ test('an invalid frame closes its socket, and an invalid request only its channe
   const closed = new Promise<void>(resolve => (broken.onBroken = resolve));
   // An OPEN whose name has no terminator.
   broken.writer.raw(words(1n | (3n << 32n), 2n ** 64n - 1n));
-  broken.tell();
+  broken.sendOneWay();
   await within(closed, 'the channel closes');
   await healthy.call(LEADER);
 });

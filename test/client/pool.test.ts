@@ -6,7 +6,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Transaction } from '../../src/client/index.ts';
-import { BEGIN, STORED } from '../../src/client/transport/session.ts';
+import { BEGIN, STORED_FORMAT } from '../../src/client/transport/session.ts';
 import { rejects } from '../support/client/suite.ts';
 import { notLeader, type FakeServer } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
@@ -65,7 +65,7 @@ test('a connection that returns to the pool in a transaction is rolled back befo
   // The callback's session begins another transaction right behind the COMMIT.
   const straggle = async ({ session }: Transaction): Promise<void> => {
     const commit = session.commit.bind(session);
-    session.commit = () => commit().then(async () => void (await session.execute(BEGIN, STORED)));
+    session.commit = () => commit().then(async () => void (await session.execute(BEGIN, STORED_FORMAT)));
   };
   await servers.run(Promise.all([db.transaction(straggle), db.exec('DELETE FROM t')]));
   assert.deepEqual(a.statements(), ['BEGIN IMMEDIATE', 'COMMIT', 'BEGIN', 'ROLLBACK', 'DELETE FROM t']);

@@ -46,7 +46,7 @@ test('a server without multiplexing gets one socket per connection', async () =>
 test('connections to a node in the same thread are not multiplexed', async () => {
   const { servers, first } = await start();
   const { net, clock, random } = servers.clientHost;
-  const host = { net, clock, random, serversAt: () => undefined, sameThread: first.address };
+  const host = { net, clock, random, serversAt: () => undefined, sameThreadAddress: first.address };
   await servers.run(Client.connect({ servers: servers.addresses, database: 'x' }, host));
   assert.deepEqual([first.sockets.length, first.connections], [0, 1]);
 });

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ORPHANS } from '../../src/client/migrations/records.ts';
+import { ORPHANS_MESSAGE } from '../../src/client/migrations/records.ts';
 import {
   foreignKeysStayOn,
   nestedBegin,
@@ -33,5 +33,5 @@ test('error messages keep the phrases that released versions match on', () => {
   for (const code of CERTIFICATE_ERRORS) assert.match(certificateErrorText(code)!, /its certificate/);
   assert.throws(() => decodeRequest(UNKNOWN_REQUEST_TYPE, 0, new Uint8Array(8)), { message: /^unrecognized request/ });
   // This is the name of a constraint, which databases store in their schema.
-  assert.equal(ORPHANS, 'rows have lost the rows that they refer to');
+  assert.equal(ORPHANS_MESSAGE, 'rows have lost the rows that they refer to');
 });

@@ -23,14 +23,14 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'once() does not fence a COMMIT that is still in flight',
     file: 'client/coordination/once',
-    find: 'await transaction.exec(ONCE.fence, [this.#key]);',
+    find: 'await transaction.exec(ONCE_SQL.fence, [this.#key]);',
     replace: '',
     violation: TOOK_EFFECT,
   },
   {
     what: 'once() does not store its result',
     file: 'client/coordination/once',
-    find: 'await transaction.exec(ONCE.keep, [this.#key, stored]);',
+    find: 'await transaction.exec(ONCE_SQL.keep, [this.#key, stored]);',
     replace: '',
     violation: /got undefined/,
   },
@@ -72,8 +72,8 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: "a waiter applies its own lease if that is shorter than the owner's",
     file: 'client/coordination/lock-watch',
-    find: 'leaseOf(state.owner) ?? defaultLeaseMs',
-    replace: 'Math.min(leaseOf(state.owner), defaultLeaseMs)',
+    find: 'parseLeaseMs(state.owner) ?? defaultLeaseMs',
+    replace: 'Math.min(parseLeaseMs(state.owner), defaultLeaseMs)',
     violation: OVERLAP,
   },
   {
@@ -108,7 +108,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'a listener that resumes skips the messages that it has to replay',
     file: 'client/live/subscription',
-    find: 'if (this.#read !== undefined)',
+    find: 'if (this.#readPosition !== undefined)',
     replace: 'if (false)',
     violation: /lost, repeated or invented/,
     simulate: 'simulateLive',

@@ -8,7 +8,7 @@ import {
   Cancellation,
   openBatches,
   Plan,
-  STORED,
+  STORED_FORMAT,
   type LeaderAccess,
   type LeaderSession,
 } from '../../client/internal.ts';
@@ -98,7 +98,7 @@ export class SqlSession {
   async run(sql: string): Promise<ShellResult> {
     const plan = new Plan(sql);
     const { first } = plan;
-    if (plan.givesRows && !first.returning) {
+    if (plan.returnsRows && !first.returning) {
       this.#hasRead ||= plan.isRead;
       return { rows: await this.#openRows(plan) };
     }
@@ -172,13 +172,13 @@ export class SqlSession {
 
   async #openRows(plan: Plan): Promise<ShellRows> {
     const bound = { plan, parameters: [] };
-    return (await openBatches(this.#session, bound, STORED, this.#cancellation())) as ShellRows;
+    return (await openBatches(this.#session, bound, STORED_FORMAT, this.#cancellation())) as ShellRows;
   }
 
   async #execute(plan: Plan, parameters: readonly string[] = []): ReturnType<LeaderSession['execute']> {
     const cancellation = this.#cancellation();
     try {
-      return await this.#session.execute({ plan, parameters }, STORED, cancellation);
+      return await this.#session.execute({ plan, parameters }, STORED_FORMAT, cancellation);
     } finally {
       cancellation.end();
     }

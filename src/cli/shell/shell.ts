@@ -4,7 +4,7 @@
  */
 
 import type { Cluster } from '../../client/index.ts';
-import { absentDatabase, LeaderAccess } from '../../client/internal.ts';
+import { checkDatabaseExists, LeaderAccess } from '../../client/internal.ts';
 import type { Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import {
@@ -187,7 +187,7 @@ export class Shell {
   }
 
   async #missingDatabaseHint(): Promise<string | undefined> {
-    const absent = await absentDatabase(this.cluster, this.database);
+    const absent = await checkDatabaseExists(this.cluster, this.database);
     return absent && `${absent.message}: ${absent.hint}`;
   }
 

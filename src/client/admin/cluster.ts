@@ -8,14 +8,20 @@ import { filterError, type StatisticsFilter, type StatisticsReport } from '../..
 import { witnessLocationError } from '../../base/lib/witness-location.ts';
 import type { ArchiveVerification, Server, ServerRole } from '../../protocol/report.ts';
 import { clientRole, type WireRequest } from '../../protocol/wire/index.ts';
-import { allServersAt, type ClientHost } from '../host.ts';
+import { resolveServers, type ClientHost } from '../host.ts';
 import { Cancellation, raceCancellation } from '../transport/cancellation.ts';
 import { expectKind, WireConnection, type WireReply, type ReplyOf } from '../transport/connection.ts';
 import { ROLES, type LeaderFinder, type LeaderWait } from '../transport/leader.ts';
 import type { CallOptions } from '../types.ts';
 import { Dump } from './dump.ts';
-import { hasReports, requestReport } from './requests.ts';
-import { readFrozen, readRights, parseList, type ClusterPermissions, type Grant } from './permissions.ts';
+import { supportsReports, requestReport } from './requests.ts';
+import {
+  parseFrozenDatabases,
+  parsePermissions,
+  parseList,
+  type ClusterPermissions,
+  type Grant,
+} from './permissions.ts';
 
 export interface ClusterSettings extends LeaderWait {
   readonly connectTimeoutMs: number;
@@ -53,7 +59,7 @@ export interface DatabaseFile {
 }
 
 /** The minimum delay between bootstrap attempts. Jitter is added so that two callers do not collide again. */
-const BOOTSTRAP_PAUSE_MS = 200;
+const BOOTSTRAP_RETRY_MS = 200;
 /** A verification waits up to 5 s for a follower to catch up. */
 const POLL_MS = 100;
 const MAX_POLLS = 50;
@@ -72,7 +78,7 @@ export class Cluster {
 
   /** Returns the leader's id and address. Rejects with DqliteError NO_LEADER. */
   async leader(options?: CallOptions): Promise<{ readonly id: bigint; readonly address: string }> {
-    const { id, address } = await this.#ask(undefined, { kind: 'leader' }, 'server', options);
+    const { id, address } = await this.#request(undefined, { kind: 'leader' }, 'server', options);
     return withTextIds({ id, address });
   }
 
@@ -87,7 +93,7 @@ export class Cluster {
    */
   async bootstrap(options?: BootstrapOptions): Promise<boolean> {
     const { clock, random } = this.#host;
-    const servers = await allServersAt(this.#host, this.#finder.servers);
+    const servers = await resolveServers(this.#host, this.#finder.servers);
     const isFromDns = servers.some(server => !this.#finder.servers.includes(server));
     let endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
     for (;;) {
@@ -102,7 +108,11 @@ export class Cluster {
           },
         );
       try {
-        await this.#using(servers[0], connection => connection.call({ kind: 'found', isQuestion: 0 }), options);
+        await this.#withConnection(
+          servers[0],
+          connection => connection.call({ kind: 'found', isQuestion: 0 }),
+          options,
+        );
         return true;
       } catch (error) {
         if (!(error instanceof DqliteError) || !['SQLITE', 'CONNECTION'].includes(error.code)) throw error;
@@ -114,7 +124,7 @@ export class Cluster {
         if (error.sqliteCode === SQLITE_BUSY) endMs = clock.monotonicMs() + this.#settings.acquireTimeoutMs;
         else if (clock.monotonicMs() >= endMs) throw error;
         options?.onWait?.(error);
-        await sleep(clock, BOOTSTRAP_PAUSE_MS + (random.uint32() % BOOTSTRAP_PAUSE_MS), true);
+        await sleep(clock, BOOTSTRAP_RETRY_MS + (random.uint32() % BOOTSTRAP_RETRY_MS), true);
       }
     }
   }
@@ -124,7 +134,7 @@ export class Cluster {
     try {
       const send = (connection: WireConnection): Promise<WireReply> =>
         connection.callWithin(this.#host.clock, this.#settings.connectTimeoutMs, { kind: 'cluster', format: 1 });
-      const reply = await this.#using(server, send, options);
+      const reply = await this.#withConnection(server, send, options);
       return reply.kind === 'servers' && reply.servers.length > 0;
     } catch (error) {
       if (error instanceof DqliteError && ['SQLITE', 'CONNECTION'].includes(error.code)) return false;
@@ -134,7 +144,7 @@ export class Cluster {
 
   /** Returns all members and their roles, as reported by the leader. `JSON.stringify` writes the ids as strings. */
   async servers(options?: CallOptions): Promise<Server[]> {
-    const reply = await this.#ask(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
+    const reply = await this.#request(undefined, { kind: 'cluster', format: 1 }, 'servers', options);
     return reply.servers.map(({ id, address, role }) => withTextIds({ id, address, role: ROLES[role] ?? 'spare' }));
   }
 
@@ -188,13 +198,18 @@ export class Cluster {
 
   /** Returns a server's failure domain and weight. Defaults to the leader. */
   async describe(address?: string, options?: CallOptions): Promise<ServerDescription> {
-    const { failureDomain, weight } = await this.#ask(address, { kind: 'describe', format: 0 }, 'metadata', options);
+    const { failureDomain, weight } = await this.#request(
+      address,
+      { kind: 'describe', format: 0 },
+      'metadata',
+      options,
+    );
     return withTextIds({ failureDomain, weight });
   }
 
   /** Sets a server's weight until its next restart. */
   async weight(weight: bigint, address?: string, options?: CallOptions): Promise<void> {
-    await this.#using(address, connection => connection.call({ kind: 'weight', weight }), options);
+    await this.#withConnection(address, connection => connection.call({ kind: 'weight', weight }), options);
   }
 
   /** Lists the databases that this client may read, sorted by name. */
@@ -212,22 +227,22 @@ export class Cluster {
     const filter = { database, id, sort, limit, explain };
     const error = filterError(filter);
     if (error !== undefined) throw new DqliteError('USAGE', error);
-    return JSON.parse(await this.#statistics(filter, options)) as StatisticsReport;
+    return JSON.parse(await this.#requestStatistics(filter, options)) as StatisticsReport;
   }
 
   /** Sets a node's statement statistics to zero, for all databases. Requires `admin`. */
   async resetStatementStatistics(options: MemberOptions = {}): Promise<void> {
-    await this.#statistics({ reset: true }, options);
+    await this.#requestStatistics({ reset: true }, options);
   }
 
-  #statistics(body: object, options: MemberOptions): Promise<string> {
+  #requestStatistics(body: object, options: MemberOptions): Promise<string> {
     const request = { kind: 'statistics', json: JSON.stringify(body) } as const;
     return this.#requestJson(request, 'has no statement statistics', options, options.address);
   }
 
   /** Returns the SQLite files of a database. They come from the leader unless `address` is given. */
   async dump(database: string, address?: string, options?: CallOptions): Promise<DatabaseFile[]> {
-    return this.#using(address, connection => readDumpFiles(connection, database), options);
+    return this.#withConnection(address, connection => readDumpFiles(connection, database), options);
   }
 
   /**
@@ -248,13 +263,13 @@ export class Cluster {
   }
 
   async #verify(address: string, options: CallOptions | undefined): Promise<ArchiveVerification> {
-    const { json } = await this.#ask(address, { kind: 'prove' }, 'report', options);
+    const { json } = await this.#request(address, { kind: 'prove' }, 'report', options);
     return JSON.parse(json) as ArchiveVerification;
   }
 
   /** Returns a server's last applied log index, or 0 for C dqlite. */
   async #appliedIndex(address: string | undefined, options: CallOptions | undefined): Promise<number> {
-    const json = await this.#using(address, requestReport, options);
+    const json = await this.#withConnection(address, requestReport, options);
     return json === undefined ? 0 : (JSON.parse(json) as { metrics: { appliedIndex: number } }).metrics.appliedIndex;
   }
 
@@ -266,12 +281,12 @@ export class Cluster {
 
   /** Returns the permissions of all clients. This method, `grant`, `revoke` and `enforcePermissions` require `admin`. */
   permissions(options?: CallOptions): Promise<ClusterPermissions> {
-    return this.#rights(undefined, options);
+    return this.#requestPermissions(undefined, options);
   }
 
   /** Grants a permission, replacing the client's previous one for the same scope (one database, or all). */
   async grant({ client, name, database, right }: Grant, options?: CallOptions): Promise<ClusterPermissions> {
-    return this.#rights({ kind: 'grant', client, name, database, right }, options);
+    return this.#requestPermissions({ kind: 'grant', client, name, database, right }, options);
   }
 
   /**
@@ -282,12 +297,12 @@ export class Cluster {
     { client, database }: { readonly client: string; readonly database?: string | undefined },
     options?: CallOptions,
   ): Promise<ClusterPermissions> {
-    return this.#rights({ kind: 'revoke', client, database }, options);
+    return this.#requestPermissions({ kind: 'revoke', client, database }, options);
   }
 
   /** Turns permission checks on or off. Nodes and holders of the cluster secret always have full access. */
   enforcePermissions(isOn: boolean, options?: CallOptions): Promise<ClusterPermissions> {
-    return this.#rights({ kind: 'enforce', isOn }, options);
+    return this.#requestPermissions({ kind: 'enforce', isOn }, options);
   }
 
   /**
@@ -337,7 +352,7 @@ export class Cluster {
   async #changeFrozen(change: object | undefined, options: CallOptions | undefined): Promise<string[]> {
     const unsupportedText = 'cannot freeze databases';
     const send = async (text: string): Promise<string[] | undefined> =>
-      readFrozen(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
+      parseFrozenDatabases(await this.#requestJson({ kind: 'rights', change: text }, unsupportedText, options));
     // Check for support first, because an older leader would reject the change with a misleading permissions error.
     const current = await send('');
     const frozen = current === undefined || change === undefined ? current : await send(JSON.stringify(change));
@@ -347,9 +362,9 @@ export class Cluster {
     });
   }
 
-  async #rights(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {
+  async #requestPermissions(change: object | undefined, options: CallOptions | undefined): Promise<ClusterPermissions> {
     const text = change === undefined ? '' : JSON.stringify(change);
-    return readRights(
+    return parsePermissions(
       await this.#requestJson({ kind: 'rights', change: text }, 'does not support permissions', options),
     );
   }
@@ -371,11 +386,11 @@ export class Cluster {
         },
       );
     const send = async (connection: WireConnection): Promise<string> => {
-      if (!(await hasReports(connection))) throw unsupported();
+      if (!(await supportsReports(connection))) throw unsupported();
       return expectKind('report', await connection.call(request)).json;
     };
     try {
-      return await this.#using(address, send, options);
+      return await this.#withConnection(address, send, options);
     } catch (error) {
       if (!(error instanceof DqliteError) || !error.message.startsWith('unrecognized request')) throw error;
       throw unsupported(error);
@@ -383,24 +398,24 @@ export class Cluster {
   }
 
   async #changeMembership(request: WireRequest, options: CallOptions | undefined): Promise<void> {
-    await this.#ask(undefined, request, 'empty', options);
+    await this.#request(undefined, request, 'empty', options);
   }
 
   /** Sends one request and checks the kind of its response. */
-  async #ask<Kind extends WireReply['kind']>(
+  async #request<Kind extends WireReply['kind']>(
     address: string | undefined,
     request: WireRequest,
     kind: Kind,
     options: CallOptions | undefined,
   ): Promise<ReplyOf<Kind>> {
-    return expectKind(kind, await this.#using(address, connection => connection.call(request), options));
+    return expectKind(kind, await this.#withConnection(address, connection => connection.call(request), options));
   }
 
   /**
    * Runs `work` on a new connection to `address` (default: the leader). Waits up to `acquireTimeoutMs` for a leader.
    * Rejects as soon as the call is canceled or times out, even during the search for a leader.
    */
-  async #using<T>(
+  async #withConnection<T>(
     address: string | undefined,
     work: (connection: WireConnection) => Promise<T>,
     { signal, timeoutMs = 0 }: CallOptions = {},
@@ -461,7 +476,7 @@ const MAX_LISTED_NAMES = 10;
  * Checks that a database exists, because a server would create a misspelled one on the first write. Returns an error that lists
  * the cluster's databases, or undefined if the database exists or the list is unavailable.
  */
-export async function absentDatabase(cluster: Cluster, database: string): Promise<DqliteError | undefined> {
+export async function checkDatabaseExists(cluster: Cluster, database: string): Promise<DqliteError | undefined> {
   let names: readonly string[];
   try {
     names = (await cluster.databases({ timeoutMs: LIST_TIMEOUT_MS })).map(({ name }) => name);

@@ -23,7 +23,7 @@ export class Dump implements RawReceiver {
   #wake: (() => void) | undefined = undefined;
   #filesLeft = 0;
   /** The number of unread bytes in the message. */
-  #size = 2 * WORD_SIZE;
+  #unreadBytes = 2 * WORD_SIZE;
 
   private constructor(connection: DumpConnection) {
     this.#connection = connection;
@@ -38,13 +38,13 @@ export class Dump implements RawReceiver {
     const header = await dump.#take(WORD_SIZE);
     const type = header[4]!;
     const words = uint32At(header, 0);
-    dump.#size = words === MAX_BODY_WORDS ? Number.MAX_SAFE_INTEGER : words * WORD_SIZE;
+    dump.#unreadBytes = words === MAX_BODY_WORDS ? Number.MAX_SAFE_INTEGER : words * WORD_SIZE;
     if (type === responseType.files) {
       dump.#filesLeft = await dump.#readUint64();
       return dump;
     }
-    if (type !== responseType.failure || dump.#size > MAX_FAILURE_BYTES) throw dump.#invalid();
-    throw dump.#failure(await dump.#take(dump.#size));
+    if (type !== responseType.failure || dump.#unreadBytes > MAX_FAILURE_BYTES) throw dump.#invalidResponseError();
+    throw dump.#decodeFailure(await dump.#take(dump.#unreadBytes));
   }
 
   /** Returns the name and size of the next file, whose content must then be read; undefined after the last one. */
@@ -54,7 +54,7 @@ export class Dump implements RawReceiver {
     const name: number[] = [];
     while (!name.includes(0)) name.push(...(await this.#take(WORD_SIZE)));
     const size = await this.#readUint64();
-    if (size > this.#size) throw this.#invalid();
+    if (size > this.#unreadBytes) throw this.#invalidResponseError();
     return { name: decodeUtf8(Uint8Array.from(name.slice(0, name.indexOf(0)))), size };
   }
 
@@ -62,7 +62,7 @@ export class Dump implements RawReceiver {
   async read(size: number): Promise<Uint8Array> {
     while (this.#bytes.size === 0) await this.#waitForBytes();
     const bytes = this.#bytes.takeSome(size)!;
-    this.#size -= bytes.length;
+    this.#unreadBytes -= bytes.length;
     if (this.#bytes.size < READ_AHEAD_BYTES) this.#connection.resume();
     return bytes;
   }
@@ -84,22 +84,22 @@ export class Dump implements RawReceiver {
   }
 
   async #take(size: number): Promise<Uint8Array> {
-    if (size > this.#size) throw this.#invalid();
-    this.#size -= size;
+    if (size > this.#unreadBytes) throw this.#invalidResponseError();
+    this.#unreadBytes -= size;
     while (this.#bytes.size < size) await this.#waitForBytes();
     return this.#bytes.take(size);
   }
 
-  #failure(body: Uint8Array): DqliteError {
+  #decodeFailure(body: Uint8Array): DqliteError {
     try {
       return failureError(decodeFailure(body), undefined);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
-      return this.#invalid(error);
+      return this.#invalidResponseError(error);
     }
   }
 
-  #invalid(cause?: unknown): DqliteError {
+  #invalidResponseError(cause?: unknown): DqliteError {
     return new DqliteError('PROTOCOL', `${this.#connection.address} sent an invalid response to DUMP`, { cause });
   }
 

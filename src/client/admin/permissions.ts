@@ -32,7 +32,7 @@ export interface ClusterPermissions {
 }
 
 /** Parses the response to RIGHTS. Throws DqliteError PROTOCOL. */
-export function readRights(json: string): ClusterPermissions {
+export function parsePermissions(json: string): ClusterPermissions {
   return parseList(json, 'permissions', ({ isOn, grants }: ClusterPermissions) => ({
     isOn,
     grants: grants.map(({ client, name, database, right }) => ({
@@ -45,7 +45,7 @@ export function readRights(json: string): ClusterPermissions {
 }
 
 /** Parses the frozen databases in the response to RIGHTS. Undefined for an older server. Throws DqliteError PROTOCOL. */
-export function readFrozen(json: string): string[] | undefined {
+export function parseFrozenDatabases(json: string): string[] | undefined {
   return parseList(json, 'frozen databases', ({ frozen }: { frozen?: string[] }) => frozen);
 }
 

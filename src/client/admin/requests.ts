@@ -5,11 +5,11 @@ import { feature, uploadOption } from '../../protocol/wire/index.ts';
 import { hasFeature, type WireConnection } from '../transport/connection.ts';
 
 /** Returns whether the server is dqlite-node. Version 0.1.0 is treated as C dqlite (docs/reference/compatibility.md). */
-export const hasReports = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.report);
+export const supportsReports = (connection: WireConnection): Promise<boolean> => hasFeature(connection, feature.report);
 
 /** Returns the status report as JSON (wire spec section 3.18), or undefined if the server has none. */
 export async function requestReport(connection: WireConnection): Promise<string | undefined> {
-  if (!(await hasReports(connection))) return undefined;
+  if (!(await supportsReports(connection))) return undefined;
   const reply = await connection.call({ kind: 'report' });
   return reply.kind === 'report' ? reply.json : undefined;
 }

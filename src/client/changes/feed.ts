@@ -11,16 +11,16 @@ import {
   type WireRequest,
   type EventHeader,
 } from '../../protocol/wire/index.ts';
-import { CHOICES } from '../options.ts';
+import { OPTION_CHOICES } from '../options.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import type { ChangeEvent, ChangesOptions, RowChange } from '../types.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { NodeStream, type StreamContext } from './node-stream.ts';
 
 /** An event without changes is delivered at most this often, so that a saved position does not become too old. */
-const IDLE_MS = 10_000;
+const IDLE_EVENT_INTERVAL_MS = 10_000;
 
-const OPTIONS = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
+const OPTION_NAMES = ['tables', 'after', 'initial', 'signal', 'integers', 'dates', 'blobs'];
 
 export interface FeedSource {
   readonly context: StreamContext;
@@ -32,20 +32,22 @@ export interface FeedSource {
 }
 
 /** Returns the iterator of a change feed. Throws DqliteError USAGE for invalid options. */
-export function changeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
+export function openChangeFeed(source: FeedSource, options: ChangesOptions): AsyncGenerator<ChangeEvent, void> {
   const problem = optionsError(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
-  return abortable(ending => eventsOf(source, options, ending));
+  return abortableGenerator(controller => streamEvents(source, options, controller));
 }
 
 /** Creates a generator with its own AbortController, which is aborted when the caller invokes `return`. */
-export function abortable<T>(create: (ending: AbortController) => AsyncGenerator<T, void>): AsyncGenerator<T, void> {
-  const ending = new AbortController();
-  const events = create(ending);
+export function abortableGenerator<T>(
+  create: (controller: AbortController) => AsyncGenerator<T, void>,
+): AsyncGenerator<T, void> {
+  const controller = new AbortController();
+  const events = create(controller);
   // A generator runs `return` only after a pending `next`, which may wait for a commit forever.
   const finish = events.return.bind(events);
   events.return = value => {
-    ending.abort(null);
+    controller.abort(null);
     return finish(value);
   };
   return events;
@@ -55,17 +57,17 @@ function optionsError(options: ChangesOptions): string | undefined {
   if (typeof options !== 'object' || options === null || Array.isArray(options))
     return "the argument must be an options object, such as { tables: ['item'] }";
   for (const [name, value] of Object.entries(options)) {
-    if (!OPTIONS.includes(name)) return `unknown option "${name}": valid options are ${OPTIONS.join(', ')}`;
-    const choices = CHOICES[name as keyof typeof CHOICES];
+    if (!OPTION_NAMES.includes(name)) return `unknown option "${name}": valid options are ${OPTION_NAMES.join(', ')}`;
+    const choices = OPTION_CHOICES[name as keyof typeof OPTION_CHOICES];
     if (value !== undefined && choices?.includes(value) === false) return `"${name}" must be ${choices.join(' or ')}`;
   }
   return feedOptionsDefect(options);
 }
 
-async function* eventsOf(
+async function* streamEvents(
   source: FeedSource,
   options: ChangesOptions,
-  ending: AbortController,
+  controller: AbortController,
 ): AsyncGenerator<ChangeEvent, void> {
   if (source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
   const { tables, initial, signal } = options;
@@ -80,22 +82,28 @@ async function* eventsOf(
     notBefore,
     json: JSON.stringify({ tables, after, initial }),
   });
-  const stream = new NodeStream(source.context, { feature: feature.watch, what: 'change feeds', request, signal });
-  ending.signal.addEventListener('abort', stream.close);
+  const stream = new NodeStream(source.context, {
+    feature: feature.watch,
+    featureName: 'change feeds',
+    request,
+    signal,
+  });
+  controller.signal.addEventListener('abort', stream.close);
   let delivered = { position: '', atMs: -Infinity };
   try {
-    if (after === undefined) notBefore = await commitIndex(source, stream.closed);
+    if (after === undefined) notBefore = await fetchCommitIndex(source, stream.closeSignal);
     for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
       const event = decodeEvent(expectKind('event', reply), format);
       // Try another node before accepting a reset: a node that has restarted retains fewer database versions.
-      if (event.reset && after !== undefined && stream.tryAnother()) continue;
+      if (event.reset && after !== undefined && stream.tryAnotherNode()) continue;
       stream.accept();
       // Only a complete event at a new position counts as progress. A damaged node can still send the other kinds.
-      if (!event.partial && event.position !== after) stream.advanced();
+      if (!event.partial && event.position !== after) stream.reportProgress();
       // A position with a dot is in the middle of a multi-event change. Deliver its last event even if it is empty.
       const hasData = event.changes.length + event.schema.length > 0 || event.reset || after?.includes('.') === true;
       after = event.position;
-      if (!hasData && (after === delivered.position || clock.monotonicMs() - delivered.atMs < IDLE_MS)) continue;
+      if (!hasData && (after === delivered.position || clock.monotonicMs() - delivered.atMs < IDLE_EVENT_INTERVAL_MS))
+        continue;
       delivered = { position: after, atMs: clock.monotonicMs() };
       yield event;
     }
@@ -105,7 +113,7 @@ async function* eventsOf(
 }
 
 /** Returns the leader's commit index, so that a follower does not start the feed before the caller's last write. */
-async function commitIndex({ token }: FeedSource, closed: AbortSignal): Promise<number> {
+async function fetchCommitIndex({ token }: FeedSource, closed: AbortSignal): Promise<number> {
   try {
     return parseToken(await token(closed))?.index ?? 0;
   } catch (error) {
@@ -115,24 +123,28 @@ async function commitIndex({ token }: FeedSource, closed: AbortSignal): Promise<
   }
 }
 
-const KINDS: Readonly<Record<string, RowChange['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
+const CHANGE_KINDS: Readonly<Record<string, RowChange['kind']>> = { i: 'insert', u: 'update', d: 'delete' };
 
 /** Decodes an EVENT (wire spec section 3.30). Throws DqliteError PROTOCOL, or RangeError for an unrepresentable value. */
 function decodeEvent({ json, rows }: ReplyOf<'event'>, format: RowFormat): ChangeEvent {
   try {
     const header = JSON.parse(json) as EventHeader;
     const { position, reset = false, partial = false, merged = false, schema = [], tables = [] } = header;
-    return { position, changes: changesOf(tables, rows, format), reset, partial, merged, schema: [...schema] };
+    return { position, changes: decodeRowChanges(tables, rows, format), reset, partial, merged, schema: [...schema] };
   } catch (cause) {
     if (cause instanceof RangeError) throw cause;
     throw new DqliteError('PROTOCOL', 'the server sent an invalid change event', { cause });
   }
 }
 
-function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array, format: RowFormat): RowChange[] {
+function decodeRowChanges(
+  tables: NonNullable<EventHeader['tables']>,
+  bytes: Uint8Array,
+  format: RowFormat,
+): RowChange[] {
   const changes: RowChange[] = [];
   let offset = 0;
-  const rowSet = (asArrays: boolean): RowDecoder | undefined => {
+  const nextRowSet = (asArrays: boolean): RowDecoder | undefined => {
     const start = offset + WORD_SIZE;
     offset = start + uint32At(bytes, offset);
     if (offset === start) return undefined;
@@ -141,9 +153,14 @@ function changesOf(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array
     return decoder;
   };
   for (const { name: table, kinds } of tables) {
-    const [deletedKeys, keys, oldRows, newRows] = [rowSet(true), rowSet(true), rowSet(false), rowSet(false)];
+    const [deletedKeys, keys, oldRows, newRows] = [
+      nextRowSet(true),
+      nextRowSet(true),
+      nextRowSet(false),
+      nextRowSet(false),
+    ];
     for (const letter of kinds) {
-      const kind = KINDS[letter]!;
+      const kind = CHANGE_KINDS[letter]!;
       const key = (kind === 'delete' ? deletedKeys : keys)!.row();
       const before = kind === 'insert' ? undefined : oldRows!.row();
       const after = kind === 'delete' ? undefined : newRows!.row();

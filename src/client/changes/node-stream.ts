@@ -9,13 +9,13 @@ import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
-import { allServersAt, type ClientHost } from '../host.ts';
-import { grants, WireConnection, type WireReply } from '../transport/connection.ts';
+import { resolveServers, type ClientHost } from '../host.ts';
+import { negotiateFeature, WireConnection, type WireReply } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
 
 /** Nodes send a heartbeat every second. */
-const SILENCE_MS = 5000;
+const SILENCE_TIMEOUT_MS = 5000;
 /** Reading from the connection pauses while more than this many bytes wait for the application. */
 const MAX_QUEUED_BYTES = 256 * 1024;
 const BACKOFF = { firstMs: 10, maxMs: 250 };
@@ -35,11 +35,11 @@ export interface NodeStreamOptions {
   /** The feature bit that a server must grant. */
   readonly feature: number;
   /** Additional feature bits to request, which the server need not grant. */
-  readonly extras?: number;
+  readonly optionalFeatures?: number;
   /** The name of the feature in error messages, such as "change feeds". */
-  readonly what: string;
+  readonly featureName: string;
   /** The first version that has the feature. Default 0.5.0. */
-  readonly since?: string;
+  readonly sinceVersion?: string;
   /** Builds the request. It is called again for each new connection. */
   readonly request: () => WireRequest;
   readonly signal?: AbortSignal | undefined;
@@ -50,22 +50,22 @@ export class NodeStream {
   readonly #options: NodeStreamOptions;
   #connection: WireConnection | undefined = undefined;
   /** The connection on which the request was last sent. */
-  #streaming: WireConnection | undefined = undefined;
+  #requestConnection: WireConnection | undefined = undefined;
   #queue = new Queue<{ readonly reply: WireReply; readonly bytes: number }>();
   #queuedBytes = 0;
   /** The addresses that remain to be tried in this round. `#errors` has the errors of the addresses that failed. */
-  #untried: string[] = [];
+  #untriedAddresses: string[] = [];
   readonly #errors = new Map<string, DqliteError>();
   /** The nodes that failed to read their pages since `reportProgress`. They are skipped, because they would fail again. */
-  readonly #damaged = new Map<string, DqliteError>();
+  readonly #damagedNodes = new Map<string, DqliteError>();
   #rounds = 0;
   /** When the search for a responding node began. Undefined while a node responds. */
   #searchStartMs: number | undefined = undefined;
-  /** Whether `tryAnother` is in effect: `looking` until every other node has been tried, then `exhausted`. */
-  #alternatives: 'unused' | 'looking' | 'exhausted' = 'unused';
+  /** Whether `tryAnotherNode` is in effect: `looking` until every other node has been tried, then `exhausted`. */
+  #alternativeSearch: 'unused' | 'looking' | 'exhausted' = 'unused';
   #silenceTimer: Timer | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
-  readonly #closing = new AbortController();
+  readonly #closeController = new AbortController();
 
   constructor(context: StreamContext, options: NodeStreamOptions) {
     this.#context = context;
@@ -75,8 +75,8 @@ export class NodeStream {
   }
 
   /** Aborted when the stream is closed. */
-  get closed(): AbortSignal {
-    return this.#closing.signal;
+  get closeSignal(): AbortSignal {
+    return this.#closeController.signal;
   }
 
   /**
@@ -87,7 +87,7 @@ export class NodeStream {
     const { signal } = this.#options;
     for (;;) {
       if (signal?.aborted === true) throw abortError(signal);
-      if (this.closed.aborted) return undefined;
+      if (this.closeSignal.aborted) return undefined;
       const queued = this.#queue.shift();
       if (queued !== undefined) {
         this.#queuedBytes -= queued.bytes;
@@ -98,10 +98,10 @@ export class NodeStream {
       }
       const connection = this.#connection;
       if (connection === undefined) await this.#connect();
-      else if (connection.error !== undefined) this.#failed(connection.address, connection.error);
+      else if (connection.error !== undefined) this.#handleFailure(connection.address, connection.error);
       else {
         if (this.#silenceTimer === undefined) this.#watchSilence(connection);
-        await this.#interruptible();
+        await this.#waitUntilWoken();
       }
     }
   }
@@ -110,33 +110,34 @@ export class NodeStream {
    * Rejects the last response, because another node may have a better one. Returns false, and changes nothing, once
    * every node has been tried since the last `accept`.
    */
-  tryAnother(): boolean {
-    if (this.#alternatives === 'exhausted') return false;
-    if (this.#alternatives === 'unused') this.#untried = this.#known().filter(to => to !== this.#connection?.address);
-    if (this.#alternatives === 'unused' && this.#untried.length === 0) return false;
-    this.#alternatives = 'looking';
+  tryAnotherNode(): boolean {
+    if (this.#alternativeSearch === 'exhausted') return false;
+    if (this.#alternativeSearch === 'unused')
+      this.#untriedAddresses = this.#knownAddresses().filter(to => to !== this.#connection?.address);
+    if (this.#alternativeSearch === 'unused' && this.#untriedAddresses.length === 0) return false;
+    this.#alternativeSearch = 'looking';
     this.#disconnect();
     return true;
   }
 
   /** Sends a follow-up request on the stream's connection. The request is lost if that connection is broken. */
   send(request: WireRequest): void {
-    if (this.#streaming === undefined) return;
-    encodeRequest(this.#streaming.writer, request);
-    this.#streaming.tell();
+    if (this.#requestConnection === undefined) return;
+    encodeRequest(this.#requestConnection.writer, request);
+    this.#requestConnection.sendOneWay();
   }
 
   accept(): void {
-    this.#alternatives = 'unused';
+    this.#alternativeSearch = 'unused';
   }
 
   /** Reports that the stream has passed the point at which nodes reported damage, so they may be tried again. */
-  advanced(): void {
-    this.#damaged.clear();
+  reportProgress(): void {
+    this.#damagedNodes.clear();
   }
 
   readonly close = (): void => {
-    this.#closing.abort();
+    this.#closeController.abort();
     this.#context.streams.delete(this);
     this.#options.signal?.removeEventListener('abort', this.close);
     this.#disconnect();
@@ -144,7 +145,7 @@ export class NodeStream {
   };
 
   /** Resolves when `work` does, or earlier when a message arrives or the stream is closed. */
-  #interruptible(work?: Promise<void>): Promise<void> {
+  #waitUntilWoken(work?: Promise<void>): Promise<void> {
     return new Promise((resolve, reject) => {
       this.#wake = resolve;
       work?.then(resolve, reject);
@@ -155,11 +156,12 @@ export class NodeStream {
   #watchSilence(connection: WireConnection, wasSilent = false): void {
     const { receivedBytes } = connection;
     // Two checks in a row, because a timer that fires after a blocked event loop has not seen the waiting bytes yet.
-    this.#silenceTimer = this.#context.host.clock.setTimer(SILENCE_MS / 2, () => {
+    this.#silenceTimer = this.#context.host.clock.setTimer(SILENCE_TIMEOUT_MS / 2, () => {
       this.#silenceTimer = undefined;
       if (this.#queue.length > 0) return;
       const isSilent = connection.receivedBytes === receivedBytes;
-      if (isSilent && wasSilent) connection.close(new DqliteError('CONNECTION', `no message for ${SILENCE_MS} ms`));
+      if (isSilent && wasSilent)
+        connection.close(new DqliteError('CONNECTION', `no message for ${SILENCE_TIMEOUT_MS} ms`));
       else this.#watchSilence(connection, isSilent);
     });
   }
@@ -175,22 +177,22 @@ export class NodeStream {
   }
 
   /** Disconnects after a node's failure. Rethrows the error unless the request may succeed on another node. */
-  #failed(address: string, error: DqliteError): void {
+  #handleFailure(address: string, error: DqliteError): void {
     this.#disconnect();
     const code = error.code === 'SQLITE' ? (error.sqliteCode ?? 0) & 0xff : SQLITE_BUSY;
-    if (code === SQLITE_IOERR || code === SQLITE_CORRUPT) this.#damaged.set(address, error);
+    if (code === SQLITE_IOERR || code === SQLITE_CORRUPT) this.#damagedNodes.set(address, error);
     else if (code !== SQLITE_BUSY) throw error;
     this.#errors.set(address, error);
   }
 
-  #known(): string[] {
+  #knownAddresses(): string[] {
     const { finder, host } = this.#context;
-    const { nearest } = host;
+    const { embeddedAddress } = host;
     const { servers, members } = finder;
     // Spread the listeners over the configured servers.
     const first = host.random.uint32() % servers.length;
-    const nearestFirst = nearest === undefined ? [] : [nearest];
-    return [...new Set([...nearestFirst, ...servers.slice(first), ...servers.slice(0, first), ...members])];
+    const embeddedFirst = embeddedAddress === undefined ? [] : [embeddedAddress];
+    return [...new Set([...embeddedFirst, ...servers.slice(first), ...servers.slice(0, first), ...members])];
   }
 
   async #connect(): Promise<void> {
@@ -198,57 +200,60 @@ export class NodeStream {
       this.#searchStartMs = this.#context.host.clock.monotonicMs();
       this.#rounds = 0;
       this.#errors.clear();
-      if (this.#alternatives !== 'looking') this.#untried = [];
+      if (this.#alternativeSearch !== 'looking') this.#untriedAddresses = [];
     }
-    const address = this.#untried.shift();
-    await this.#interruptible(address === undefined ? this.#beginRound() : this.#open(address));
+    const address = this.#untriedAddresses.shift();
+    await this.#waitUntilWoken(address === undefined ? this.#beginRound() : this.#open(address));
   }
 
   async #beginRound(): Promise<void> {
     const { host, settings } = this.#context;
-    if (this.#alternatives === 'looking') this.#alternatives = 'exhausted';
+    if (this.#alternativeSearch === 'looking') this.#alternativeSearch = 'exhausted';
     if (this.#rounds++ > 0) {
       const errors = [...this.#errors.values()];
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
-      if (isLate || isUnsupported) throw this.#error(isUnsupported);
+      if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
       await new Promise<void>(resolve => host.clock.setTimer(delayOf(BACKOFF, this.#rounds - 2), resolve, true));
     }
-    const all = await allServersAt(host, this.#known());
-    this.#untried = all.filter(address => !this.#damaged.has(address));
-    if (this.#untried.length === 0 && all.length > 0) throw this.#damaged.get(all[0]!)!;
+    const all = await resolveServers(host, this.#knownAddresses());
+    this.#untriedAddresses = all.filter(address => !this.#damagedNodes.has(address));
+    if (this.#untriedAddresses.length === 0 && all.length > 0) throw this.#damagedNodes.get(all[0]!)!;
   }
 
-  #error(isUnsupported: boolean): DqliteError {
-    const { what, since = '0.5.0' } = this.#options;
+  #noNodeError(isUnsupported: boolean): DqliteError {
+    const { featureName, sinceVersion = '0.5.0' } = this.#options;
     const reasons = Array.from(this.#errors, ([address, { message }]) => `${address}: ${message}`).join('; ');
-    const hint = `upgrade at least one voter or standby to dqlite-node ${since} or later`;
-    if (isUnsupported) return new DqliteError('UNSUPPORTED', `no server supports ${what} (${reasons})`, { hint });
-    return new DqliteError('NO_LEADER', `no node can serve ${what} now (${reasons})`, {
+    const hint = `upgrade at least one voter or standby to dqlite-node ${sinceVersion} or later`;
+    if (isUnsupported)
+      return new DqliteError('UNSUPPORTED', `no server supports ${featureName} (${reasons})`, { hint });
+    return new DqliteError('NO_LEADER', `no node can serve ${featureName} now (${reasons})`, {
       hint: 'check the cluster with dqlite-node status, then start again from the last position',
     });
   }
 
   async #open(address: string): Promise<void> {
     const { host, settings, finder, sockets } = this.#context;
-    const { since = '0.5.0' } = this.#options;
+    const { sinceVersion = '0.5.0' } = this.#options;
     let connection: WireConnection | undefined;
     try {
       connection = await (sockets?.openStream(address) ??
         WireConnection.open(host.net, address, settings.connectTimeoutMs));
-      if (this.closed.aborted) return connection.close();
+      if (this.closeSignal.aborted) return connection.close();
       this.#connection = connection;
       const timer = connection.closeAfter(host.clock, settings.connectTimeoutMs);
-      const isSupported = await grants(connection, this.#options.feature, this.#options.extras).finally(() =>
-        timer.cancel(),
-      );
+      const isSupported = await negotiateFeature(
+        connection,
+        this.#options.feature,
+        this.#options.optionalFeatures,
+      ).finally(() => timer.cancel());
       finder.checkCluster(connection);
-      if (!isSupported) throw new DqliteError('UNSUPPORTED', `it runs C dqlite or a version before ${since}`);
+      if (!isSupported) throw new DqliteError('UNSUPPORTED', `it runs C dqlite or a version before ${sinceVersion}`);
       if (connection.error !== undefined) throw connection.error;
       this.#listen(connection);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (!this.closed.aborted) this.#failed(address, error);
+      if (!this.closeSignal.aborted) this.#handleFailure(address, error);
     }
   }
 
@@ -266,7 +271,7 @@ export class NodeStream {
       }
       return false;
     };
-    this.#streaming = connection;
+    this.#requestConnection = connection;
     encodeRequest(connection.writer, this.#options.request());
     connection.submit({ message, broken: () => connection === this.#connection && this.#wake?.() });
   }

@@ -10,7 +10,7 @@ import type { Logger } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { SQLITE_BUSY, SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
-import { allServersAt, type ClientHost } from '../host.ts';
+import { resolveServers, type ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { dial } from './dial.ts';
 
@@ -38,9 +38,9 @@ export interface BootstrapConfig {
   readonly servers: readonly string[];
   readonly archive: BootstrapArchive | undefined;
   /** Returns why the node cannot be bootstrapped, or undefined if it can. */
-  membership(): string | undefined;
+  ineligibleReason(): string | undefined;
   isSelf(connection: WireConnection): Promise<boolean>;
-  found(): Promise<void>;
+  bootstrap(): Promise<void>;
 }
 
 /** The nonzero values of FOUND's `isQuestion` field (wire spec section 3.17). */
@@ -51,21 +51,22 @@ const QUESTION_ARCHIVE_TIMEOUT_MS = 3000;
 /** The delay between automatic attempts. It doubles after each attempt that reads the archive. */
 const BACKOFF = { firstMs: 1000, maxMs: 60_000 };
 
-const rejected = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
+const rejectionError = (reason: string, sqliteCode = SQLITE_ERROR): DqliteError =>
   new DqliteError('SQLITE', reason, { sqliteCode });
 /** Whether the error means that the archive has data that forbids a bootstrap. */
-const isForbidden = (error: unknown): boolean => error instanceof DqliteError && error.code === 'CONFIGURATION';
-const restoringError = (): DqliteError => rejected('it is restoring the cluster from the archive', SQLITE_BUSY);
+const isBootstrapForbidden = (error: unknown): boolean =>
+  error instanceof DqliteError && error.code === 'CONFIGURATION';
+const restoringError = (): DqliteError => rejectionError('it is restoring the cluster from the archive', SQLITE_BUSY);
 
 export class Bootstrap {
   /** Why the last attempt failed, or an error saying that a restore is in progress. */
-  obstacle: DqliteError | undefined = undefined;
+  lastFailure: DqliteError | undefined = undefined;
   readonly #options: BootstrapConfig;
-  readonly #stopping = new AbortController();
+  readonly #stopController = new AbortController();
   #state: 'idle' | 'asking' | 'restoring' = 'idle';
-  #restored: Promise<void> = Promise.resolve();
+  #restoreDone: Promise<void> = Promise.resolve();
   #archiveReads = 0;
-  #nextMs = 0;
+  #nextAttemptMs = 0;
 
   constructor(options: BootstrapConfig) {
     this.#options = options;
@@ -77,7 +78,7 @@ export class Bootstrap {
   }
 
   /** Handles FOUND. Rejects with a DqliteError whose `sqliteCode` is sent in the response. */
-  async requested(question: number): Promise<void> {
+  async handleRequest(question: number): Promise<void> {
     const { host, servers, archive } = this.#options;
     try {
       this.#checkIdle();
@@ -85,107 +86,109 @@ export class Bootstrap {
       if (question !== QUESTION || archive === undefined) return;
       // Check the archive for the requesting node: it has none, runs version 0.3.0, or wants this node to report the
       // error too.
-      if ((await this.#checkArchiveForPeer(archive, await allServersAt(host, servers))) === undefined) return;
-      throw rejected('it will restore the cluster from the archive');
+      if ((await this.#checkArchiveForPeer(archive, await resolveServers(host, servers))) === undefined) return;
+      throw rejectionError('it will restore the cluster from the archive');
     } catch (error) {
       if (error instanceof DqliteError && error.code === 'SQLITE') throw error;
       const { code, hint } = error instanceof DqliteError ? error : { code: undefined, hint: undefined };
       const text = hint === undefined ? messageOf(error) : `${messageOf(error)}\n${hint}`;
-      throw rejected(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
+      throw rejectionError(text, code === 'CONFIGURATION' ? SQLITE_CANTOPEN : SQLITE_ERROR);
     }
   }
 
   /** Must be called periodically while there is no leader. Never rejects. */
   async restoreIfDue(): Promise<void> {
-    const { host, archive, membership } = this.#options;
-    if (archive?.autoRestore !== true || this.isActive || membership() !== undefined) return;
-    if (host.clock.monotonicMs() >= this.#nextMs) await this.#attempt(false).catch(() => {});
+    const { host, archive, ineligibleReason } = this.#options;
+    if (archive?.autoRestore !== true || this.isActive || ineligibleReason() !== undefined) return;
+    if (host.clock.monotonicMs() >= this.#nextAttemptMs) await this.#attempt(false).catch(() => {});
   }
 
   /** Cancels a running restore, and resolves when it has ended. */
   stop(): Promise<void> {
-    this.#stopping.abort();
-    return this.#restored;
+    this.#stopController.abort();
+    return this.#restoreDone;
   }
 
   async #checkArchiveForPeer(archive: BootstrapArchive, servers: readonly string[]): Promise<RestorePlan | undefined> {
     try {
       return await archive.check(servers, QUESTION_ARCHIVE_TIMEOUT_MS);
     } catch (error) {
-      if (isForbidden(error) && !this.isActive) this.#endAttempt(error);
+      if (isBootstrapForbidden(error) && !this.isActive) this.#endAttempt(error);
       throw error;
     }
   }
 
   #checkIdle(): void {
-    const reason = this.#options.membership();
-    if (reason !== undefined) throw rejected(reason);
+    const reason = this.#options.ineligibleReason();
+    if (reason !== undefined) throw rejectionError(reason);
     if (this.#state === 'restoring') throw restoringError();
-    if (this.#state === 'asking') throw rejected('it is already bootstrapping a cluster');
+    if (this.#state === 'asking') throw rejectionError('it is already bootstrapping a cluster');
   }
 
   async #attempt(mayBeEmpty: boolean): Promise<void> {
     const { host, address, archive } = this.#options;
-    const { signal } = this.#stopping;
+    const { signal } = this.#stopController;
     this.#state = 'asking';
-    let backup: RestorePlan | undefined;
+    let restorePlan: RestorePlan | undefined;
     try {
-      const servers = await allServersAt(host, this.#options.servers);
-      const isListed = await this.#askAllConsent(servers);
+      const servers = await resolveServers(host, this.#options.servers);
+      const isListed = await this.#requireConsent(servers);
       this.#archiveReads++;
-      backup = await archive?.check(servers).catch(async (error: unknown) => {
+      restorePlan = await archive?.check(servers).catch(async (error: unknown) => {
         // Make the other nodes check the archive, so that they stop advising a bootstrap. With `autoRestore` they
         // already do.
-        if (isForbidden(error) && !archive.autoRestore) await Promise.all(servers.map(one => this.#ask(one, QUESTION)));
+        if (isBootstrapForbidden(error) && !archive.autoRestore)
+          await Promise.all(servers.map(candidate => this.#requestConsent(candidate, QUESTION)));
         throw error;
       });
-      if (backup !== undefined) {
+      if (restorePlan !== undefined) {
         // The other nodes query only these addresses, so they would not notice a restore by a node outside this list.
-        const isAsked = [...this.#options.servers, ...backup.members].includes(address);
+        const isKnownToPeers = [...this.#options.servers, ...restorePlan.members].includes(address);
         // This node must also be in `servers`, because the other nodes look for the new cluster only there.
-        if (!isListed || (!isAsked && !mayBeEmpty))
-          throw rejected('another node will restore the cluster from the archive');
-        await this.#askAllConsent(backup.members.filter(member => !servers.includes(member)));
+        if (!isListed || (!isKnownToPeers && !mayBeEmpty))
+          throw rejectionError('another node will restore the cluster from the archive');
+        await this.#requireConsent(restorePlan.members.filter(member => !servers.includes(member)));
       }
       signal.throwIfAborted();
-      if (backup === undefined && mayBeEmpty) await this.#options.found();
+      if (restorePlan === undefined && mayBeEmpty) await this.#options.bootstrap();
     } catch (error) {
       this.#endAttempt(error);
       throw error;
     }
-    if (backup === undefined) return this.#endAttempt(undefined);
-    [this.#state, this.obstacle] = ['restoring', restoringError()];
-    this.#restored = backup.restore(signal).catch((error: unknown) => this.#endAttempt(error));
-    throw this.obstacle;
+    if (restorePlan === undefined) return this.#endAttempt(undefined);
+    [this.#state, this.lastFailure] = ['restoring', restoringError()];
+    this.#restoreDone = restorePlan.restore(signal).catch((error: unknown) => this.#endAttempt(error));
+    throw this.lastFailure;
   }
 
   #endAttempt(error: unknown): void {
     const { host, logger, archive } = this.#options;
-    const isWait = error instanceof DqliteError && error.code === 'SQLITE';
-    const previous = this.obstacle;
+    const isRejection = error instanceof DqliteError && error.code === 'SQLITE';
+    const previous = this.lastFailure;
     this.#state = 'idle';
     const delayMs = delayOf(BACKOFF, this.#archiveReads);
     // Add jitter, so that two nodes do not collide again.
-    this.#nextMs = host.clock.monotonicMs() + delayMs / 2 + (host.random.uint32() % delayMs);
-    this.obstacle = undefined;
-    if (error === undefined || this.#stopping.signal.aborted || (isWait && archive?.autoRestore !== true)) return;
-    this.obstacle = error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error), { cause: error });
-    const { message, hint } = this.obstacle;
-    if (!isWait && message !== previous?.message)
+    this.#nextAttemptMs = host.clock.monotonicMs() + delayMs / 2 + (host.random.uint32() % delayMs);
+    this.lastFailure = undefined;
+    if (error === undefined || this.#stopController.signal.aborted || (isRejection && archive?.autoRestore !== true))
+      return;
+    this.lastFailure = error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error), { cause: error });
+    const { message, hint } = this.lastFailure;
+    if (!isRejection && message !== previous?.message)
       logger.error({ error: message, hint }, 'the cluster was not bootstrapped');
   }
 
   /** Rejects unless each server confirms that it is empty and idle. Resolves with whether this node is one of them. */
-  async #askAllConsent(servers: readonly string[]): Promise<boolean> {
+  async #requireConsent(servers: readonly string[]): Promise<boolean> {
     const question = this.#options.archive === undefined ? QUESTION : QUESTION_WITH_ARCHIVE;
-    const replies = await Promise.all(servers.map(server => this.#ask(server, question)));
+    const replies = await Promise.all(servers.map(server => this.#requestConsent(server, question)));
     const rejections = replies.filter(reply => reply instanceof DqliteError);
     const rejection = rejections.find(({ sqliteCode }) => sqliteCode !== SQLITE_ERROR) ?? rejections[0];
     if (rejection !== undefined) throw rejection;
     return replies.includes('self');
   }
 
-  async #ask(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
+  async #requestConsent(server: string, isQuestion: number): Promise<DqliteError | 'self' | 'empty'> {
     const { host, isSelf } = this.#options;
     try {
       return await dial(host, server, async connection => {
@@ -194,8 +197,10 @@ export class Bootstrap {
         return 'empty';
       });
     } catch (error) {
-      const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(one => error instanceof DqliteError && error.sqliteCode === one);
-      return rejected(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
+      const code = [SQLITE_BUSY, SQLITE_CANTOPEN].find(
+        candidate => error instanceof DqliteError && error.sqliteCode === candidate,
+      );
+      return rejectionError(`${server} is not waiting to be bootstrapped: ${messageOf(error)}`, code);
     }
   }
 }

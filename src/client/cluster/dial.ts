@@ -1,14 +1,14 @@
 /** Requests to a specific server, which need not be the leader. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { hasReports } from '../admin/requests.ts';
-import { allServersAt, type ClientHost } from '../host.ts';
+import { supportsReports } from '../admin/requests.ts';
+import { resolveServers, type ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
-import { hasFeeds, WireConnection } from '../transport/connection.ts';
-import { leaderNamedBy, requestMembers } from '../transport/leader.ts';
+import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts';
+import { requestLeaderAddress, requestMembers } from '../transport/leader.ts';
 import type { RoleMember } from './roles.ts';
 
-const CONNECT_MS = 5000;
+const CONNECT_TIMEOUT_MS = 5000;
 const DESCRIBE_TIMEOUT_MS = 2000;
 
 /**
@@ -19,10 +19,10 @@ export async function dial<Result>(
   { net, clock }: ClientHost,
   address: string,
   work: (connection: WireConnection) => Promise<Result>,
-  timeoutMs: number = CONNECT_MS,
+  timeoutMs: number = CONNECT_TIMEOUT_MS,
 ): Promise<Result> {
   const endMs = clock.monotonicMs() + timeoutMs;
-  const connection = await WireConnection.open(net, address, Math.min(CONNECT_MS, timeoutMs));
+  const connection = await WireConnection.open(net, address, Math.min(CONNECT_TIMEOUT_MS, timeoutMs));
   const onTimeout = (): void =>
     connection.close(new DqliteError('TIMEOUT', `${address}: no response within ${timeoutMs} ms`));
   const timer = clock.setTimer(Math.max(0, endMs - clock.monotonicMs()), onTimeout);
@@ -35,34 +35,34 @@ export async function dial<Result>(
 }
 
 /** Resolves with a server's member list, or undefined if it does not respond. */
-export function membersAt(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
+export function fetchMembers(host: ClientHost, address: string): Promise<readonly Server[] | undefined> {
   return tryDial(host, address, requestMembers);
 }
 
 /** Resolves with whether one of these servers knows a leader. */
 export async function anyKnowsLeader(host: ClientHost, servers: readonly string[]): Promise<boolean> {
-  const all = await allServersAt(host, servers);
-  const leaders = await Promise.all(all.map(server => tryDial(host, server, leaderNamedBy)));
+  const all = await resolveServers(host, servers);
+  const leaders = await Promise.all(all.map(server => tryDial(host, server, requestLeaderAddress)));
   return leaders.some(leader => leader !== undefined && leader !== '');
 }
 
 /** Resolves with a leader's confirmed commit index, or undefined if it does not respond or no longer leads. */
-export function commitIndexAt(
+export function fetchCommitIndex(
   host: ClientHost,
   { id, address }: Pick<Server, 'id' | 'address'>,
 ): Promise<number | 'unsupported' | undefined> {
   return tryDial(host, address, async connection => {
     // C dqlite never responds to READINDEX. Only versions that support change feeds are known to respond.
-    if (!(await hasFeeds(connection))) return 'unsupported';
+    if (!(await supportsChangeFeeds(connection))) return 'unsupported';
     const reply = await connection.call({ kind: 'readIndex', id });
     return reply.kind === 'readIndex' ? reply.index : undefined;
   });
 }
 
 /** Sends WITNESSSYNC to a member. Resolves with its JSON, with `unsupported`, or with undefined if it does not respond. */
-export function askWitness(host: ClientHost, address: string, json: string): Promise<string | undefined> {
+export function sendWitnessSync(host: ClientHost, address: string, json: string): Promise<string | undefined> {
   return tryDial(host, address, async connection => {
-    if (!(await hasReports(connection))) return 'unsupported';
+    if (!(await supportsReports(connection))) return 'unsupported';
     try {
       const reply = await connection.call({ kind: 'witnessSync', json });
       return reply.kind === 'report' ? reply.json : undefined;

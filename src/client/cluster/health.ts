@@ -7,13 +7,13 @@ import { nextRoleChange } from './roles.ts';
 import type { ClusterStatus, MemberStatus } from './status-report.ts';
 import { reportOf, type SurveyReply } from './survey.ts';
 
-interface Evidence extends Pick<
+interface HealthInputs extends Pick<
   ClusterStatus,
   'members' | 'others' | 'writes' | 'rights' | 'archive' | 'witness' | 'applications'
 > {
   readonly replies: readonly SurveyReply[];
   /** The leader's reply, if there is a leader. */
-  readonly leading: SurveyReply | undefined;
+  readonly leaderReply: SurveyReply | undefined;
   /** Whether any responding server belongs to a cluster. */
   readonly isAnyMember: boolean;
 }
@@ -21,41 +21,41 @@ interface Evidence extends Pick<
 type Health = Pick<ClusterStatus, 'isHealthy' | 'problems' | 'restartBlockers' | 'warnings'>;
 type Issue = Omit<Finding, 'kind'>;
 
-const rated = (severity: Finding['severity'], messages: readonly string[]): Issue[] =>
+const withSeverity = (severity: Finding['severity'], messages: readonly string[]): Issue[] =>
   messages.map(message => ({ severity, message }));
 
-export function healthOf(evidence: Evidence): Health {
-  const { replies, leading, members, others, isAnyMember, writes, rights, archive, applications = [] } = evidence;
-  const verdicts = [
-    ...rated(
+export function assessHealth(inputs: HealthInputs): Health {
+  const { replies, leaderReply, members, others, isAnyMember, writes, rights, archive, applications = [] } = inputs;
+  const issues = [
+    ...withSeverity(
       'unsafe-restart',
-      leading === undefined
+      leaderReply === undefined
         ? noLeaderProblems(replies, members, writes)
-        : [...members.flatMap(problemOf), ...pendingRoleChange(members, leading)],
+        : [...members.flatMap(memberProblems), ...pendingRoleChange(members, leaderReply)],
     ),
-    ...rated('unsafe-restart', witnessProblems(evidence)),
-    ...members.flatMap(member => selfReported(member, replies)),
-    ...rated(
+    ...withSeverity('unsafe-restart', witnessProblems(inputs)),
+    ...members.flatMap(member => selfReportedIssues(member, replies)),
+    ...withSeverity(
       'problem',
       rights.isOn
         ? rights.obstacles.map(obstacle => `client permissions do not protect the databases: ${obstacle}`)
         : [],
     ),
-    ...rated('problem', [...archiveProblems(archive), ...missingArchiver(evidence)]),
-    ...rated('warning', separateArchives(replies)),
-    ...rated('problem', unreported(evidence)),
+    ...withSeverity('problem', [...archiveProblems(archive), ...missingArchiverProblems(inputs)]),
+    ...withSeverity('warning', archiveMismatchWarnings(replies)),
+    ...withSeverity('problem', unreportedApplicationProblems(inputs)),
     ...applications.flatMap(applicationIssues),
-    ...rated('problem', applications.flatMap(mixedFiles)),
-    ...rated('problem', applications.flatMap(mixedDatabases)),
-    ...rated('problem', applications.flatMap(unverifiedStandbys)),
-    ...rated('warning', applications.flatMap(mixedVersions)),
-    ...rated(
+    ...withSeverity('problem', applications.flatMap(fileMismatchProblems)),
+    ...withSeverity('problem', applications.flatMap(databaseMismatchProblems)),
+    ...withSeverity('problem', applications.flatMap(unverifiedStandbyProblems)),
+    ...withSeverity('warning', applications.flatMap(versionMismatchWarnings)),
+    ...withSeverity(
       'unsafe-restart',
       others.map(({ address, reason }) => `${address}${isAnyMember ? ' is not a member' : ''}: ${reason}`),
     ),
   ];
   const messages = (...severities: Finding['severity'][]): string[] =>
-    verdicts.filter(({ severity }) => severities.includes(severity)).map(({ message }) => message);
+    issues.filter(({ severity }) => severities.includes(severity)).map(({ message }) => message);
   const problems = messages('unsafe-restart', 'problem');
   return {
     isHealthy: problems.length === 0,
@@ -66,17 +66,23 @@ export function healthOf(evidence: Evidence): Health {
 }
 
 /** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
-function selfReported({ id, address, state, hasAnswered }: MemberStatus, replies: readonly SurveyReply[]): Issue[] {
+function selfReportedIssues(
+  { id, address, state, hasAnswered }: MemberStatus,
+  replies: readonly SurveyReply[],
+): Issue[] {
   const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;
   // The leader's report may predate a restart in which the member lost its log.
   const isEmpty = state === 'upToDate' && report?.metrics.lastIndex === 0;
   return [
-    ...rated('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
-    ...rated('unsafe-restart', pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`]),
+    ...withSeverity('unsafe-restart', isEmpty ? [`${address} is behind: its log is empty`] : []),
+    ...withSeverity(
+      'unsafe-restart',
+      pageDamage === undefined ? [] : [`${address} has a damaged page file: ${pageDamage}`],
+    ),
     ...(findings ?? []).map(({ severity, message }) => ({ severity, message: `${address}: ${message}` })),
-    ...rated(
+    ...withSeverity(
       'warning',
       hasAnswered && findings === undefined
         ? [`${address} runs ${software}, which does not check that it could restart`]
@@ -99,7 +105,7 @@ function noLeaderProblems(replies: readonly SurveyReply[], members: readonly Mem
   return [`no server leads; writes are ${writes}`, ...members.map(({ address, answer }) => `${address}: ${answer}`)];
 }
 
-function problemOf(member: MemberStatus): string[] {
+function memberProblems(member: MemberStatus): string[] {
   const { address, role, state, lag, answer, hasAnswered, isFollowing, version } = member;
   if (state === 'gone') return [`${address} is gone: ${hasAnswered ? 'the leader gets no response from it' : answer}`];
   if (state === 'behind') return [`${address} is behind${lag === undefined ? '' : ` by ${lag.entries} entries`}`];
@@ -125,7 +131,7 @@ function pendingRoleChange(members: readonly MemberStatus[], { report, leader }:
 }
 
 /** Reports a cluster with a witness that has lost its second copy or its failover. Stopping a node could then stop writes. */
-function witnessProblems({ witness }: Evidence): string[] {
+function witnessProblems({ witness }: HealthInputs): string[] {
   if (witness?.state === 'noFailover') return [`no failover: ${witness.reason!}`];
   return witness?.state === 'oneCopy' ? [`one copy: ${witness.reason!}`] : [];
 }
@@ -140,7 +146,7 @@ function archiveProblems(archive: ArchiveReport | undefined): string[] {
 }
 
 /** Reports an archive that no node writes. Only the writing node checks the archive, so no other check would notice. */
-function missingArchiver({ members, replies, leading }: Evidence): string[] {
+function missingArchiverProblems({ members, replies, leaderReply }: HealthInputs): string[] {
   const archiving = members.filter(member => reportOf(replies, member)?.archive !== undefined);
   const [first] = archiving;
   if (first === undefined || members.some(({ hasAnswered }) => !hasAnswered)) return [];
@@ -151,14 +157,15 @@ function missingArchiver({ members, replies, leading }: Evidence): string[] {
     ];
   }
   const reports = archiving.map(member => reportOf(replies, member)!);
-  const hasWriter = leading?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
-  if (leading === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
+  const hasWriter =
+    leaderReply?.report?.archive !== undefined || reports.some(({ archive }) => archive!.isDeputy === true);
+  if (leaderReply === undefined || hasWriter || reports.some(({ findings }) => findings === undefined)) return [];
   return [
-    `no node is writing the archive: ${leading.leader} leads without one, and no other member has taken over yet`,
+    `no node is writing the archive: ${leaderReply.leader} leads without one, and no other member has taken over yet`,
   ];
 }
 
-function mixedFiles({ name, machines }: ApplicationStatus): string[] {
+function fileMismatchProblems({ name, machines }: ApplicationStatus): string[] {
   const groups = [...new Set(machines.map(({ files }) => files))].map((files, i) => {
     const addresses = machines.flatMap(machine => (machine.files === files ? machine.address : []));
     return `${files === undefined ? 'none' : `variant ${i + 1}`} on ${addresses.join(', ')}`;
@@ -169,7 +176,7 @@ function mixedFiles({ name, machines }: ApplicationStatus): string[] {
   ];
 }
 
-function mixedDatabases({ name, machines }: ApplicationStatus): string[] {
+function databaseMismatchProblems({ name, machines }: ApplicationStatus): string[] {
   const groups = [...new Set(machines.flatMap(({ setup }) => setup?.databases ?? []))].map(databases =>
     machines.flatMap(({ address, setup }) => (setup?.databases === databases ? address : [])).join(', '),
   );
@@ -180,7 +187,7 @@ function mixedDatabases({ name, machines }: ApplicationStatus): string[] {
 }
 
 /** Reports standbys whose command or paths match no machine that has run the application. Only a run shows which files it opens. */
-function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
+function unverifiedStandbyProblems({ name, machines }: ApplicationStatus): string[] {
   const active = machines.find(({ state }) => state === 'running');
   const known = machines.flatMap(({ state, setup }) => (state === 'running' || setup?.isVerified ? (setup ?? []) : []));
   return machines.flatMap(({ address, setup }) => {
@@ -195,15 +202,15 @@ function unverifiedStandbys({ name, machines }: ApplicationStatus): string[] {
 }
 
 /** Reports supervised applications that the leader does not know, because their supervisors have not reported to it. */
-function unreported({ members, replies, leading, applications = [] }: Evidence): string[] {
+function unreportedApplicationProblems({ members, replies, leaderReply, applications = [] }: HealthInputs): string[] {
   const reports = replies.flatMap(({ report }) => (members.some(({ id }) => id === report?.id) ? report! : []));
-  const expected = new Set(leading === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
+  const expected = new Set(leaderReply === undefined ? [] : reports.flatMap(({ supervises }) => supervises ?? []));
   return [...expected]
     .filter(name => !applications.some(application => application.name === name))
     .map(name => `the application "${name}" is not running, or its supervisors have not reported to the leader yet`);
 }
 
-function mixedVersions({ name, machines }: ApplicationStatus): string[] {
+function versionMismatchWarnings({ name, machines }: ApplicationStatus): string[] {
   const known = machines.filter(({ version }) => version !== undefined);
   if (new Set(known.map(({ version }) => version)).size < 2) return [];
   const list = known.map(({ address, version }) => `${version!} on ${address}`).join(', ');
@@ -213,7 +220,7 @@ function mixedVersions({ name, machines }: ApplicationStatus): string[] {
 }
 
 /** Reports members with different archive locations. This is only a warning, because two paths can name one shared directory. */
-function separateArchives(replies: readonly SurveyReply[]): string[] {
+function archiveMismatchWarnings(replies: readonly SurveyReply[]): string[] {
   const archiving = replies.flatMap(({ address, report }) => (report?.archive ? [{ address, ...report.archive }] : []));
   if (new Set(archiving.map(({ place }) => place)).size < 2) return [];
   const list = archiving.map(({ address, place }) => `${place} on ${address}`).join(', ');
@@ -221,10 +228,13 @@ function separateArchives(replies: readonly SurveyReply[]): string[] {
 }
 
 function applicationIssues({ name, obstacle, machines }: ApplicationStatus): Issue[] {
-  if (obstacle !== undefined) return rated('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
+  if (obstacle !== undefined)
+    return withSeverity('problem', [`the application "${name}" cannot be started: ${obstacle}`]);
   const concerns = machines.flatMap(({ address, concerns: all = [] }) =>
     all.flatMap(({ severity, message }) =>
-      rated(severity === 'warning' ? severity : 'problem', [`the application "${name}" on ${address}: ${message}`]),
+      withSeverity(severity === 'warning' ? severity : 'problem', [
+        `the application "${name}" on ${address}: ${message}`,
+      ]),
     ),
   );
   const isExplained = concerns.some(({ severity }) => severity !== 'warning');
@@ -232,5 +242,5 @@ function applicationIssues({ name, obstacle, machines }: ApplicationStatus): Iss
   const failures = machines.flatMap(({ address, failure }) =>
     failure === undefined ? [] : `; on ${address} it ${failure}`,
   );
-  return [...concerns, ...rated('problem', [`the application "${name}" is not running${failures.join('')}`])];
+  return [...concerns, ...withSeverity('problem', [`the application "${name}" is not running${failures.join('')}`])];
 }

@@ -1,6 +1,6 @@
 export type { BootstrapArchive } from './bootstrap.ts';
-export { askWitness, commitIndexAt, anyKnowsLeader, membersAt } from './dial.ts';
-export { runsAt, survey } from './survey.ts';
+export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers } from './dial.ts';
+export { isNodeRunningAt, survey } from './survey.ts';
 export { clusterStatus } from './status.ts';
 export type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 export type {
@@ -16,6 +16,6 @@ export type {
 } from '../../protocol/report.ts';
 export { readReport } from '../../protocol/report.ts';
 export { Joiner, type JoiningNode } from './joiner.ts';
-export { REPLACE_AFTER_MS, RoleKeeper, type LeaderNode, type FollowerState } from './role-keeper.ts';
+export { REPLACE_AFTER_MS, RoleManager, type LeaderNode, type FollowerState } from './role-manager.ts';
 export { removeMember, type DamagedNode } from './removal.ts';
 export { RetainNotices } from './retain-notices.ts';

@@ -13,11 +13,11 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { readReport } from '../../protocol/report.ts';
 import { requestReport } from '../admin/requests.ts';
-import { allServersAt, sleep, type ClientHost } from '../host.ts';
+import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import type { Cluster, Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
 import { LeaderAccess } from '../transport/leader-access.ts';
-import { clusterOf } from '../transport/leader.ts';
+import { fetchClusterId } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describeMember, dial } from './dial.ts';
 import { roleChangeFor, type RoleChange } from './roles.ts';
@@ -29,18 +29,18 @@ export interface JoiningNode {
   /** Whether the node has not joined a cluster yet. Until it does, it ignores other members. */
   readonly isNew: boolean;
   /** The node's previous membership, if it has moved to a new address. */
-  readonly former: { readonly id: bigint; readonly address: string } | undefined;
+  readonly formerMembership: { readonly id: bigint; readonly address: string } | undefined;
   /** The node's cluster id, if known. */
   readonly clusterId: string | undefined;
   /** Whether the node is a voter and knows a leader, which implies that it is still a member. */
-  readonly isLed: boolean;
+  readonly isVoterWithLeader: boolean;
   /**
    * Must be called when the node's ADD is committed. From then on the node responds to members, even after a restart.
    * With `clusterId`, it never follows another cluster's leader, even if that cluster once used its address.
    */
-  admitted(clusterId: string | undefined): Promise<void>;
+  onAdmitted(clusterId: string | undefined): Promise<void>;
   /** Makes the node the first member of a new cluster. */
-  found(): Promise<void>;
+  bootstrap(): Promise<void>;
 }
 
 export interface JoinerOptions {
@@ -53,10 +53,10 @@ export interface JoinerOptions {
 }
 
 /**
- * The delay between attempts is random, from `PAUSE_MS` to `MAX_RETRY_DELAY_MS`, so that nodes that start together do not
+ * The delay between attempts is random, from `MIN_RETRY_DELAY_MS` to `MAX_RETRY_DELAY_MS`, so that nodes that start together do not
  * keep colliding.
  */
-const PAUSE_MS = 100;
+const MIN_RETRY_DELAY_MS = 100;
 const MAX_RETRY_DELAY_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
 const CHANGE_TIMEOUT_MS = 10_000;
@@ -77,14 +77,14 @@ export class Joiner {
   /** Whether an ADD may have been committed. */
   #isAdding = false;
   /** The member whose removal was logged last. */
-  #removing: bigint | undefined = undefined;
+  #lastRemovedId: bigint | undefined = undefined;
   #startMs = 0;
   /** When the leader first rejected a change. */
-  #rejectedMs: number | undefined = undefined;
-  #obstacle: string | undefined = undefined;
+  #firstRejectionMs: number | undefined = undefined;
+  #lastFailure: string | undefined = undefined;
   /** Whether this node is new and has not found a leader, so that it may still have to bootstrap the cluster. */
   #isLeaderless = true;
-  #reportMs = -Infinity;
+  #lastReportMs = -Infinity;
   /** A fatal error, which ends the retries. */
   #fatalError: DqliteError | undefined = undefined;
 
@@ -96,14 +96,14 @@ export class Joiner {
     this.#cluster = this.#leader.cluster;
     this.#bootstrap = new Bootstrap({
       ...{ host, logger, servers, archive, address: node.address },
-      membership: () => {
+      ineligibleReason: () => {
         if (!node.isNew) return 'it is already a member of a cluster';
         // A node that has moved to another address counts as new, but already has data.
-        if (node.former !== undefined) return 'it already has data from a cluster';
+        if (node.formerMembership !== undefined) return 'it already has data from a cluster';
         return this.#isAdding ? 'it is being added to a cluster' : undefined;
       },
       isSelf: connection => this.#isSelf(connection),
-      found: () => node.found(),
+      bootstrap: () => node.bootstrap(),
     });
   }
 
@@ -117,8 +117,8 @@ export class Joiner {
     this.#startMs = host.clock.monotonicMs();
     for (;;) {
       try {
-        const role = await this.#step(signal);
-        [this.#obstacle, this.#isLeaderless] = [undefined, false];
+        const role = await this.#makeNextChange(signal);
+        [this.#lastFailure, this.#isLeaderless] = [undefined, false];
         if (role !== undefined) {
           logger.info({ id: String(node.id), role }, 'this node belongs to the cluster');
           void this.#reportForeignServers(signal);
@@ -132,8 +132,12 @@ export class Joiner {
         }
         this.#isLeaderless = error.code === 'NO_LEADER' && node.isNew;
         if (this.#isLeaderless) void this.#bootstrap.restoreIfDue();
-        this.#report(this.#bootstrapObstacle ?? error);
-        await sleep(host.clock, PAUSE_MS + (host.random.uint32() % (MAX_RETRY_DELAY_MS - PAUSE_MS)), true);
+        this.#reportFailure(this.#bootstrapFailure ?? error);
+        await sleep(
+          host.clock,
+          MIN_RETRY_DELAY_MS + (host.random.uint32() % (MAX_RETRY_DELAY_MS - MIN_RETRY_DELAY_MS)),
+          true,
+        );
       }
     }
   }
@@ -141,44 +145,46 @@ export class Joiner {
   /** Why the last attempt failed; undefined if it succeeded. */
   get obstacle(): string | undefined {
     // Prefer the bootstrap error, which can be newer: a join attempt searches for the leader for 10 s.
-    return this.#bootstrapObstacle?.message ?? this.#obstacle;
+    return this.#bootstrapFailure?.message ?? this.#lastFailure;
   }
 
-  get #bootstrapObstacle(): DqliteError | undefined {
-    return this.#isLeaderless ? this.#bootstrap.obstacle : undefined;
+  get #bootstrapFailure(): DqliteError | undefined {
+    return this.#isLeaderless ? this.#bootstrap.lastFailure : undefined;
   }
 
   /** Must be called when a client has sent CLIENT with this number. */
-  greeted(nonce: bigint): void {
+  onClientNonce(nonce: bigint): void {
     if (this.#nonces.has(nonce)) this.#nonces.set(nonce, true);
   }
 
   /** Handles a FOUND request. See `Bootstrap.handleRequest`. */
-  found(question: number): Promise<void> {
-    return this.#bootstrap.requested(question);
+  handleBootstrapRequest(question: number): Promise<void> {
+    return this.#bootstrap.handleRequest(question);
   }
 
   /** Makes the next membership change. Resolves with the node's role when no change is left. */
-  async #step(signal: AbortSignal): Promise<string | undefined> {
+  async #makeNextChange(signal: AbortSignal): Promise<string | undefined> {
     const { node } = this.#options;
     const options = { signal, timeoutMs: CHANGE_TIMEOUT_MS };
     const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
     const self = members.find(({ id, address }) => id === node.id && address === node.address);
-    const former = members.find(({ id, address }) => id === node.former?.id && address === node.former.address);
+    const former = members.find(
+      ({ id, address }) => id === node.formerMembership?.id && address === node.formerMembership.address,
+    );
     if (former !== undefined) {
-      await this.#replace(former, signal);
+      await this.#removeFormerMembership(former, signal);
       return undefined;
     }
     const conflicting = members.find(({ id, address }) => id === node.id || isSameAddress(address, node.address));
     if (conflicting !== undefined && (node.isNew || self === undefined)) {
-      await this.#remove(conflicting, signal);
+      await this.#removeStaleMember(conflicting, signal);
       return undefined;
     }
     if (self === undefined) {
       if (this.#bootstrap.isActive) throw new DqliteError('SQLITE', 'this node is bootstrapping a cluster');
       this.#isAdding = true;
       await this.#cluster.add({ id: node.id, address: node.address }, options);
-      if (node.isNew) await node.admitted(this.#leader.clusterId);
+      if (node.isNew) await node.onAdmitted(this.#leader.clusterId);
       return undefined;
     }
     const next = await this.#nextChange(members);
@@ -196,7 +202,7 @@ export class Joiner {
   }
 
   /** Removes this node's membership at its former address, unless the leader still hears from that address. */
-  async #replace({ id, address }: Server, signal: AbortSignal): Promise<void> {
+  async #removeFormerMembership({ id, address }: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     if (!(await dial(host, node.address, connection => this.#isSelf(connection)))) {
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${node.address}`);
@@ -214,14 +220,14 @@ export class Joiner {
         },
       );
     }
-    if (this.#removing !== id)
+    if (this.#lastRemovedId !== id)
       logger.info({ id: String(id), address }, 'removing the member that this node was at its former address');
-    this.#removing = id;
+    this.#lastRemovedId = id;
     await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
   /** Removes the member with this node's address or id, if it is this node's old entry from before it lost its data. */
-  async #remove(conflicting: Server, signal: AbortSignal): Promise<void> {
+  async #removeStaleMember(conflicting: Server, signal: AbortSignal): Promise<void> {
     const { host, logger, node } = this.#options;
     const { id, address } = conflicting;
     const isSelf = await dial(host, address, connection => this.#isSelf(connection));
@@ -237,10 +243,10 @@ export class Joiner {
     }
     if (!isSelf)
       throw new DqliteError('CONFIGURATION', `another server is responding at this node's address, ${address}`);
-    if (this.#removing !== id) {
+    if (this.#lastRemovedId !== id) {
       logger.warn({ id: String(id), address }, 'removing the member that this node was before it lost its data');
     }
-    this.#removing = id;
+    this.#lastRemovedId = id;
     await this.#cluster.remove(id, { signal, timeoutMs: CHANGE_TIMEOUT_MS });
   }
 
@@ -276,7 +282,7 @@ export class Joiner {
 
   async #isRemoved(signal: AbortSignal): Promise<boolean> {
     const { node } = this.#options;
-    if (node.isLed) return false;
+    if (node.isVoterWithLeader) return false;
     try {
       const members = await this.#cluster.servers({ signal, timeoutMs: MEMBERS_TIMEOUT_MS });
       return !members.some(({ id, address }) => id === node.id && address === node.address);
@@ -294,10 +300,10 @@ export class Joiner {
     const foreign: string[] = [];
     const ask = async (server: string): Promise<void> => {
       // A server that is down or rejects this node is logged elsewhere.
-      const cluster = await dial(host, server, clusterOf).catch(() => undefined);
+      const cluster = await dial(host, server, fetchClusterId).catch(() => undefined);
       if (cluster !== undefined && node.clusterId !== undefined && cluster !== node.clusterId) foreign.push(server);
     };
-    await Promise.all((await allServersAt(host, servers)).map(ask));
+    await Promise.all((await resolveServers(host, servers)).map(ask));
     if (foreign.length === 0 || signal.aborted) return;
     logger.error(
       { servers: foreign.join(','), cluster: node.clusterId },
@@ -306,16 +312,16 @@ export class Joiner {
     );
   }
 
-  #report(error: DqliteError): void {
+  #reportFailure(error: DqliteError): void {
     const { host, logger, node } = this.#options;
     const nowMs = host.clock.monotonicMs();
-    this.#obstacle = error.message;
-    if (nowMs - this.#reportMs < REPORT_INTERVAL_MS) return;
+    this.#lastFailure = error.message;
+    if (nowMs - this.#lastReportMs < REPORT_INTERVAL_MS) return;
     // At first the leader may reject a change, because another node is joining or because it has just assigned this
     // node a role. The time that the node has spent waiting for a leader does not count.
-    if (error.code === 'SQLITE' && nowMs - (this.#rejectedMs ??= nowMs) < REPORT_INTERVAL_MS) return;
+    if (error.code === 'SQLITE' && nowMs - (this.#firstRejectionMs ??= nowMs) < REPORT_INTERVAL_MS) return;
     const isEarly = nowMs - this.#startMs < REPORT_INTERVAL_MS;
-    this.#reportMs = nowMs;
+    this.#lastReportMs = nowMs;
     const message =
       node.isNew || error.code === 'SQLITE'
         ? 'this node waits to become a member of its cluster'

@@ -4,7 +4,7 @@ import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import { LeaderAccess } from '../transport/leader-access.ts';
-import { leaderNamedBy } from '../transport/leader.ts';
+import { requestLeaderAddress } from '../transport/leader.ts';
 import { tryDial } from './dial.ts';
 
 /** The timeout for each request. */
@@ -15,9 +15,9 @@ export interface DamagedNode {
   readonly id: bigint | undefined;
   readonly address: string;
   /** Whether an earlier attempt requested the removal, so that it may already have happened. */
-  readonly hasAsked: boolean;
+  readonly wasRemovalRequested: boolean;
   /** Must be called before the removal is requested, to record the request in the directory. */
-  asking(id: bigint): Promise<void>;
+  recordRemovalRequest(id: bigint): Promise<void>;
 }
 
 /**
@@ -30,9 +30,10 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
   const { cluster } = new LeaderAccess(host, servers);
   const options = { timeoutMs: TIMEOUT_MS };
   const members = await cluster.servers(options);
-  const member = members.find(one => isSameAddress(one.address, address)) ?? members.find(one => one.id === id);
+  const member =
+    members.find(server => isSameAddress(server.address, address)) ?? members.find(server => server.id === id);
   if (member === undefined) {
-    if (node.hasAsked) return;
+    if (node.wasRemovalRequested) return;
     // The servers may belong to another cluster, so this node keeps its data.
     throw new DqliteError('CONFIGURATION', `${address} is not a member of the cluster at ${servers.join(', ')}`);
   }
@@ -40,8 +41,8 @@ export async function removeMember(host: ClientHost, servers: readonly string[],
     const self = id === undefined ? address : `${id} at ${address}`;
     throw new DqliteError('CONFIGURATION', `the cluster lists node ${member.id} at ${member.address}, not ${self}`);
   }
-  if ((await tryDial(host, address, leaderNamedBy)) !== undefined)
+  if ((await tryDial(host, address, requestLeaderAddress)) !== undefined)
     throw new DqliteError('CONFIGURATION', `a different server is responding at ${address}`);
-  await node.asking(member.id);
+  await node.recordRemovalRequest(member.id);
   await cluster.remove(member.id, options);
 }

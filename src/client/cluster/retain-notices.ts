@@ -2,13 +2,13 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { within, type ClientHost } from '../host.ts';
-import { hasFeeds, WireConnection } from '../transport/connection.ts';
+import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts';
 
 const RESPONSE_TIMEOUT_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
-const WAIT_MS = 300;
+const MAX_WAIT_MS = 300;
 
-interface Link {
+interface MemberConnection {
   /** Resolves with the connection, or with undefined if the member has no change feeds. It stays open, to detect an upgrade. */
   readonly ready: Promise<WireConnection | undefined>;
   readonly opened: Promise<WireConnection>;
@@ -16,7 +16,7 @@ interface Link {
 
 export class RetainNotices {
   readonly #host: ClientHost;
-  readonly #links = new Map<string, Link>();
+  readonly #connections = new Map<string, MemberConnection>();
 
   constructor(host: ClientHost) {
     this.#host = host;
@@ -24,13 +24,18 @@ export class RetainNotices {
 
   /** Sends the database names (`keys`, as byte strings) to `addresses`, and disconnects from other members. Never rejects. */
   async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
-    for (const [address, link] of this.#links) if (!addresses.includes(address)) this.#drop(address, link);
+    for (const [address, link] of this.#connections) if (!addresses.includes(address)) this.#drop(address, link);
     const json = JSON.stringify(keys);
-    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))), false);
+    await within(
+      this.#host.clock,
+      MAX_WAIT_MS,
+      Promise.all(addresses.map(address => this.#sendTo(address, json))),
+      false,
+    );
   }
 
   async #sendTo(address: string, json: string): Promise<void> {
-    const link = this.#links.get(address) ?? this.#open(address);
+    const link = this.#connections.get(address) ?? this.#open(address);
     try {
       const connection = await link.ready;
       await connection?.callWithin(this.#host.clock, RESPONSE_TIMEOUT_MS, { kind: 'retain', json });
@@ -42,20 +47,20 @@ export class RetainNotices {
     }
   }
 
-  #open(address: string): Link {
+  #open(address: string): MemberConnection {
     const { net, clock } = this.#host;
     const opened = WireConnection.open(net, address, RESPONSE_TIMEOUT_MS);
     const ready = opened.then(async connection => {
       const timer = connection.closeAfter(clock, RESPONSE_TIMEOUT_MS);
-      return (await hasFeeds(connection).finally(() => timer.cancel())) ? connection : undefined;
+      return (await supportsChangeFeeds(connection).finally(() => timer.cancel())) ? connection : undefined;
     });
     const link = { opened, ready };
-    this.#links.set(address, link);
+    this.#connections.set(address, link);
     return link;
   }
 
-  #drop(address: string, link: Link): void {
-    if (this.#links.get(address) === link) this.#links.delete(address);
+  #drop(address: string, link: MemberConnection): void {
+    if (this.#connections.get(address) === link) this.#connections.delete(address);
     link.opened.then(
       connection => connection.close(),
       () => {},

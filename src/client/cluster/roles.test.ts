@@ -16,7 +16,7 @@ function membersOf(text: string): RoleMember[] {
     role: ROLES[word[0]!]!,
     isUp: !/[!?x]/.test(word),
     isOffline: /[!x]/.test(word),
-    isLost: word.includes('x'),
+    shouldRemove: word.includes('x'),
     failureDomain: BigInt('abc'.indexOf(/[a-c]/.exec(word)?.[0] ?? 'a')),
     weight: word.includes('+') ? 1n : 0n,
   }));

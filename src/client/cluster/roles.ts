@@ -29,7 +29,7 @@ export interface RoleMember {
   /** Whether the member has been silent for so long that another one must take over its role. */
   readonly isOffline: boolean;
   /** Whether the member has been silent for so long that it must be removed. */
-  readonly isLost?: boolean | undefined;
+  readonly shouldRemove?: boolean | undefined;
   /** Voters are spread over as many failure domains as possible. */
   readonly failureDomain: bigint;
   /** Breaks ties: the member with the lowest weight gets the role. */
@@ -53,12 +53,12 @@ export function nextRoleChange(
   targets: RoleTargets = {},
 ): RoleChange | undefined {
   return (
-    replacedVoter(members) ??
-    missingVoter(members, targets) ??
-    surplusVoter(members, leader, targets) ??
-    missingDomain(members, leader) ??
+    demoteOfflineVoter(members) ??
+    promoteMissingVoter(members, targets) ??
+    demoteSurplusVoter(members, leader, targets) ??
+    promoteInUncoveredDomain(members, leader) ??
     standbyChange(members, targets) ??
-    lostMember(members)
+    removeLostMember(members)
   );
 }
 
@@ -68,7 +68,7 @@ export function nextRoleChange(
  */
 export function roleChangeFor(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
   const others = members.filter(({ id, role }) => id === self || role !== 'spare');
-  return missingVoter(members, {}) ?? standbyChange(others, {});
+  return promoteMissingVoter(members, {}) ?? standbyChange(others, {});
 }
 
 /** Returns the standby that should replace a stopping voter, or undefined if none is available or needed. */
@@ -80,7 +80,7 @@ export function successorOf(self: bigint, members: readonly RoleMember[]): bigin
 }
 
 /** Demotes an offline voter if the number of voters is even, because its vote then only raises the quorum. */
-function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
+function demoteOfflineVoter(members: readonly RoleMember[]): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const offline = voters.find(({ isOffline }) => isOffline);
   if (offline === undefined || voters.length % 2 === 1) return undefined;
@@ -88,25 +88,26 @@ function replacedVoter(members: readonly RoleMember[]): RoleChange | undefined {
   return { id: offline.id, role: 'spare', reason: 'it is offline, and there are enough other voters' };
 }
 
-function missingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
+function promoteMissingVoter(members: readonly RoleMember[], targets: RoleTargets): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const present = voters.filter(({ isOffline }) => !isOffline);
-  const wanted = targets.voters ?? Math.max(MIN_VOTERS, odd(voters.length));
+  const wanted = targets.voters ?? Math.max(MIN_VOTERS, roundDownToOdd(voters.length));
   if (present.length >= wanted) return undefined;
   const candidates = candidatesFor('voter', members, present);
   const isOffline = present.length < voters.length;
-  const isUseful = isOffline || odd(Math.min(wanted, present.length + candidates.length)) > present.length;
+  const isUseful = isOffline || roundDownToOdd(Math.min(wanted, present.length + candidates.length)) > present.length;
   if (candidates[0] === undefined || !isUseful) return undefined;
   return { id: candidates[0].id, role: 'voter', reason: isOffline ? 'a voter is offline' : 'there are too few voters' };
 }
 
-function surplusVoter(
+function demoteSurplusVoter(
   members: readonly RoleMember[],
   leader: bigint | undefined,
-  { voters: most = Infinity, standbys = MIN_STANDBYS }: RoleTargets,
+  { voters: maxVoters = Infinity, standbys = MIN_STANDBYS }: RoleTargets,
 ): RoleChange | undefined {
   const voters = withRole(members, 'voter');
-  if (voters.length <= Math.max(odd(Math.min(most, voters.length)), Math.min(most, MIN_VOTERS))) return undefined;
+  if (voters.length <= Math.max(roundDownToOdd(Math.min(maxVoters, voters.length)), Math.min(maxVoters, MIN_VOTERS)))
+    return undefined;
   const inDomain = (domain: bigint): number => voters.filter(({ failureDomain }) => failureDomain === domain).length;
   const [surplus] = voters
     .filter(({ id }) => id !== leader)
@@ -123,10 +124,10 @@ function surplusVoter(
 }
 
 /**
- * If one failure domain has two voters and another has none, promotes a member of the latter. `surplusVoter` then
+ * If one failure domain has two voters and another has none, promotes a member of the latter. `demoteSurplusVoter` then
  * demotes one of the two.
  */
-function missingDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
+function promoteInUncoveredDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const isCrowded = voters.some(
     ({ id, failureDomain }) =>
@@ -156,13 +157,13 @@ function standbyChange(members: readonly RoleMember[], { standbys }: RoleTargets
 }
 
 /** Returns the removal of a lost member. A voter must first be replaced. */
-function lostMember(members: readonly RoleMember[]): RoleChange | undefined {
-  const lost = members.find(({ role, isLost }) => role === 'spare' && isLost === true);
+function removeLostMember(members: readonly RoleMember[]): RoleChange | undefined {
+  const lost = members.find(({ role, shouldRemove }) => role === 'spare' && shouldRemove === true);
   return lost && { id: lost.id, role: undefined, reason: 'it has been offline for too long' };
 }
 
 /** Returns the largest odd number up to `count`. */
-function odd(count: number): number {
+function roundDownToOdd(count: number): number {
   return count % 2 === 1 ? count : count - 1;
 }
 

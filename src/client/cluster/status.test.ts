@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { MemberReport, NodeReport } from '../../protocol/report.ts';
-import { statusOf } from './status.ts';
+import { deriveStatus } from './status.ts';
 import type { SurveyReply } from './survey.ts';
 
 type State = NonNullable<MemberReport['following']>['state'];
@@ -51,23 +51,23 @@ test('status reports how many more node failures the cluster tolerates', () => {
     [3, { 2: 'gone', 3: 'gone' }, 'stopped: 1 of 3 voters is up, and 2 are needed'],
     [5, { 2: 'upToDate', 3: 'upToDate', 4: 'upToDate', 5: 'upToDate' }, '2 more nodes may fail'],
   ];
-  for (const [voters, states, words] of cases) assert.equal(statusOf([leading(voters, states)]).writes, words);
+  for (const [voters, states, words] of cases) assert.equal(deriveStatus([leading(voters, states)]).writes, words);
 });
 
 test("a cluster is healthy only if every member responds and follows the leader, regardless of the leader's records", () => {
   const leader = leading(3, { 2: 'upToDate', 3: 'upToDate' });
-  assert.deepEqual(statusOf([leader, ours(2, {}), ours(3, {})]).problems, []);
-  assert.deepEqual(statusOf([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), ours(3, {})]).problems, []);
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), down(3)]).problems, ['n3:1 is not responding: refused']);
   const restarted = ours(3, { leader: undefined });
-  assert.deepEqual(statusOf([leader, ours(2, {}), restarted]).problems, [
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), restarted]).problems, [
     'n3:1 is not following the leader: it reports no leader in term 1',
   ]);
   const wiped = ours(7, { address: address(3), waits: 'it waits' });
-  assert.deepEqual(statusOf([leader, ours(2, {}), wiped]).problems, [
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), wiped]).problems, [
     'n3:1 is gone: node 7 responds at this address',
     'n3:1 is not a member: it waits',
   ]);
-  const cut = statusOf([leading(3, { 2: 'upToDate', 3: 'gone' }), down(2), ours(3, { members: members(3) })]);
+  const cut = deriveStatus([leading(3, { 2: 'upToDate', 3: 'gone' }), down(2), ours(3, { members: members(3) })]);
   assert.deepEqual(cut.problems, [
     'n2:1 is not responding: refused',
     'n3:1 is gone: the leader gets no response from it',
@@ -77,7 +77,7 @@ test("a cluster is healthy only if every member responds and follows the leader,
 test('a C dqlite standby is healthy although it never reports the leader', () => {
   const problemsOf = (role: MemberReport['role'], state: State, reply: SurveyReply): readonly string[] => {
     const known = members(2, { 2: state }).map(member => (member.id === 2n ? { ...member, role } : member));
-    return statusOf([ours(1, { state: 'leader', members: known }), reply]).problems;
+    return deriveStatus([ours(1, { state: 'leader', members: known }), reply]).problems;
   };
   const c = { address: address(2), isLeader: false };
   assert.deepEqual(problemsOf('standby', 'upToDate', c), []);
@@ -90,7 +90,7 @@ test('a C dqlite standby is healthy although it never reports the leader', () =>
 
 test('a member that refuses connections is reported as down, even if the leader just heard from it', () => {
   const stopped = { ...down(3), isRefused: true };
-  const { problems, mayFail } = statusOf([leading(3, { 2: 'upToDate', 3: 'upToDate' }), ours(2, {}), stopped]);
+  const { problems, mayFail } = deriveStatus([leading(3, { 2: 'upToDate', 3: 'upToDate' }), ours(2, {}), stopped]);
   assert.deepEqual([problems, mayFail], [['n3:1 is gone: refused'], 0]);
 });
 
@@ -98,24 +98,24 @@ test('a cluster is healthy only after the leader has assigned all roles', () => 
   const roles = ['voter', 'spare', 'spare'] as const;
   const known = members(3).map((member, position) => ({ ...member, role: roles[position]! }));
   const recovered = ours(1, { state: 'leader', members: known, roles: {} });
-  assert.deepEqual(statusOf([recovered, ours(2, {}), ours(3, {})]).problems, [
+  assert.deepEqual(deriveStatus([recovered, ours(2, {}), ours(3, {})]).problems, [
     'n2:1 is still a spare and will become a voter: there are too few voters',
   ]);
   const byHand = ours(1, { state: 'leader', members: known });
-  assert.deepEqual(statusOf([byHand, ours(2, {}), ours(3, {})]).problems, []);
+  assert.deepEqual(deriveStatus([byHand, ours(2, {}), ours(3, {})]).problems, []);
 });
 
 test('status ignores a deposed leader', () => {
   const old = leading(3, { 2: 'upToDate', 3: 'upToDate' });
   const leader = { id: 2n, address: address(2), forMs: 10 };
   const successor = ours(2, { state: 'leader', leader, members: members(3, { 1: 'gone', 3: 'upToDate' }) }, 2);
-  const { leader: found, term } = statusOf([old, successor]);
+  const { leader: found, term } = deriveStatus([old, successor]);
   assert.deepEqual([found?.address, term], [address(2), 2]);
 });
 
 test('without a leader, status reports the response of each member', () => {
   const candidate = ours(1, { state: 'candidate', leader: undefined, members: members(3) }, 4);
-  const { problems, canWrite, leader } = statusOf([candidate, down(2), down(3)]);
+  const { problems, canWrite, leader } = deriveStatus([candidate, down(2), down(3)]);
   assert.deepEqual([canWrite, leader], [false, undefined]);
   assert.deepEqual(problems, [
     'no server leads; writes are stopped: 1 of 3 voters is up, and 2 are needed',
@@ -134,13 +134,13 @@ test('in a C dqlite cluster, every member that responds counts as up', () => {
     members: known,
   });
   const leader = { ...follower(1), isLeader: true };
-  const all = statusOf([leader, follower(2), follower(3)]);
+  const all = deriveStatus([leader, follower(2), follower(3)]);
   assert.deepEqual([all.isHealthy, all.writes, all.term], [true, 'one more node may fail', undefined]);
   assert.deepEqual(
     all.members.map(({ state }) => state),
     ['leader', 'reachable', 'reachable'],
   );
-  assert.deepEqual(statusOf([leader, follower(2), down(3)]).problems, ['n3:1 is gone: refused']);
+  assert.deepEqual(deriveStatus([leader, follower(2), down(3)]).problems, ['n3:1 is gone: refused']);
 });
 
 test('status reports waiting nodes and nodes of other clusters as non-members, but not a member behind a tunnel', () => {
@@ -148,7 +148,7 @@ test('status reports waiting nodes and nodes of other clusters as non-members, b
   const waiting = ours(9, { waits: 'it waits' });
   const stranger = ours(8, { cluster: 'ff', members: members(1) });
   const tunnel = { ...ours(2, { members: members(2) }), address: 'localhost:7' };
-  assert.deepEqual(statusOf([leader, waiting, stranger, tunnel, down(2)]).problems, [
+  assert.deepEqual(deriveStatus([leader, waiting, stranger, tunnel, down(2)]).problems, [
     'n9:1 is not a member: it waits',
     'n8:1 is not a member: it belongs to cluster ff',
   ]);
@@ -158,20 +158,20 @@ test('a stale configuration on a spare or removed node does not make the cluster
   const leader = leading(2, { 2: 'upToDate' });
   const removed = ours(3, { members: members(3) });
   const dead = down(4);
-  const namedOnly = [removed, dead].map(reply => ({ ...reply, isNamed: true }));
-  assert.deepEqual(statusOf([leader, ours(2, {}), ...namedOnly]).problems, []);
-  assert.deepEqual(statusOf([leader, ours(2, {}), removed, dead]).problems, [
+  const namedOnly = [removed, dead].map(reply => ({ ...reply, isDiscovered: true }));
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), ...namedOnly]).problems, []);
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), removed, dead]).problems, [
     'n3:1 is not a member: it was removed from the cluster',
     'n4:1 is not a member: refused',
   ]);
   // One that waits is worth a word in any case.
-  const waiting = { ...ours(5, { waits: 'it waits' }), isNamed: true };
-  assert.deepEqual(statusOf([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
+  const waiting = { ...ours(5, { waits: 'it waits' }), isDiscovered: true };
+  assert.deepEqual(deriveStatus([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
 });
 
 test("status reports a different node that responds at a member's address", () => {
   const lost = ours(7, { address: address(2), waits: 'it waits' });
-  assert.deepEqual(statusOf([leading(2, { 2: 'gone' }), lost]).problems, [
+  assert.deepEqual(deriveStatus([leading(2, { 2: 'gone' }), lost]).problems, [
     'n2:1 is gone: node 7 responds at this address',
     'n2:1 is not a member: it waits',
   ]);
@@ -180,7 +180,7 @@ test("status reports a different node that responds at a member's address", () =
 test('a cluster with a failing archive is unhealthy', () => {
   const whole = { place: '/archive', entry: 4, lagMs: 0, problem: undefined, gap: undefined, proof: undefined };
   const problemsWith = (archive: NodeReport['archive']): readonly string[] =>
-    statusOf([ours(1, { state: 'leader', leader: led, members: members(1), archive })]).problems;
+    deriveStatus([ours(1, { state: 'leader', leader: led, members: members(1), archive })]).problems;
   assert.deepEqual(problemsWith(whole), []);
   assert.deepEqual(problemsWith({ ...whole, problem: 'the disk is full' }), [
     'the archive cannot be written: the disk is full',
@@ -189,7 +189,7 @@ test('a cluster with a failing archive is unhealthy', () => {
     'archive maintenance is failing: AccessDenied',
   ]);
   const withSpare = members(2).with(1, { id: 2n, address: address(2), role: 'spare' });
-  const { problems } = statusOf([ours(1, { state: 'leader', members: withSpare }), ours(2, { archive: whole })]);
+  const { problems } = deriveStatus([ours(1, { state: 'leader', members: withSpare }), ours(2, { archive: whole })]);
   assert.deepEqual(problems, [
     'nothing is being archived, because only spares have an archive configured: make n2:1 a standby or a voter',
   ]);
@@ -209,8 +209,8 @@ test('status stops reporting that archive merging waits for a member once that m
     mergeWaitsFor,
   };
   const leader = ours(1, { state: 'leader', members: members(2), archive });
-  assert.equal(statusOf([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
-  assert.equal(statusOf([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
+  assert.equal(deriveStatus([leader, down(2)]).archive!.mergeWaitsFor, mergeWaitsFor);
+  assert.equal(deriveStatus([leader, ours(2, {})]).archive!.mergeWaitsFor, undefined);
 });
 
 const upToDate = { 2: 'upToDate', 3: 'upToDate' } as const;
@@ -224,18 +224,18 @@ test('the severity of a finding determines health and whether a restart is safe'
     severity,
     message: severity,
   }));
-  const status = statusOf([checkingLeader(), checking(2, { findings }), checking(3)]);
+  const status = deriveStatus([checkingLeader(), checking(2, { findings }), checking(3)]);
   assert.deepEqual(status.warnings, ['n2:1: warning']);
   assert.deepEqual(status.problems, ['n2:1: problem', 'n2:1: unsafe-restart']);
   assert.deepEqual(status.restartBlockers, ['n2:1: unsafe-restart']);
   assert.equal(
-    statusOf([checkingLeader(), checking(2, { findings: findings.slice(0, 1) }), checking(3)]).isHealthy,
+    deriveStatus([checkingLeader(), checking(2, { findings: findings.slice(0, 1) }), checking(3)]).isHealthy,
     true,
   );
 });
 
 test('status warns about a member whose version cannot verify that a restart would succeed', () => {
-  const { isHealthy, warnings } = statusOf([checkingLeader(), checking(2), ours(3, {})]);
+  const { isHealthy, warnings } = deriveStatus([checkingLeader(), checking(2), ours(3, {})]);
   assert.deepEqual([isHealthy, warnings], [true, ['n3:1 runs version 1, which does not check that it could restart']]);
 });
 
@@ -244,7 +244,7 @@ test("an archive verification with a future timestamp does not hide another memb
     archive: { place: 'archive', entry: 9, lagMs: 0, proof: { entry, at, defect } },
   });
   const problemsAt = (entry: number): readonly string[] =>
-    statusOf([
+    deriveStatus([
       checkingLeader({ archive: { place: 'archive', entry: 9, lagMs: 0 } }),
       checking(2, verified(entry, '2030-01-01T00:00:00Z')),
       checking(3, verified(5, '2026-01-01T00:00:00Z', 'a page differs')),
@@ -255,7 +255,7 @@ test("an archive verification with a future timestamp does not hide another memb
 
 test('status reports a problem if no supervisor of an application has reported to the leader', () => {
   const problemsWith = (report: Partial<NodeReport>): readonly string[] =>
-    statusOf([checkingLeader(report), checking(2, { supervises: 'app' }), checking(3)]).problems;
+    deriveStatus([checkingLeader(report), checking(2, { supervises: 'app' }), checking(3)]).problems;
   const machines = [{ address: address(2), state: 'running' }] as const;
   assert.deepEqual(problemsWith({ applications: [{ name: 'app', isEverywhere: false, epoch: 1, machines }] }), []);
   assert.match(problemsWith({}).join(), /^the application "app" is not running, or its supervisors have not reported/);
@@ -263,7 +263,7 @@ test('status reports a problem if no supervisor of an application has reported t
 
 test('status reports a problem if no node writes the archive', () => {
   const problemsWith = (isDeputy: boolean): readonly string[] =>
-    statusOf([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])
+    deriveStatus([checkingLeader(), checking(2, { archive: { place: 'archive', lagMs: 0, isDeputy } }), checking(3)])
       .problems;
   assert.deepEqual(problemsWith(true), []);
   assert.match(problemsWith(false).join(), /^no node is writing the archive: n1:1 leads without one/);
@@ -272,7 +272,7 @@ test('status reports a problem if no node writes the archive', () => {
 test('status warns if members have different archive locations', () => {
   const at = (place: string): Partial<NodeReport> => ({ archive: { place, lagMs: 0 } });
   const statusWith = (place: string) =>
-    statusOf([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
+    deriveStatus([checkingLeader(at('a')), checking(2, at('a')), checking(3, at(place))]);
   assert.deepEqual(statusWith('a').warnings, []);
   assert.equal(statusWith('b').isHealthy, true);
   assert.match(statusWith('b').warnings.join(), /the same --archive: a on n1:1, a on n2:1, b on n3:1$/);
@@ -280,7 +280,7 @@ test('status warns if members have different archive locations', () => {
 
 test('a member with an empty log is not up to date, whatever the leader has recorded', () => {
   const metrics = { term: 1, lastIndex: 0 } as NodeReport['metrics'];
-  const { restartBlockers } = statusOf([checkingLeader(), checking(2, { metrics }), checking(3)]);
+  const { restartBlockers } = deriveStatus([checkingLeader(), checking(2, { metrics }), checking(3)]);
   assert.deepEqual(restartBlockers, ['n2:1 is behind: its log is empty']);
 });
 
@@ -288,7 +288,7 @@ test('a two-voter cluster is protected only if both voters report that they coul
   const witness = { location: '/w', protection: 'protected', takeovers: 0 } as const;
   const pair = members(2, { 2: 'upToDate' });
   const summary = (leader: Partial<NodeReport>, other: SurveyReply): unknown[] => {
-    const status = statusOf([ours(1, { state: 'leader', members: pair, witness, ...leader }), other]);
+    const status = deriveStatus([ours(1, { state: 'leader', members: pair, witness, ...leader }), other]);
     return [status.witness?.state, status.mayFail, status.restartBlockers.at(-1)];
   };
   const follower = ours(2, { witness });

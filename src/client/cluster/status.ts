@@ -2,7 +2,7 @@
 
 import type { ArchiveReport, NodeReport, StorageMetrics } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
-import { healthOf } from './health.ts';
+import { assessHealth } from './health.ts';
 import type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 import { survey, reportOf, type SurveyReply } from './survey.ts';
 
@@ -16,36 +16,36 @@ export async function clusterStatus(
   servers: readonly string[],
   own?: NodeReport,
 ): Promise<ClusterStatus> {
-  return statusOf(await survey(host, servers, own));
+  return deriveStatus(await survey(host, servers, own));
 }
 
 /** Derives the cluster's status from the replies of a survey. Exported for tests. */
-export function statusOf(replies: readonly SurveyReply[]): ClusterStatus {
-  const ranked = replies.toSorted(byKnowledge);
+export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
+  const ranked = replies.toSorted(compareBestInformedFirst);
   const source = ranked.find(({ members = [] }) => members.length > 0);
-  const leading = source?.isLeader === true ? source : undefined;
-  const members = (source?.members ?? []).map(member => memberStatus(member, replies, leading));
-  const others = replies.flatMap(reply => otherStatus(reply, source));
+  const leaderReply = source?.isLeader === true ? source : undefined;
+  const members = (source?.members ?? []).map(member => memberStatus(member, replies, leaderReply));
+  const others = replies.flatMap(reply => nonMemberStatus(reply, source));
   const voters = members.filter(({ role }) => role === 'voter');
   const up = voters.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
-  const witness = witnessStatusOf(members, replies, leading);
+  const witness = witnessStatusOf(members, replies, leaderReply);
   const writes =
     witness?.state === 'protected' && up === 2
       ? PROTECTED_WRITES
       : writeAvailability(
-          leading !== undefined,
+          leaderReply !== undefined,
           up,
           voters.length,
           voters.some(({ state }) => state === 'behind'),
         );
-  const rights = permissionsOf(members, replies);
-  const archive = archiveOf(replies, leading);
-  const applications = leading?.report?.applications;
+  const rights = permissionsStatus(members, replies);
+  const archive = mergeArchiveReports(replies, leaderReply);
+  const applications = leaderReply?.report?.applications;
   const isAnyMember = source !== undefined;
   return {
-    ...healthOf({
+    ...assessHealth({
       replies,
-      leading,
+      leaderReply,
       members,
       others,
       isAnyMember,
@@ -60,8 +60,8 @@ export function statusOf(replies: readonly SurveyReply[]): ClusterStatus {
     writes: writes.summary,
     cluster: ranked.find(({ report }) => report?.cluster !== undefined)?.report?.cluster,
     term: ranked.find(({ report }) => report !== undefined)?.report?.metrics.term,
-    leader: leading && { address: leading.leader!, forMs: leadershipDurationMs(leading, replies) },
-    roles: leading?.report?.roles,
+    leader: leaderReply && { address: leaderReply.leader!, forMs: leadershipDurationMs(leaderReply, replies) },
+    roles: leaderReply?.report?.roles,
     rights,
     archive,
     ...(witness && { witness }),
@@ -72,11 +72,14 @@ export function statusOf(replies: readonly SurveyReply[]): ClusterStatus {
 }
 
 /** Followers verify the archive, so the verification result may come from a different member than the other fields. */
-function archiveOf(replies: readonly SurveyReply[], leading: SurveyReply | undefined): ArchiveReport | undefined {
+function mergeArchiveReports(
+  replies: readonly SurveyReply[],
+  leaderReply: SurveyReply | undefined,
+): ArchiveReport | undefined {
   const known = replies
     .flatMap(({ report }) => report?.archive ?? [])
     .toSorted((a, b) => (b.entry ?? 0) - (a.entry ?? 0));
-  const writing = leading?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
+  const writing = leaderReply?.report?.archive ?? known.find(({ isDeputy }) => isDeputy === true) ?? known[0];
   // Pick the latest verification by log index, not by time, so that a wrong clock cannot hide another member's failure.
   const [proof] = known
     .flatMap(archive => archive.proof ?? [])
@@ -99,7 +102,7 @@ function archiveOf(replies: readonly SurveyReply[], leading: SurveyReply | undef
   );
 }
 
-function permissionsOf(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {
+function permissionsStatus(members: readonly MemberStatus[], replies: readonly SurveyReply[]): PermissionsStatus {
   const reports = members.map(member => reportOf(replies, member));
   const obstacles = members.flatMap(({ address, hasAnswered, encryption }, position) => {
     if (!hasAnswered) return [];
@@ -116,7 +119,7 @@ function permissionsOf(members: readonly MemberStatus[], replies: readonly Surve
 }
 
 /** Sorts the best-informed servers first: leaders, then other members. Ties are broken by term, then by log length. */
-function byKnowledge(a: SurveyReply, b: SurveyReply): number {
+function compareBestInformedFirst(a: SurveyReply, b: SurveyReply): number {
   const rank = ({ isLeader, report }: SurveyReply): readonly number[] => [
     isLeader === true ? 1 : 0,
     report?.waits === undefined ? 1 : 0,
@@ -131,15 +134,15 @@ function byKnowledge(a: SurveyReply, b: SurveyReply): number {
 function memberStatus(
   { id, address, role }: Pick<MemberStatus, 'id' | 'address' | 'role'>,
   replies: readonly SurveyReply[],
-  leading: SurveyReply | undefined,
+  leaderReply: SurveyReply | undefined,
 ): MemberStatus {
   const self = replies.find(({ report }) => report?.id === id && report.address === address);
   const dialed = replies.find(reply => reply.address === address);
-  const isLeader = leading?.leader === address;
-  const reply = self ?? (isLeader ? leading : dialed);
+  const isLeader = leaderReply?.leader === address;
+  const reply = self ?? (isLeader ? leaderReply : dialed);
   const otherNode = reply?.report !== undefined && reply !== self ? reply.report : undefined;
   const hasAnswered = reply !== undefined && reply.error === undefined && otherNode === undefined;
-  const following = leading?.report?.members.find(member => member.id === id)?.following;
+  const following = leaderReply?.report?.members.find(member => member.id === id)?.following;
   const reached = hasAnswered ? 'reachable' : 'gone';
   // The leader takes a few seconds to notice that a member has stopped.
   const seen = reply?.isRefused === true || otherNode !== undefined ? 'gone' : following?.state;
@@ -152,14 +155,14 @@ function memberStatus(
     silentMs: following?.silentMs,
     answer: otherNode === undefined ? describeReply(reply) : `node ${otherNode.id} responds at this address`,
     hasAnswered,
-    isFollowing: hasAnswered && leading !== undefined && reply.leader === leading.leader,
+    isFollowing: hasAnswered && leaderReply !== undefined && reply.leader === leaderReply.leader,
     version: self?.report?.version,
     encryption: self?.report?.encryption,
-    storage: storageOf(self?.report?.metrics),
+    storage: pickStorageMetrics(self?.report?.metrics),
   };
 }
 
-function storageOf(metrics: StorageMetrics | undefined): StorageMetrics | undefined {
+function pickStorageMetrics(metrics: StorageMetrics | undefined): StorageMetrics | undefined {
   if (metrics?.pageFileBytes === undefined) return undefined;
   const { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes } = metrics;
   return { cacheHits, cacheMisses, pageFileBytes, diskBytes, diskFreeBytes };
@@ -175,14 +178,14 @@ function describeReply(reply: SurveyReply | undefined): string {
 }
 
 /** Returns why the server is not a member, or nothing if it is. One server may have responded at two addresses. */
-function otherStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
-  const { address, isNamed = false, error, report, members = [] } = reply;
+function nonMemberStatus(reply: SurveyReply, source: SurveyReply | undefined): ServerStatus[] {
+  const { address, isDiscovered = false, error, report, members = [] } = reply;
   const known = source?.members ?? [];
   const other = (reason: string): ServerStatus[] => [{ address, reason }];
   if (report !== undefined) {
     if (known.some(({ id, address: own }) => id === report.id && own === report.address)) return [];
     if (report.waits !== undefined) return other(report.waits);
-    if (isNamed) return [];
+    if (isDiscovered) return [];
     const isSameCluster = report.cluster === source?.report?.cluster;
     return other(
       isSameCluster
@@ -190,7 +193,7 @@ function otherStatus(reply: SurveyReply, source: SurveyReply | undefined): Serve
         : `it belongs to cluster ${report.cluster ?? 'without identity'}`,
     );
   }
-  if (isNamed || known.some(member => member.address === address)) return [];
+  if (isDiscovered || known.some(member => member.address === address)) return [];
   if (error !== undefined) return other(error);
   return members.length > 0 ? [] : other('it does not belong to a cluster');
 }
@@ -222,16 +225,16 @@ function leadershipDurationMs({ report, leader }: SurveyReply, replies: readonly
 function witnessStatusOf(
   members: readonly MemberStatus[],
   replies: readonly SurveyReply[],
-  leading: SurveyReply | undefined,
+  leaderReply: SurveyReply | undefined,
 ): WitnessStatus | undefined {
   const known = members.flatMap(member => reportOf(replies, member)?.witness ?? []);
   // Prefer the leader's witness setting, because the followers' copies can be out of date.
-  const witness = leading?.report === undefined ? known[0] : leading.report.witness;
+  const witness = leaderReply?.report === undefined ? known[0] : leaderReply.report.witness;
   if (witness === undefined) return undefined;
   const { location } = witness;
   const voters = members.filter(({ role }) => role === 'voter');
   if (voters.length > 2) return { location, state: 'majority' };
-  if (leading === undefined) return { location, state: 'waiting' };
+  if (leaderReply === undefined) return { location, state: 'waiting' };
   if (voters.length < 2) {
     return { location, state: 'oneCopy', reason: oneCopyReason(voters[0]!, members, witness.problem) };
   }
@@ -250,9 +253,9 @@ function witnessStatusOf(
 
 function oneCopyReason(voter: MemberStatus, members: readonly MemberStatus[], problem: string | undefined): string {
   const others = members.filter(member => member !== voter);
-  const back = others.find(({ state, hasAnswered }) => hasAnswered && state !== 'gone');
+  const returned = others.find(({ state, hasAnswered }) => hasAnswered && state !== 'gone');
   const only = `new commits are stored only on ${voter.address}`;
-  if (back !== undefined)
-    return `${only}, until ${back.address} is a voter${problem === undefined ? '' : `: ${problem}`}`;
+  if (returned !== undefined)
+    return `${only}, until ${returned.address} is a voter${problem === undefined ? '' : `: ${problem}`}`;
   return `${only}, until ${others[0] === undefined ? 'a second node joins' : `${others[0].address} is back`}`;
 }

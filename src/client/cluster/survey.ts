@@ -9,14 +9,14 @@ import { requestReport } from '../admin/requests.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { leaderNamedBy, probeLeadership, requestMembers } from '../transport/leader.ts';
+import { requestLeaderAddress, probeLeadership, requestMembers } from '../transport/leader.ts';
 import { dial } from './dial.ts';
 
 export interface SurveyReply {
   /** The address that this process has connected to. */
   readonly address: string;
   /** Whether the address came from another server's reply instead of from the caller. It may then be out of date. */
-  readonly isNamed?: boolean | undefined;
+  readonly isDiscovered?: boolean | undefined;
   /** Why the reply is missing or incomplete. */
   readonly error?: string | undefined;
   /** Whether no process listens at the address. */
@@ -43,14 +43,14 @@ export async function survey(
   own: NodeReport | undefined,
 ): Promise<readonly SurveyReply[]> {
   const replies = new Map<string, SurveyReply | undefined>();
-  const ask = async (address: string, isNamed: boolean): Promise<void> => {
+  const ask = async (address: string, isDiscovered: boolean): Promise<void> => {
     if (replies.has(address) || replies.size >= MAX_SERVERS) return;
     replies.set(address, undefined);
     const servers = await host.serversAt(address);
     // The name of an SRV record is not itself a server.
-    if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isNamed))));
+    if (servers?.includes(address) === false) return void (await Promise.all(servers.map(to => ask(to, isDiscovered))));
     const reply = address === own?.address ? replyFromReport(address, own) : await queryServer(host, address);
-    replies.set(address, { ...reply, isNamed });
+    replies.set(address, { ...reply, isDiscovered });
     // A node that lost its directory is briefly not a member, but the others still list it in `join`.
     const named = [...(reply.members ?? []).map(member => member.address), ...(reply.report?.servers ?? [])];
     await Promise.all(named.map(other => ask(other, true)));
@@ -69,7 +69,7 @@ function replyFromReport(address: string, report: NodeReport): SurveyReply {
 }
 
 /** Returns whether the node with this id answers at an address. C dqlite does not report its id. */
-export async function runsAt(host: ClientHost, address: string, id: bigint): Promise<boolean> {
+export async function isNodeRunningAt(host: ClientHost, address: string, id: bigint): Promise<boolean> {
   return (await queryServer(host, address)).report?.id === id;
 }
 
@@ -85,7 +85,7 @@ async function queryServer(host: ClientHost, address: string): Promise<SurveyRep
           reply = replyFromReport(address, readReport(json));
           return;
         }
-        reply = { address, ...(await leaderOf(connection)) };
+        reply = { address, ...(await queryLeader(connection)) };
         reply = { ...reply, members: await requestMembers(connection) };
       },
       RESPONSE_TIMEOUT_MS,
@@ -99,8 +99,8 @@ async function queryServer(host: ClientHost, address: string): Promise<SurveyRep
   return reply;
 }
 
-async function leaderOf(connection: WireConnection): Promise<Pick<SurveyReply, 'leader' | 'isLeader'>> {
-  const leader = await leaderNamedBy(connection);
+async function queryLeader(connection: WireConnection): Promise<Pick<SurveyReply, 'leader' | 'isLeader'>> {
+  const leader = await requestLeaderAddress(connection);
   if (leader === '') return {};
   // Behind a published port, the leader's address in the cluster differs from the one that was dialed.
   return { leader, isLeader: leader === connection.address || (await probeLeadership(connection)) };

@@ -25,12 +25,12 @@ export async function withTable<T>(
   } catch (error) {
     if (!(error instanceof DqliteError) || !error.message.includes(`no such table: ${table}`)) throw error;
   }
-  await create(db, table, definition);
+  await createTable(db, table, definition);
   return work();
 }
 
 /** Creates the table. Its errors have `committed: false`, because that flag refers to the caller's work, which has not run. */
-async function create(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
+async function createTable(db: Pick<Statements, 'exec'>, table: string, definition: string): Promise<void> {
   for (let attempt = 1; ; attempt++) {
     try {
       await db.exec(definition);
@@ -43,14 +43,14 @@ async function create(db: Pick<Statements, 'exec'>, table: string, definition: s
       if (sqliteCode !== SQLITE_PERM) {
         throw new DqliteError(code, error.message, { ...outcome, sqliteCode });
       }
-      const { message, hint } = missingPermission(table, definition);
+      const { message, hint } = missingPermissionError(table, definition);
       throw new DqliteError('SQLITE', message, { hint, ...outcome });
     }
   }
 }
 
 /** Returns the error for a client that may not create a table. */
-export const missingPermission = (
+export const missingPermissionError = (
   table: string,
   definition: string,
 ): { readonly message: string; readonly hint: string } => ({

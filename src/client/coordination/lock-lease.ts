@@ -9,8 +9,8 @@ const RETRY_MS = 20;
 const LEASES = new WeakMap<AbortSignal, LockLease>();
 
 /** Calls `listener` with the time for which the lock is still guaranteed, immediately and after each change. */
-export function followLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
-  LEASES.get(signal)!.follow(listener);
+export function watchLease(signal: AbortSignal, listener: (leftMs: number) => void): void {
+  LEASES.get(signal)!.watch(listener);
 }
 
 export class LockLease {
@@ -33,7 +33,7 @@ export class LockLease {
     this.#owner = owner;
     this.#leaseMs = leaseMs;
     this.#renewedMs = sentMs;
-    this.#renewed(sentMs);
+    this.#onRenewed(sentMs);
     LEASES.set(this.signal, this);
   }
 
@@ -42,12 +42,12 @@ export class LockLease {
     return this.#controller.signal;
   }
 
-  follow(listener: (leftMs: number) => void): void {
+  watch(listener: (leftMs: number) => void): void {
     this.#listener = listener;
-    this.#notify();
+    this.#notifyListener();
   }
 
-  #notify(): void {
+  #notifyListener(): void {
     this.#listener?.(this.#isDone ? 0 : this.#expiryMs - this.#clock.monotonicMs());
   }
 
@@ -65,46 +65,46 @@ export class LockLease {
 
   #stop(): void {
     this.#isDone = true;
-    this.#notify();
+    this.#notifyListener();
     for (const timer of this.#timers.values()) timer.cancel();
   }
 
-  #renewed(sentMs: number): void {
+  #onRenewed(sentMs: number): void {
     this.#renewedMs = sentMs;
     this.#extend(sentMs + TIMING.afterRenewal * this.#leaseMs);
     this.#schedule('renewal', sentMs + TIMING.renewal * this.#leaseMs, () => void this.#renew());
-    this.#schedule('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#read());
+    this.#schedule('read', sentMs + TIMING.claim * this.#leaseMs, () => void this.#extendByRead());
   }
 
   #extend(untilMs: number): void {
     if (untilMs <= this.#expiryMs) return;
     this.#expiryMs = untilMs;
-    this.#notify();
+    this.#notifyListener();
     this.#schedule('expiry', untilMs, () => {
       const silentMs = Math.round(this.#clock.monotonicMs() - this.#renewedMs);
-      this.#lose(`it could not be renewed for ${silentMs} ms`);
+      this.#abortAsLost(`it could not be renewed for ${silentMs} ms`);
     });
   }
 
   async #renew(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
     const isOwner = await this.#row.renew(this.#owner, { timeoutMs: this.#leaseMs / 3 }).catch(() => undefined);
-    if (isOwner === true) this.#renewed(sentMs);
-    else if (isOwner === false) this.#lose('another instance now holds it');
+    if (isOwner === true) this.#onRenewed(sentMs);
+    else if (isOwner === false) this.#abortAsLost('another instance now holds it');
     else this.#schedule('renewal', this.#clock.monotonicMs() + RETRY_MS, () => void this.#renew());
   }
 
   /** Extends the lease with a read. This is safe during a long write, which blocks a waiter's claim as well as renewals. */
-  async #read(): Promise<void> {
+  async #extendByRead(): Promise<void> {
     const sentMs = this.#clock.monotonicMs();
-    this.#schedule('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#read());
+    this.#schedule('read', sentMs + TIMING.step * this.#leaseMs, () => void this.#extendByRead());
     const state = await this.#row.read({ timeoutMs: this.#leaseMs / 3 }).catch(() => 'failed' as const);
     if (state === 'failed') return;
-    if (state?.owner !== this.#owner) this.#lose('another instance now holds it');
+    if (state?.owner !== this.#owner) this.#abortAsLost('another instance now holds it');
     else if (state.silentMs < claimMs(this.#leaseMs)) this.#extend(sentMs + TIMING.afterRead * this.#leaseMs);
   }
 
-  #lose(reason: string): void {
+  #abortAsLost(reason: string): void {
     this.abort(new DqliteError('ABORTED', `the lock "${this.#row.name}" was lost: ${reason}`));
   }
 

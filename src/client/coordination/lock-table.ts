@@ -17,7 +17,7 @@ const READ = `SELECT held.owner, held.renewals, coalesce(silence.renewals, 0) FR
 const INSERT = `INSERT INTO ${TABLE} VALUES (?, ?, 0) ON CONFLICT DO NOTHING`;
 const REPLACE = `UPDATE ${TABLE} SET owner = ?2, renewals = 0 WHERE name = ?1 AND owner = ?3 AND renewals = ?4`;
 const RENEW = `UPDATE ${TABLE} SET renewals = renewals + 1 WHERE name = ? AND owner = ?`;
-const RECORD = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || renewals, ?4 FROM ${TABLE}
+const RECORD_SILENCE = `INSERT INTO ${TABLE} SELECT CAST(name AS BLOB), owner || ' ' || renewals, ?4 FROM ${TABLE}
   WHERE name = ?1 AND owner = ?2 AND renewals = ?3 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, renewals = excluded.renewals
   WHERE owner <> excluded.owner OR renewals < excluded.renewals`;
 const RELEASE = `DELETE FROM ${TABLE} WHERE name IN (?1, CAST(?1 AS BLOB)) AND (SELECT owner FROM ${TABLE} WHERE name = ?1) = ?2`;
@@ -56,7 +56,7 @@ export interface LockConnections {
 export const ownerId = (unique: string, leaseMs: number): string => `${unique}/${Math.ceil(leaseMs)}`;
 
 /** Returns the lease duration in an owner id, or undefined if the id has none. */
-export function leaseOf(owner: string): number | undefined {
+export function parseLeaseMs(owner: string): number | undefined {
   const digits = /\/(\d+)$/.exec(owner)?.[1];
   return digits === undefined ? undefined : Number(digits);
 }
@@ -83,7 +83,7 @@ export class LockRow {
   }
 
   /** Acquires the lock if its row still matches `state`. Returns true on success. */
-  take(owner: string, state: LockState | undefined, options: CallOptions): Promise<boolean> {
+  tryAcquire(owner: string, state: LockState | undefined, options: CallOptions): Promise<boolean> {
     if (state === undefined) return this.#change(INSERT, [owner], options);
     return this.#change(REPLACE, [owner, state.owner, state.renewals], options);
   }
@@ -94,8 +94,8 @@ export class LockRow {
   }
 
   /** Stores the time since the last renewal, unless the owner has renewed since or a longer time is already stored. */
-  async record({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
-    await this.#change(RECORD, [owner, renewals, silentMs], options);
+  async recordSilence({ owner, renewals, silentMs }: LockState, options: CallOptions): Promise<void> {
+    await this.#change(RECORD_SILENCE, [owner, renewals, silentMs], options);
   }
 
   /** Never rejects: if the release fails, the lease expires. */

@@ -8,7 +8,7 @@ import type { Clock, Timer } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { CallOptions } from '../types.ts';
 import { isTransient } from './helper-table.ts';
-import { claimMs, leaseOf, TIMING, type LockRow, type LockState } from './lock-table.ts';
+import { claimMs, parseLeaseMs, TIMING, type LockRow, type LockState } from './lock-table.ts';
 
 /** Node's timers can fire a millisecond early. */
 const TIMER_SLACK_MS = 2;
@@ -23,7 +23,7 @@ interface ObservedLock extends LockState {
 export class LockWatch {
   readonly row: LockRow;
   readonly #clock: Clock;
-  #seen: ObservedLock | undefined = undefined;
+  #observed: ObservedLock | undefined = undefined;
   #isRecording = false;
   #timer: Timer | undefined = undefined;
 
@@ -39,7 +39,7 @@ export class LockWatch {
     const silentMs = this.#silentMs(seen);
     const isDue = silentMs === claimMs(seen.leaseMs) || silentMs - seen.silentMs >= TIMING.step * seen.leaseMs;
     try {
-      return isDue && (await this.#record(seen, options)) ? await this.#read(leaseMs, options) : seen;
+      return isDue && (await this.#recordSilence(seen, options)) ? await this.#read(leaseMs, options) : seen;
     } catch (error) {
       // The owner may still release the lock, so ignore write failures until the lease has expired.
       const isOverdue = this.#clock.monotonicMs() - seen.sinceMs >= seen.leaseMs;
@@ -50,16 +50,16 @@ export class LockWatch {
 
   /** Returns whether the lease described by `state` has expired. */
   hasExpired(state: LockState): boolean {
-    const seen = this.#seen;
-    return seen !== undefined && isSame(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
+    const seen = this.#observed;
+    return seen !== undefined && isSameRenewal(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
   }
 
   /**
    * Must be called when a call stops waiting. Stores the measured silence and schedules the claim, so that the client's
    * next call succeeds once the lease has expired. Never rejects.
    */
-  async leave(): Promise<void> {
-    const seen = this.#seen;
+  async stopWaiting(): Promise<void> {
+    const seen = this.#observed;
     if (seen === undefined) return;
     const { leaseMs, sinceMs, silentMs } = seen;
     const options = { timeoutMs: leaseMs };
@@ -68,7 +68,7 @@ export class LockWatch {
       const delayMs = Math.max(0, sinceMs + claimMs(leaseMs) - this.#clock.monotonicMs()) + TIMER_SLACK_MS;
       this.#timer = this.#clock.setTimer(delayMs, () => void this.poll(leaseMs, options).catch(() => {}));
     }
-    await this.#record(seen, options).catch(() => {});
+    await this.#recordSilence(seen, options).catch(() => {});
   }
 
   stop(): void {
@@ -77,15 +77,15 @@ export class LockWatch {
 
   async #read(defaultLeaseMs: number, options: CallOptions): Promise<ObservedLock | undefined> {
     const state = await this.row.read(options);
-    if (state === undefined) return (this.#seen = undefined);
+    if (state === undefined) return (this.#observed = undefined);
     // Use the time after the read, because the state may have been written while the read was in flight.
     const sinceMs = this.#clock.monotonicMs() - state.silentMs;
-    const leaseMs = leaseOf(state.owner) ?? defaultLeaseMs;
-    const last = this.#seen;
+    const leaseMs = parseLeaseMs(state.owner) ?? defaultLeaseMs;
+    const last = this.#observed;
     // The owner keeps the lock until it reads a claim, so restart the measurement when a claim first appears.
     const isNewClaim = last !== undefined && last.silentMs < claimMs(leaseMs) && state.silentMs >= claimMs(leaseMs);
-    const continues = last !== undefined && isSame(last, state) && !isNewClaim;
-    return (this.#seen = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
+    const continues = last !== undefined && isSameRenewal(last, state) && !isNewClaim;
+    return (this.#observed = { ...state, leaseMs, sinceMs: continues ? Math.min(last.sinceMs, sinceMs) : sinceMs });
   }
 
   #silentMs({ sinceMs, silentMs, leaseMs }: ObservedLock): number {
@@ -94,12 +94,12 @@ export class LockWatch {
   }
 
   /** Stores how long the owner has been silent. Returns false if there was nothing new to store. */
-  async #record(seen: ObservedLock, options: CallOptions): Promise<boolean> {
+  async #recordSilence(seen: ObservedLock, options: CallOptions): Promise<boolean> {
     const silentMs = this.#silentMs(seen);
     if (this.#isRecording || silentMs <= seen.silentMs) return false;
     this.#isRecording = true;
     try {
-      await this.row.record({ ...seen, silentMs }, options);
+      await this.row.recordSilence({ ...seen, silentMs }, options);
       return true;
     } finally {
       this.#isRecording = false;
@@ -107,4 +107,4 @@ export class LockWatch {
   }
 }
 
-const isSame = (one: LockState, b: LockState): boolean => one.owner === b.owner && one.renewals === b.renewals;
+const isSameRenewal = (a: LockState, b: LockState): boolean => a.owner === b.owner && a.renewals === b.renewals;

@@ -125,11 +125,11 @@ class Acquisition {
       for (let attempt = 0; ; attempt++) {
         const lease = await this.#tryOnce();
         if (lease !== undefined) return lease;
-        await pause(this.#host, delayOf(BACKOFF, attempt), signal);
+        await abortableSleep(this.#host, delayOf(BACKOFF, attempt), signal);
       }
     } catch (error) {
       const released = this.#owner === undefined ? undefined : watch.row.release(this.#owner);
-      await within(this.#host.clock, CLEANUP_TIMEOUT_MS, Promise.all([released, watch.leave()]));
+      await within(this.#host.clock, CLEANUP_TIMEOUT_MS, Promise.all([released, watch.stopWaiting()]));
       throw signal.aborted ? signal.reason : error;
     }
   }
@@ -142,14 +142,14 @@ class Acquisition {
     const isOwner = state !== undefined && state.owner === this.#owner;
     if (!isOwner && state !== undefined && !watch.hasExpired(state)) return undefined;
     const sentMs = clock.monotonicMs();
-    if (!(await this.#write(state, isOwner))) return undefined;
+    if (!(await this.#acquireOrRenew(state, isOwner))) return undefined;
     // Give up on this attempt if a slow write has used up most of the lease. The next attempt renews the lease.
     if (clock.monotonicMs() - sentMs > (TIMING.afterRenewal - TIMING.renewal) * this.#leaseMs) return undefined;
     return new LockLease(watch.row, clock, this.#owner!, this.#leaseMs, sentMs);
   }
 
   /** Acquires or renews the lock. Returns true only if the write is known to have succeeded. */
-  async #write(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
+  async #acquireOrRenew(state: LockState | undefined, isOwner: boolean): Promise<boolean> {
     const { row } = this.#watch;
     const options = { signal: this.#signal };
     // Use a new owner id for each attempt. If the row returned to an earlier state, waiters would think its owner was
@@ -157,7 +157,7 @@ class Acquisition {
     const owner = isOwner ? this.#owner! : ownerId(uniqueId(this.#host), this.#leaseMs);
     this.#owner = owner;
     try {
-      if (await (isOwner ? row.renew(owner, options) : row.take(owner, state, options))) return true;
+      if (await (isOwner ? row.renew(owner, options) : row.tryAcquire(owner, state, options))) return true;
       this.#owner = undefined;
     } catch (error) {
       if (!(error instanceof DqliteError) || !isTransient(error)) throw error;
@@ -173,7 +173,7 @@ function uniqueId({ random }: ClientHost): string {
 }
 
 /** Waits for `delayMs`. Throws `signal.reason` as soon as the signal is aborted. */
-async function pause(host: ClientHost, delayMs: number, signal: AbortSignal): Promise<void> {
+async function abortableSleep(host: ClientHost, delayMs: number, signal: AbortSignal): Promise<void> {
   signal.throwIfAborted();
   let wake!: () => void;
   const aborted = new Promise<void>(resolve => (wake = resolve));

@@ -18,17 +18,17 @@ const KEEP_MESSAGES = 100_000;
 const KEEP_BYTES = 64 * 1024 * 1024;
 const LARGE_BYTES = 1024;
 /** One notification deletes at most this many expired messages. */
-const PRUNE_MESSAGES = 1000;
+const MAX_PRUNED_MESSAGES = 1000;
 /** A message dated further in the future than this was written under a wrong clock, and must not hold up pruning. */
-const FUTURE_MS = 24 * 60 * 60 * 1000;
+const MAX_CLOCK_SKEW_MS = 24 * 60 * 60 * 1000;
 const MAX_CHANNEL_LENGTH = 255;
 const MAX_MESSAGE_BYTES = 4 * 1024 * 1024;
 
 /** SQL for the current time in milliseconds, which distinguishes messages with the same id. C dqlite may not have `subsec`. */
 const NOW_MS = "CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER)";
 
-const bytesOf = (text: string): string => `length(CAST(${text} AS BLOB))`;
-const IS_LARGE = `${bytesOf('message')} > ${LARGE_BYTES}`;
+const byteLengthSql = (text: string): string => `length(CAST(${text} AS BLOB))`;
+const IS_LARGE = `${byteLengthSql('message')} > ${LARGE_BYTES}`;
 const LARGE_MESSAGES = `${MESSAGE_TABLE} INDEXED BY ${MESSAGE_TABLE}_large WHERE ${IS_LARGE}`;
 
 const DEFINITION = [
@@ -36,13 +36,13 @@ const DEFINITION = [
   channel TEXT NOT NULL, message TEXT NOT NULL CHECK (json_valid(message))) STRICT, WITHOUT ROWID`,
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_prune AFTER INSERT ON ${MESSAGE_TABLE} BEGIN
   DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${MESSAGE_TABLE}
-  WHERE +id > NEW.id - ${KEEP_MESSAGES} AND at BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${FUTURE_MS}
-  OR id - ${PRUNE_MESSAGES} >= (SELECT min(id) FROM ${MESSAGE_TABLE}) ORDER BY id LIMIT 1); END`,
-  `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${bytesOf('message')}) WHERE ${IS_LARGE}`,
+  WHERE +id > NEW.id - ${KEEP_MESSAGES} AND at BETWEEN NEW.at - ${KEEP_MS} AND NEW.at + ${MAX_CLOCK_SKEW_MS}
+  OR id - ${MAX_PRUNED_MESSAGES} >= (SELECT min(id) FROM ${MESSAGE_TABLE}) ORDER BY id LIMIT 1); END`,
+  `CREATE INDEX IF NOT EXISTS ${MESSAGE_TABLE}_large ON ${MESSAGE_TABLE} (id, ${byteLengthSql('message')}) WHERE ${IS_LARGE}`,
   // The sum scans the whole index, so the trigger computes it only for every 64th message and for very large messages.
   `CREATE TRIGGER IF NOT EXISTS ${MESSAGE_TABLE}_limit AFTER INSERT ON ${MESSAGE_TABLE}
-  WHEN (NEW.id % 64 = 0 OR ${bytesOf('NEW.message')} > 65536)
-  AND (SELECT sum(${bytesOf('message')}) FROM ${LARGE_MESSAGES}) > ${KEEP_BYTES} BEGIN
+  WHEN (NEW.id % 64 = 0 OR ${byteLengthSql('NEW.message')} > 65536)
+  AND (SELECT sum(${byteLengthSql('message')}) FROM ${LARGE_MESSAGES}) > ${KEEP_BYTES} BEGIN
   DELETE FROM ${MESSAGE_TABLE} WHERE id < (SELECT id FROM ${LARGE_MESSAGES}
   ORDER BY id LIMIT 1 OFFSET (SELECT count(*) / 4 FROM ${LARGE_MESSAGES})); END`,
 ];
@@ -68,12 +68,12 @@ export async function notify(
   options: CallOptions,
 ): Promise<void> {
   checkChannel(channel);
-  const parameters = [channel, jsonOf(message)];
+  const parameters = [channel, serializeMessage(message)];
   const creator = { exec: () => atomically(DEFINITION) };
   await withTable(creator, MESSAGE_TABLE, DEFINITION.join(';\n'), () => db.exec(INSERT, parameters, options));
 }
 
-function jsonOf(message: unknown): string {
+function serializeMessage(message: unknown): string {
   let json: string | undefined;
   let cause: unknown;
   try {

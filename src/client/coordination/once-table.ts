@@ -8,16 +8,16 @@
 
 import { ONCE_TABLE as TABLE } from '../../base/lib/helper-tables.ts';
 
-const REQUEST = "CAST('request ' || ?1 AS BLOB)";
-const FENCE = "CAST('fence ' || ?1 AS BLOB)";
+const REQUEST_KEY = "CAST('request ' || ?1 AS BLOB)";
+const FENCE_KEY = "CAST('fence ' || ?1 AS BLOB)";
 
 /** How long keys are kept by default. */
 export const KEEP_SECONDS: number = 24 * 60 * 60;
 
-type Name = 'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep' | 'keepRequest' | 'readRequest' | 'fence';
+type SqlName = 'table' | 'definition' | 'take' | 'read' | 'forget' | 'keep' | 'keepRequest' | 'readRequest' | 'fence';
 
 /** The SQL for the table. The first parameter of each statement is the idempotency key. */
-export const ONCE: Readonly<Record<Name, string>> = {
+export const ONCE_SQL: Readonly<Record<SqlName, string>> = {
   table: TABLE,
   definition: `CREATE TABLE IF NOT EXISTS ${TABLE} (key TEXT PRIMARY KEY, until INTEGER NOT NULL, answer TEXT) WITHOUT ROWID;
   CREATE INDEX IF NOT EXISTS dqlite_once_until ON ${TABLE} (until)`,
@@ -27,17 +27,17 @@ export const ONCE: Readonly<Record<Name, string>> = {
    */
   take: `INSERT INTO ${TABLE} (key, until) VALUES (?1, unixepoch() + ?2)
   ON CONFLICT (key) DO UPDATE SET until = excluded.until, answer = NULL WHERE until < unixepoch() - ?3
-  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE})`,
+  RETURNING (SELECT answer FROM ${TABLE} WHERE key = ${FENCE_KEY})`,
   /** Returns the stored result and the number of seconds since the key expired. */
   read: `SELECT answer, unixepoch() - until FROM ${TABLE} WHERE key = ?1`,
   /** Deletes up to twice as many expired rows as a call can add, so the table shrinks without slowing down any call. */
   forget: `DELETE FROM ${TABLE} WHERE key IN (SELECT key FROM ${TABLE} WHERE until < unixepoch() ORDER BY until LIMIT 4)`,
   keep: `UPDATE ${TABLE} SET answer = ?2 WHERE key = ?1`,
   /** Stores the fingerprint of the HTTP request that claimed the key. */
-  keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
+  keepRequest: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) SELECT ${REQUEST_KEY}, until, ?2 FROM ${TABLE} WHERE key = ?1`,
   /** Returns the result and the fingerprint. A fingerprint with a different expiry is from an earlier request. */
   readRequest: `SELECT taken.answer, request.answer FROM ${TABLE} AS taken
-  LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST} AND request.until = taken.until WHERE taken.key = ?1`,
+  LEFT JOIN ${TABLE} AS request ON request.key = ${REQUEST_KEY} AND request.until = taken.until WHERE taken.key = ?1`,
   /** Aborts every transaction that has claimed the key but has not committed yet. */
-  fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
+  fence: `INSERT OR REPLACE INTO ${TABLE} (key, until, answer) VALUES (${FENCE_KEY}, unixepoch() + ${KEEP_SECONDS}, hex(randomblob(8)))`,
 };

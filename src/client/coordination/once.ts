@@ -10,7 +10,7 @@ import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import type { OnceDatabase, Statements } from './database.ts';
 import { withTable } from './helper-table.ts';
-import { KEEP_SECONDS, ONCE } from './once-table.ts';
+import { KEEP_SECONDS, ONCE_SQL } from './once-table.ts';
 
 export interface OnceOptions extends CallOptions {
   /** How long the key and the result are kept. Default 24 hours. */
@@ -18,15 +18,15 @@ export interface OnceOptions extends CallOptions {
 }
 
 /** The maximum number of retries for a transaction that is known to have had no effect. */
-const RETRIES = 20;
+const MAX_RETRIES = 20;
 /** The pause after an unknown outcome. */
-const PAUSE_MS = 50;
+const RETRY_DELAY_MS = 50;
 /** After these errors, either the caller has stopped waiting or no leader is available to report the outcome. */
 const FINAL_CODES: readonly ErrorCode[] = ['ABORTED', 'TIMEOUT', 'CLOSED', 'NO_LEADER'];
 const AS_ARRAYS = { rows: 'array' } as const;
 
 /** A result as the table stores it: JSON, or null for `undefined`. */
-type Stored = string | null;
+type StoredResult = string | null;
 
 /** Runs `work` in a transaction that takes effect once per key. Returns the first call's result, parsed from JSON. */
 export async function once<Transaction extends Statements>(
@@ -68,35 +68,43 @@ class OnceCall<Transaction extends Statements> {
     this.#startMs = clock.monotonicMs();
   }
 
-  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<Stored> {
-    const attempt = (): Promise<Stored> =>
-      this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: RETRIES });
+  async run(work: (transaction: Transaction) => Promise<unknown>): Promise<StoredResult> {
+    const attempt = (): Promise<StoredResult> =>
+      this.#db.transaction(transaction => this.#attempt(transaction, work), { ...this.#options, retries: MAX_RETRIES });
     for (;;) {
       this.#isCommitting = false;
       try {
-        return await withTable(this.#db, ONCE.table, ONCE.definition, attempt);
+        return await withTable(this.#db, ONCE_SQL.table, ONCE_SQL.definition, attempt);
       } catch (error) {
         const isUnknown = this.#isCommitting && error instanceof DqliteError && error.committed === 'unknown';
         if (isUnknown) this.#uncertainCommit = error;
         if (this.#uncertainCommit === undefined) throw error;
-        if (error instanceof DqliteError && FINAL_CODES.includes(error.code)) throw unknownOutcome(error, error.cause);
+        if (error instanceof DqliteError && FINAL_CODES.includes(error.code))
+          throw unknownOutcomeError(error, error.cause);
         if (!isUnknown) return this.#resolveOutcome(this.#uncertainCommit, error);
-        await sleep(this.#clock, PAUSE_MS, true);
+        await sleep(this.#clock, RETRY_DELAY_MS, true);
       }
     }
   }
 
-  async #attempt(transaction: Transaction, work: (transaction: Transaction) => Promise<unknown>): Promise<Stored> {
+  async #attempt(
+    transaction: Transaction,
+    work: (transaction: Transaction) => Promise<unknown>,
+  ): Promise<StoredResult> {
     this.#isCommitting = false;
-    const claimed = await transaction.query(ONCE.take, [this.#key, this.#keepSeconds, this.#graceSeconds], AS_ARRAYS);
-    let stored: Stored;
+    const claimed = await transaction.query(
+      ONCE_SQL.take,
+      [this.#key, this.#keepSeconds, this.#graceSeconds],
+      AS_ARRAYS,
+    );
+    let stored: StoredResult;
     if (claimed.length === 0) {
-      const [row] = await transaction.query(ONCE.read, [this.#key], AS_ARRAYS);
-      stored = row![0] as Stored;
+      const [row] = await transaction.query(ONCE_SQL.read, [this.#key], AS_ARRAYS);
+      stored = row![0] as StoredResult;
     } else {
-      await transaction.exec(ONCE.forget);
-      stored = jsonOf(await work(transaction));
-      await transaction.exec(ONCE.keep, [this.#key, stored]);
+      await transaction.exec(ONCE_SQL.forget);
+      stored = serializeResult(await work(transaction));
+      await transaction.exec(ONCE_SQL.keep, [this.#key, stored]);
     }
     this.#isCommitting = true;
     return stored;
@@ -111,22 +119,22 @@ class OnceCall<Transaction extends Statements> {
    * Handles a failed retry after an unknown outcome. Returns the result if the earlier attempt committed. Otherwise
    * fences that attempt, whose COMMIT may still be in flight, and throws the retry's error.
    */
-  async #resolveOutcome(uncertainCommit: DqliteError, failure: unknown): Promise<Stored> {
-    const readOrFence = async (transaction: Transaction): Promise<Stored | undefined> => {
-      const [row] = await transaction.query(ONCE.read, [this.#key], AS_ARRAYS);
-      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as Stored;
-      await transaction.exec(ONCE.fence, [this.#key]);
+  async #resolveOutcome(uncertainCommit: DqliteError, failure: unknown): Promise<StoredResult> {
+    const readOrFence = async (transaction: Transaction): Promise<StoredResult | undefined> => {
+      const [row] = await transaction.query(ONCE_SQL.read, [this.#key], AS_ARRAYS);
+      if (row !== undefined && Number(row[1]) <= this.#graceSeconds) return row[0] as StoredResult;
+      await transaction.exec(ONCE_SQL.fence, [this.#key]);
       return undefined;
     };
     const stored = await this.#db.transaction(readOrFence, this.#options).catch(() => {
-      throw unknownOutcome(uncertainCommit, failure);
+      throw unknownOutcomeError(uncertainCommit, failure);
     });
     if (stored === undefined) throw failure;
     return stored;
   }
 }
 
-function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
+function unknownOutcomeError({ code, message, sqliteCode }: DqliteError, cause: unknown): DqliteError {
   return new DqliteError(code, message, {
     hint: 'the operation may have taken effect: call once() again with the same key to get the stored result or retry the operation',
     committed: 'unknown',
@@ -135,7 +143,7 @@ function unknownOutcome({ code, message, sqliteCode }: DqliteError, cause: unkno
   });
 }
 
-function jsonOf(result: unknown): Stored {
+function serializeResult(result: unknown): StoredResult {
   try {
     return JSON.stringify(result) ?? null;
   } catch (cause) {
@@ -150,8 +158,14 @@ function jsonOf(result: unknown): Stored {
 type Json = string | number | boolean | null | undefined | void | readonly Json[] | { readonly [key: string]: Json };
 /** The value type of an untyped row. It is left unchanged, because it is too broad to convert usefully. */
 type AnyValue = null | number | bigint | string | boolean | Uint8Array | Date;
-type Omitted = symbol | ((...args: never[]) => unknown);
-type IsOmitted<T> = unknown extends T ? false : [T] extends [never] ? false : [T] extends [Omitted] ? true : false;
+type OmittedFromJson = symbol | ((...args: never[]) => unknown);
+type IsOmitted<T> = unknown extends T
+  ? false
+  : [T] extends [never]
+    ? false
+    : [T] extends [OmittedFromJson]
+      ? true
+      : false;
 
 /** The type of `JSON.parse(JSON.stringify(value))`. */
 type Parsed<T> = [AnyValue] extends [T]
@@ -162,7 +176,7 @@ type Parsed<T> = [AnyValue] extends [T]
       ? Parsed<Converted>
       : T extends bigint
         ? number | string
-        : T extends Omitted
+        : T extends OmittedFromJson
           ? undefined
           : ParsedObject<T>;
 

@@ -4,14 +4,14 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
 import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
-import { abortable } from '../changes/feed.ts';
+import { abortableGenerator } from '../changes/feed.ts';
 import { NodeStream, type StreamContext } from '../changes/node-stream.ts';
-import { Client, type SharedParts } from '../client.ts';
+import { Client, type SharedResources } from '../client.ts';
 import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
-import { isDatabaseName, throwUsage, settingsOf, type Settings } from '../options.ts';
+import { isDatabaseName, throwUsage, resolveSettings, type Settings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
-import { Plans } from '../query/plan.ts';
+import { PlanCache } from '../query/plan.ts';
 import { clientChannels } from '../tracing/events.ts';
 import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';
@@ -43,7 +43,7 @@ export class Databases implements AsyncDisposable {
   readonly cluster: Cluster;
   readonly #settings: Settings;
   readonly #host: ClientHost;
-  readonly #shared: SharedParts;
+  readonly #shared: SharedResources;
   readonly #streams: StreamContext;
   readonly #onClosed: (() => void) | undefined;
   /** The clients, held weakly. Connections, streams and timers keep a client alive, so only unused clients are collected. */
@@ -60,14 +60,14 @@ export class Databases implements AsyncDisposable {
       throwUsage(`maxTotalConnections must be an integer from 1 to ${MAX_TOTAL_CONNECTIONS}, not ${String(max)}`);
     for (const name of ['database', 'minConnections', 'reads', 'maxStalenessMs'])
       if (name in options) throwUsage(`connectMany() does not accept the option "${name}"`, 'use connect() for that');
-    const settings = settingsOf({ ...others, database: '*' }, isDirect);
+    const settings = resolveSettings({ ...others, database: '*' }, isDirect);
     const finder = new LeaderFinder(host, settings.servers, settings.connectTimeoutMs, clientChannels());
     const sockets = settings.multiplex ? new NodeSockets(finder, host, settings.connectTimeoutMs) : undefined;
     const [limit, lockLimit] = [new ConnectionLimit(max), new ConnectionLimit(max)];
     this.#settings = settings;
     this.#host = host;
     this.#onClosed = closed;
-    this.#shared = { finder, sockets, limit, lockLimit, plans: new Plans() };
+    this.#shared = { finder, sockets, limit, lockLimit, plans: new PlanCache() };
     this.#streams = { host, finder, settings, sockets, streams: new Set() };
     this.cluster = new Cluster(host, finder, settings);
   }
@@ -85,7 +85,7 @@ export class Databases implements AsyncDisposable {
     const key = `${Number(create)}${database}`;
     let client = this.#clients.get(key)?.deref();
     if (client === undefined) {
-      client = Client.sharing({ ...this.#settings, database, create }, this.#host, this.#shared);
+      client = Client.createShared({ ...this.#settings, database, create }, this.#host, this.#shared);
       this.#clients.set(key, new WeakRef(client));
       this.#finalizer.register(client, key);
     }
@@ -184,7 +184,11 @@ export interface DatabaseChangesOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
-const CHANGES_STREAM = { feature: feature.manyDatabases, what: 'subscriptions to many databases', since: '0.8.0' };
+const CHANGES_STREAM = {
+  feature: feature.manyDatabases,
+  featureName: 'subscriptions to many databases',
+  sinceVersion: '0.8.0',
+};
 
 /** Streams the names of changed databases, and resumes after a reconnect. Throws DqliteError USAGE for invalid options. */
 function databaseChanges(
@@ -201,7 +205,7 @@ function databaseChanges(
     notBefore: 0,
     json: JSON.stringify(watchOptions),
   });
-  return abortable(async function* (ending) {
+  return abortableGenerator(async function* (ending) {
     checkOpen();
     const stream = new NodeStream(context, { ...CHANGES_STREAM, request, signal });
     ending.signal.addEventListener('abort', stream.close);

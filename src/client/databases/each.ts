@@ -37,7 +37,7 @@ export interface DatabaseProgress<T = unknown> {
 
 const DEFAULT_CONCURRENCY = 8;
 const MAX_CONCURRENCY = 1000;
-const MAX_NAMED = 3;
+const MAX_FAILURES_IN_MESSAGE = 3;
 
 /** An operation did not succeed on all databases. `code` is ABORTED, or else that of the first failure. */
 export class DatabasesError extends DqliteError {
@@ -50,7 +50,9 @@ export class DatabasesError extends DqliteError {
   constructor(failed: readonly DatabaseFailure[], remaining: readonly string[], total: number, signal?: AbortSignal) {
     const cause: unknown = signal?.aborted === true ? signal.reason : failed[0]?.error;
     const code: ErrorCode = signal?.aborted === true ? 'ABORTED' : cause instanceof DqliteError ? cause.code : 'USAGE';
-    const named = failed.slice(0, MAX_NAMED).map(({ database, error }) => `; ${database}: ${messageOf(error)}`);
+    const named = failed
+      .slice(0, MAX_FAILURES_IN_MESSAGE)
+      .map(({ database, error }) => `; ${database}: ${messageOf(error)}`);
     const unfinished = remaining.length === 0 ? '' : `, and ${remaining.length} did not finish`;
     super(code, `${failed.length} of ${counted(total, 'database')} failed${unfinished}${named.join('')}`, { cause });
     this.failed = failed;
@@ -93,11 +95,11 @@ export async function eachDatabase<T>(
   const unfinished = new Set(names);
   const isAborted = (): boolean => signal?.aborted === true;
   let next = 0;
-  const worker = async (own: AbortController): Promise<void> => {
+  const worker = async (workerAbort: AbortController): Promise<void> => {
     while (next < names.length && !isAborted()) {
       const database = names[next++]!;
       try {
-        results.set(database, await work(database, own.signal));
+        results.set(database, await work(database, workerAbort.signal));
       } catch (error) {
         const code = error instanceof DqliteError ? error.code : undefined;
         if (code === 'ABORTED' && isAborted()) return;
@@ -112,9 +114,11 @@ export async function eachDatabase<T>(
   };
   // Each worker has its own signal, because Node warns about a signal with more than ten listeners.
   const controllers = Array.from({ length: concurrency }, () => new AbortController());
-  const abort = (): void => controllers.forEach(own => own.abort(signal!.reason));
+  const abort = (): void => controllers.forEach(workerAbort => workerAbort.abort(signal!.reason));
   signal?.addEventListener('abort', abort);
-  const outcomes = await Promise.allSettled(controllers.map(own => worker(own).finally(() => (next = names.length))));
+  const outcomes = await Promise.allSettled(
+    controllers.map(workerAbort => worker(workerAbort).finally(() => (next = names.length))),
+  );
   signal?.removeEventListener('abort', abort);
   for (const outcome of outcomes) if (outcome.status === 'rejected') throw outcome.reason;
   if (errors.size + unfinished.size === 0)

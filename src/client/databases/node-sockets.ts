@@ -7,13 +7,13 @@ import { within } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { Connector } from '../pool/shared-socket.ts';
 import { WireConnection } from '../transport/connection.ts';
-import { clusterOf, HEAD_START_MS, leaderNamedBy, type LeaderFinder } from '../transport/leader.ts';
+import { fetchClusterId, HEAD_START_MS, requestLeaderAddress, type LeaderFinder } from '../transport/leader.ts';
 
 /** The key in `#dialing` for a connection to the leader, whose address is not known yet. */
-const LEADER = '';
+const LEADER_KEY = '';
 
 /** A channel whose server has just responded, and the leader address that it reported. */
-interface Checked {
+interface VerifiedChannel {
   readonly channel: WireConnection;
   readonly leader: string;
 }
@@ -43,7 +43,7 @@ export class NodeSockets implements Connector {
       checked.channel.close();
       return undefined;
     };
-    return this.#open(LEADER, reuse, () => finder.connect());
+    return this.#reuseOrDial(LEADER_KEY, reuse, () => finder.connect());
   }
 
   /** Returns a connection to any node, for a change feed or live queries. Rejects with DqliteError. */
@@ -51,7 +51,7 @@ export class NodeSockets implements Connector {
     const dial = (): Promise<WireConnection> => WireConnection.open(this.#host.net, address, this.#timeoutMs);
     if (this.#sockets.get(address)?.streamsOnChannels === false && this.#isOpen(address)) return dial();
     const reuse = async (): Promise<WireConnection | undefined> => (await this.#openChannel(address))?.channel;
-    return this.#open(address, reuse, async () => this.#handshake(await dial()));
+    return this.#reuseOrDial(address, reuse, async () => this.#handshake(await dial()));
   }
 
   isRetired({ address, socket }: WireConnection): boolean {
@@ -66,7 +66,7 @@ export class NodeSockets implements Connector {
   async #handshake(connection: WireConnection): Promise<WireConnection> {
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
-      connection.clusterId = await clusterOf(connection);
+      connection.clusterId = await fetchClusterId(connection);
       // Verify the cluster id, because pools may use this socket too.
       this.#finder.checkCluster(connection);
       connection.canMultiplex &&= connection.streamsOnChannels;
@@ -80,7 +80,7 @@ export class NodeSockets implements Connector {
   }
 
   /** Reuses a socket or dials a new one. Only one caller at a time dials a destination, and the other callers share its socket. */
-  async #open(
+  async #reuseOrDial(
     key: string,
     reuse: () => Promise<WireConnection | undefined>,
     dial: () => Promise<WireConnection>,
@@ -92,7 +92,7 @@ export class NodeSockets implements Connector {
       if (dialing === undefined) break;
       if (!(await dialing)) return dial();
     }
-    const opened = dial().then(connection => this.#share(connection));
+    const opened = dial().then(connection => this.#shareSocket(connection));
     const isShared = opened.finally(() => this.#dialing.delete(key)).then(channel => channel.socket !== channel);
     this.#dialing.set(key, isShared);
     await isShared;
@@ -100,13 +100,13 @@ export class NodeSockets implements Connector {
   }
 
   /** Returns a channel to the node of the new connection `fresh`. Prefers the node's existing socket if that still responds. */
-  async #share(fresh: WireConnection): Promise<WireConnection> {
+  async #shareSocket(fresh: WireConnection): Promise<WireConnection> {
     const { address, memberAddress } = fresh;
-    if (!fresh.canMultiplex || address === this.#host.sameThread) return fresh;
-    let earlier: WireConnection | undefined;
+    if (!fresh.canMultiplex || address === this.#host.sameThreadAddress) return fresh;
+    let existing: WireConnection | undefined;
     // Loop, because a concurrent attempt may replace the socket during the `await`.
-    while (earlier !== this.#sockets.get(address)) {
-      earlier = this.#sockets.get(address);
+    while (existing !== this.#sockets.get(address)) {
+      existing = this.#sockets.get(address);
       const channel = (await this.#openChannel(address))?.channel;
       if (channel === undefined) continue;
       fresh.close();
@@ -121,11 +121,11 @@ export class NodeSockets implements Connector {
   }
 
   /** Resolves with undefined unless the node responds on a new channel. A socket can die without any error. */
-  async #openChannel(address: string | undefined): Promise<Checked | undefined> {
+  async #openChannel(address: string | undefined): Promise<VerifiedChannel | undefined> {
     const channel = address === undefined ? undefined : this.#sockets.get(address)?.openChannel();
     if (channel === undefined) return undefined;
     const { socket } = channel;
-    const checked = leaderNamedBy(channel).then(
+    const checked = requestLeaderAddress(channel).then(
       leader => ({ channel, leader }),
       () => 'failed' as const,
     );

@@ -8,9 +8,9 @@ import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { isForeign, parseToken } from '../../protocol/read-token.ts';
 import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } from '../../protocol/wire/index.ts';
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
-import { abortable, type FeedSource } from '../changes/feed.ts';
+import { abortableGenerator, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
-import type { Bound } from '../query/plan.ts';
+import type { BoundStatement } from '../query/plan.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import { failureError, withOutcome } from '../transport/failure.ts';
 import type { DateParameters } from '../types.ts';
@@ -30,12 +30,12 @@ export interface LiveSource extends Pick<FeedSource, 'context' | 'database' | 't
   readonly doubleQuotedStrings: boolean;
 }
 
-interface Query {
+interface LiveQueryState {
   readonly id: number;
   readonly sql: Uint8Array;
   readonly parameters: ParameterTuple;
   /** Aborted when the query ends. The reason is an error, or null for a normal end. */
-  readonly ended: AbortController;
+  readonly controller: AbortController;
   digest: string;
   /** Whether the query has been sent on the current connection. */
   isSubscribed: boolean;
@@ -45,7 +45,7 @@ interface Query {
 
 export class ClientLiveQueries {
   readonly #source: LiveSource;
-  readonly #queries = new Map<number, Query>();
+  readonly #queries = new Map<number, LiveQueryState>();
   #lastId = 0;
   #stream: NodeStream | undefined = undefined;
   /** Whether the current connection accepts queries. */
@@ -57,21 +57,21 @@ export class ClientLiveQueries {
     this.#source = source;
   }
 
-  open(bound: Bound, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
-    return abortable(ended => this.#results(bound, format, signal, ended));
+  open(bound: BoundStatement, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
+    return abortableGenerator(controller => this.#streamResults(bound, format, signal, controller));
   }
 
-  async *#results(
-    bound: Bound,
+  async *#streamResults(
+    bound: BoundStatement,
     format: RowFormat,
     signal: AbortSignal | undefined,
-    ended: AbortController,
+    controller: AbortController,
   ): AsyncGenerator<unknown[], void> {
     if (this.#source.isClosed()) throw new DqliteError('CLOSED', 'the client was closed');
-    const query = this.#queryOf(bound, ended);
-    const aborted = (): void => ended.abort(abortError(signal!));
+    const query = this.#createQuery(bound, controller);
+    const aborted = (): void => controller.abort(abortError(signal!));
     signal?.addEventListener('abort', aborted);
-    ended.signal.addEventListener('abort', () => {
+    controller.signal.addEventListener('abort', () => {
       signal?.removeEventListener('abort', aborted);
       this.#remove(query);
     });
@@ -79,20 +79,20 @@ export class ClientLiveQueries {
     try {
       if (signal?.aborted === true) aborted();
       else this.#connect();
-      await this.#syncWithLeader(ended.signal);
-      for (let rows = await this.#next(query); rows !== undefined; rows = await this.#next(query)) {
+      await this.#syncWithLeader(controller.signal);
+      for (let rows = await this.#nextResult(query); rows !== undefined; rows = await this.#nextResult(query)) {
         yield decodeRows(rows, format);
       }
-      const reason: unknown = ended.signal.reason;
+      const reason: unknown = controller.signal.reason;
       if (reason instanceof DqliteError) throw withOutcome(reason, { sql: bound.plan.sql, committed: undefined });
       if (reason !== null) throw reason;
     } finally {
-      ended.abort(null);
+      controller.abort(null);
     }
   }
 
   /** Validates a statement and encodes it as a live query. Throws DqliteError USAGE. */
-  #queryOf({ plan, parameters: values }: Bound, ended: AbortController): Query {
+  #createQuery({ plan, parameters: values }: BoundStatement, controller: AbortController): LiveQueryState {
     const { sql, bytes } = plan;
     if (!plan.isRead) throw new DqliteError('USAGE', 'a live query must be a SELECT statement', { sql });
     const writer = new Writer();
@@ -102,24 +102,32 @@ export class ClientLiveQueries {
       throw new DqliteError('USAGE', message, { sql });
     }
     const parameters = ParameterTuple.decode(new Reader(writer.copy()), 1);
-    return { id: ++this.#lastId, sql: bytes, parameters, ended, digest: '', isSubscribed: false, deliver: undefined };
+    return {
+      id: ++this.#lastId,
+      sql: bytes,
+      parameters,
+      controller,
+      digest: '',
+      isSubscribed: false,
+      deliver: undefined,
+    };
   }
 
   /** Fetches the leader's read token, so that the first result includes every write acknowledged before this call. */
-  async #syncWithLeader(ended: AbortSignal): Promise<void> {
+  async #syncWithLeader(signal: AbortSignal): Promise<void> {
     const known = this.#position;
     try {
-      const token = await this.#source.token(ended);
+      const token = await this.#source.token(signal);
       // Take the leader's token even if it is older than the known position: a recovery has then lost log entries.
       if (this.#position === known) this.#position = token;
-      else this.#advance(token);
+      else this.#advancePosition(token);
     } catch (error) {
       // A C leader does not report its commit index.
-      if (!ended.aborted && !(error instanceof DqliteError && error.code === 'UNSUPPORTED')) throw error;
+      if (!signal.aborted && !(error instanceof DqliteError && error.code === 'UNSUPPORTED')) throw error;
     }
   }
 
-  #advance(position: string): void {
+  #advancePosition(position: string): void {
     const [known, token] = [parseToken(this.#position), parseToken(position)];
     if (token === undefined) return;
     if (known === undefined || token.index > known.index || isForeign(known, token.clusterId || undefined)) {
@@ -128,15 +136,15 @@ export class ClientLiveQueries {
   }
 
   /** Resolves with the query's next result, or with undefined when the query has ended. */
-  #next(query: Query): Promise<Uint8Array | undefined> {
+  #nextResult(query: LiveQueryState): Promise<Uint8Array | undefined> {
     return new Promise(resolve => {
-      if (query.ended.signal.aborted) return resolve(undefined);
+      if (query.controller.signal.aborted) return resolve(undefined);
       query.deliver = resolve;
-      this.#ask(query);
+      this.#requestResult(query);
     });
   }
 
-  #ask(query: Query): void {
+  #requestResult(query: LiveQueryState): void {
     if (!this.#isOpen) return;
     const { id, digest, sql, parameters, isSubscribed } = query;
     query.isSubscribed = true;
@@ -153,7 +161,7 @@ export class ClientLiveQueries {
       });
   }
 
-  #remove(query: Query): void {
+  #remove(query: LiveQueryState): void {
     this.#queries.delete(query.id);
     query.deliver?.(undefined);
     if (this.#queries.size === 0) {
@@ -172,39 +180,44 @@ export class ClientLiveQueries {
       this.#isOpen = false;
       return { ...EMPTY_REQUEST, action: liveAction.open, name: encodeUtf8(database) };
     };
-    const extras = doubleQuotedStrings ? 0 : feature.strictNames;
-    const stream = new NodeStream(context, { feature: feature.live, extras, what: 'live queries', request });
+    const optionalFeatures = doubleQuotedStrings ? 0 : feature.strictNames;
+    const stream = new NodeStream(context, {
+      feature: feature.live,
+      optionalFeatures,
+      featureName: 'live queries',
+      request,
+    });
     this.#stream = stream;
     const endAll = (reason: unknown): void => {
       if (this.#stream !== stream) return;
       this.#isOpen = false;
-      for (const { ended } of this.#queries.values()) ended.abort(reason);
+      for (const { controller } of this.#queries.values()) controller.abort(reason);
     };
     this.#receive(stream).then(() => endAll(null), endAll);
   }
 
   async #receive(stream: NodeStream): Promise<void> {
     for (let reply = await stream.next(); reply !== undefined; reply = await stream.next()) {
-      if (this.#stream === stream) this.#received(expectKind('live', reply));
+      if (this.#stream === stream) this.#handleReply(expectKind('live', reply));
     }
   }
 
-  #received({ id, code, text, position, rows }: ReplyOf<'live'>): void {
-    if (id === 0) return this.#opened();
+  #handleReply({ id, code, text, position, rows }: ReplyOf<'live'>): void {
+    if (id === 0) return this.#onStreamOpened();
     const query = this.#queries.get(id);
     if (query === undefined) return;
-    if (code !== 0) return query.ended.abort(failureError({ code, message: text }, undefined));
-    this.#advance(position);
+    if (code !== 0) return query.controller.abort(failureError({ code, message: text }, undefined));
+    this.#advancePosition(position);
     query.digest = text;
     query.deliver?.(rows);
     query.deliver = undefined;
   }
 
-  #opened(): void {
+  #onStreamOpened(): void {
     this.#isOpen = true;
     for (const query of this.#queries.values()) {
       query.isSubscribed = false;
-      if (query.deliver !== undefined) this.#ask(query);
+      if (query.deliver !== undefined) this.#requestResult(query);
     }
   }
 }

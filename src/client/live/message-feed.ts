@@ -9,7 +9,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { ChangeEvent, Parameter } from '../types.ts';
 
 const MAX_BUFFER_BYTES = 4 * 1024 * 1024;
-const MESSAGE_BYTES = 100;
+const MESSAGE_OVERHEAD_BYTES = 100;
 const SELECT_NEWEST = `SELECT id, at FROM ${MESSAGE_TABLE} ORDER BY id DESC LIMIT 1`;
 const SELECT_SINCE = `SELECT id, at, channel, CASE WHEN channel = ? THEN message END AS message FROM ${MESSAGE_TABLE}
   WHERE id >= ? ORDER BY id LIMIT 1000`;
@@ -26,7 +26,7 @@ export interface StoredMessage extends MessagePosition {
   readonly message: string;
 }
 
-const START: MessagePosition = { id: 0, at: 0 };
+const START_POSITION: MessagePosition = { id: 0, at: 0 };
 
 /** The parts of the client that the feed needs. */
 export interface MessageSource {
@@ -34,7 +34,7 @@ export interface MessageSource {
   /** Runs a query on the leader. */
   read(sql: string, parameters: readonly Parameter[], signal: AbortSignal): AsyncIterable<unknown>;
   /** Makes the client's later reads include all writes up to `token` or, if it is omitted, up to now. */
-  seen(token?: string): Promise<void> | undefined;
+  markSeen(token?: string): Promise<void> | undefined;
 }
 
 /** Called when the channel may have a new message. The channel has no unread message up to the position `upTo`. */
@@ -47,7 +47,7 @@ export class MessageFeed {
   readonly #buffer = new Map<number, StoredMessage>();
   #bytes = 0;
   readonly #waiters = new Map<string, Set<Waiter>>();
-  newest: MessagePosition = START;
+  newest: MessagePosition = START_POSITION;
   /** Increases whenever the buffer restarts. */
   generation = 0;
   /** Why the feed has ended. The error is undefined if the client was closed. */
@@ -60,7 +60,7 @@ export class MessageFeed {
   constructor(source: MessageSource) {
     this.#source = source;
     this.started = new Promise(started => {
-      void this.#follow(started)
+      void this.#followChanges(started)
         .then(
           () => this.stop(),
           (error: unknown) => this.stop(error),
@@ -80,7 +80,7 @@ export class MessageFeed {
     return id >= this.newest.id - this.#buffer.size;
   }
 
-  buffered(id: number): StoredMessage | undefined {
+  getBuffered(id: number): StoredMessage | undefined {
     return this.#buffer.get(id);
   }
 
@@ -95,14 +95,14 @@ export class MessageFeed {
 
   /** Reads the position of the newest message. With `waitsForPool`, waits indefinitely for a free connection. */
   async readNewest(waitsForPool = false): Promise<MessagePosition> {
-    const [newest = START] = await this.#read(SELECT_NEWEST, [], waitsForPool);
+    const [newest = START_POSITION] = await this.#read(SELECT_NEWEST, [], waitsForPool);
     return newest;
   }
 
   /** Reads a batch of messages, starting at `id`. The text is included only for messages on `channel`. */
   async readSince(id: number, channel: string): Promise<StoredMessage[]> {
     const rows = await this.#read(SELECT_SINCE, [channel, id], true);
-    await this.#source.seen();
+    await this.#source.markSeen();
     return rows;
   }
 
@@ -127,13 +127,13 @@ export class MessageFeed {
     return rows;
   }
 
-  async #follow(started: () => void): Promise<void> {
+  async #followChanges(started: () => void): Promise<void> {
     let isComplete = false;
     for await (const event of this.#source.changes(MESSAGE_TABLE, this.#controller.signal)) {
       // Only the last event of a large commit has a read token.
       isComplete &&= !event.partial && !event.reset && event.schema.length === 0;
       if (isComplete && event.changes.length > 0) {
-        await this.#source.seen(event.position);
+        await this.#source.markSeen(event.position);
         isComplete = this.#append(event);
       }
       if (isComplete || event.partial) continue;
@@ -154,13 +154,13 @@ export class MessageFeed {
       if (stored.id !== this.newest.id + 1) return false;
       this.#wake(stored.channel);
       this.#buffer.set(stored.id, stored);
-      this.#bytes += bytesOf(stored);
+      this.#bytes += bufferedSize(stored);
       this.newest = { id: stored.id, at: stored.at };
     }
     while (this.#bytes > MAX_BUFFER_BYTES) {
       const oldest = this.#buffer.get(this.newest.id - this.#buffer.size + 1)!;
       this.#buffer.delete(oldest.id);
-      this.#bytes -= bytesOf(oldest);
+      this.#bytes -= bufferedSize(oldest);
     }
     return true;
   }
@@ -188,4 +188,5 @@ export class MessageFeed {
   }
 }
 
-const bytesOf = ({ channel, message }: StoredMessage): number => MESSAGE_BYTES + channel.length + message.length;
+const bufferedSize = ({ channel, message }: StoredMessage): number =>
+  MESSAGE_OVERHEAD_BYTES + channel.length + message.length;

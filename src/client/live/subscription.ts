@@ -18,13 +18,13 @@ export type Notification<T = unknown> =
   | { readonly missed: true; readonly message: undefined; readonly position: string };
 
 /** A notification that has not been delivered yet. A gap has no `json`. */
-interface Pending {
-  readonly mark: MessagePosition;
+interface PendingNotification {
+  readonly messagePosition: MessagePosition;
   readonly json: string | undefined;
 }
 
 const DONE = { done: true, value: undefined } as const;
-const positionOf = ({ id, at }: MessagePosition): string => `${id}.${at}`;
+const formatPosition = ({ id, at }: MessagePosition): string => `${id}.${at}`;
 
 function parsePosition(position: string): MessagePosition {
   const match = /^(\d{1,15})\.(-?\d{1,15})$/.exec(position);
@@ -42,9 +42,9 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   readonly #feed: MessageFeed;
   readonly #signal: AbortSignal | undefined;
   /** Everything up to this message is delivered or pending. Undefined until listening has begun. */
-  #read: MessagePosition | undefined;
-  #delivered: MessagePosition | undefined;
-  readonly #pending = new Queue<Pending>();
+  #readPosition: MessagePosition | undefined;
+  #deliveredPosition: MessagePosition | undefined;
+  readonly #pending = new Queue<PendingNotification>();
   /** The generation of the feed's buffer in which `#readPosition` is known to be valid. */
   #generation = -1;
   /** Serializes calls of `next`. */
@@ -60,7 +60,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   constructor(channel: string, { after, signal }: ListenOptions, openFeed: () => MessageFeed) {
     checkChannel(channel);
     this.#channel = channel;
-    this.#delivered = this.#read = after === undefined ? undefined : parsePosition(after);
+    this.#deliveredPosition = this.#readPosition = after === undefined ? undefined : parsePosition(after);
     this.#signal = signal;
     this.#feed = openFeed();
     this.#feed.subscriberCount++;
@@ -77,30 +77,30 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Where a new subscription can resume (`after`), even if no message has arrived. Undefined until `ready`. */
   get position(): string | undefined {
     this.#skipOtherChannels();
-    const mark = this.#delivered;
-    return mark && positionOf(mark);
+    const messagePosition = this.#deliveredPosition;
+    return messagePosition && formatPosition(messagePosition);
   }
 
   /** Advances past messages on other channels. A subscription that resumed before them would report a gap once they are pruned. */
   #skipOtherChannels(): void {
     const feed = this.#feed;
     if (this.#isClosed || this.#pending.length > 0 || this.#generation !== feed.generation) return;
-    if (this.#isWaiting && feed.newest.id > this.#read!.id) this.#read = feed.newest;
+    if (this.#isWaiting && feed.newest.id > this.#readPosition!.id) this.#readPosition = feed.newest;
     for (;;) {
-      const next = feed.buffered(this.#read!.id + 1);
+      const next = feed.getBuffered(this.#readPosition!.id + 1);
       if (next === undefined || next.channel === this.#channel) break;
-      this.#take(next);
+      this.#consume(next);
     }
-    this.#delivered = this.#read;
+    this.#deliveredPosition = this.#readPosition;
   }
 
   async #begin(): Promise<void> {
     const feed = this.#feed;
     await feed.started;
     if (feed.end !== undefined) return this.#close(feed.end.error);
-    if (this.#read !== undefined) return;
+    if (this.#readPosition !== undefined) return;
     const { generation } = feed;
-    this.#delivered = this.#read = await feed.readNewest();
+    this.#deliveredPosition = this.#readPosition = await feed.readNewest();
     this.#generation = generation;
   }
 
@@ -115,9 +115,9 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     while (!this.#isClosed) {
       const pending = this.#pending.shift();
       if (pending !== undefined) return { done: false, value: this.#deliver(pending) };
-      this.#delivered = this.#read;
+      this.#deliveredPosition = this.#readPosition;
       if (feed.end !== undefined) this.#close(feed.end.error);
-      else if (this.#generation !== feed.generation || !feed.covers(this.#read!)) await this.#catchUp();
+      else if (this.#generation !== feed.generation || !feed.covers(this.#readPosition!)) await this.#catchUp();
       else if (!this.#readBuffer()) await this.#wait();
     }
     const error = this.#error;
@@ -126,9 +126,9 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     return DONE;
   }
 
-  #deliver({ mark, json }: Pending): Notification<T> {
-    this.#delivered = mark;
-    const position = positionOf(mark);
+  #deliver({ messagePosition, json }: PendingNotification): Notification<T> {
+    this.#deliveredPosition = messagePosition;
+    const position = formatPosition(messagePosition);
     if (json === undefined) return { missed: true, message: undefined, position };
     return { missed: false, message: JSON.parse(json) as T, position };
   }
@@ -136,23 +136,24 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   /** Advances to the next message on the channel. Returns whether there is one. */
   #readBuffer(): boolean {
     while (this.#pending.length === 0) {
-      const stored = this.#feed.buffered(this.#read!.id + 1);
+      const stored = this.#feed.getBuffered(this.#readPosition!.id + 1);
       if (stored === undefined) return false;
-      this.#take(stored);
+      this.#consume(stored);
     }
     return true;
   }
 
-  #take({ id, at, channel, message }: StoredMessage): void {
-    if (id !== this.#read!.id + 1) this.#pending.push({ mark: { id: id - 1, at: 0 }, json: undefined });
-    this.#read = { id, at };
-    if (channel === this.#channel) this.#pending.push({ mark: this.#read, json: message });
+  #consume({ id, at, channel, message }: StoredMessage): void {
+    if (id !== this.#readPosition!.id + 1)
+      this.#pending.push({ messagePosition: { id: id - 1, at: 0 }, json: undefined });
+    this.#readPosition = { id, at };
+    if (channel === this.#channel) this.#pending.push({ messagePosition: this.#readPosition, json: message });
   }
 
   #wait(): Promise<void> {
     return new Promise(resolve => {
       const onWake = (upTo: MessagePosition): void => {
-        if (upTo.id > this.#read!.id) this.#delivered = this.#read = upTo;
+        if (upTo.id > this.#readPosition!.id) this.#deliveredPosition = this.#readPosition = upTo;
         this.#stopWaiting = undefined;
         this.#isWaiting = false;
         resolve();
@@ -178,7 +179,7 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
   async #readTable(): Promise<void> {
     const feed = this.#feed;
     const { generation } = feed;
-    const { id, at } = this.#read!;
+    const { id, at } = this.#readPosition!;
     const rows = await feed.readSince(id, this.#channel);
     const [first] = rows;
     // If the table was emptied or restored, the ids after this listener's position belong to different messages.
@@ -186,10 +187,10 @@ export class Subscription<T = unknown> implements AsyncIterableIterator<Notifica
     if (isReplaced) {
       // Restart the feed, which may not have seen the replacement yet and must not replay its stale buffer.
       await feed.restart();
-      this.#read = feed.newest;
-      this.#pending.push({ mark: this.#read, json: undefined });
+      this.#readPosition = feed.newest;
+      this.#pending.push({ messagePosition: this.#readPosition, json: undefined });
     } else {
-      for (const row of rows) if (row.id > id) this.#take(row);
+      for (const row of rows) if (row.id > id) this.#consume(row);
     }
     this.#generation = generation;
   }

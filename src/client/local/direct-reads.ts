@@ -8,7 +8,7 @@ import { Reader, Writer } from '../../base/lib/bytes.ts';
 import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
 import { Collected } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
-import type { Bound } from '../query/plan.ts';
+import type { BoundStatement } from '../query/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Settings } from '../options.ts';
 
@@ -26,16 +26,16 @@ export interface LocalReader {
 const MAX_TURN_MS = 10;
 
 export class DirectReads {
-  readonly #reads: LocalReader;
+  readonly #reader: LocalReader;
   readonly #clock: Clock;
   readonly #settings: Settings;
   readonly #writer = new Writer();
   /** When the first read of this turn of the event loop began; undefined if there was none. */
-  #turnMs: number | undefined = undefined;
+  #turnStartMs: number | undefined = undefined;
   #nextTurn: Promise<void> = Promise.resolve();
 
   constructor(reads: LocalReader, clock: Clock, settings: Settings) {
-    this.#reads = reads;
+    this.#reader = reads;
     this.#clock = clock;
     this.#settings = settings;
   }
@@ -44,28 +44,28 @@ export class DirectReads {
    * Returns undefined if a read may run now, and otherwise a promise for the next turn of the event loop. Local reads
    * complete immediately, so a loop of them would starve the event loop.
    */
-  pause(): Promise<void> | undefined {
+  yieldIfDue(): Promise<void> | undefined {
     const nowMs = this.#clock.monotonicMs();
-    if (this.#turnMs === undefined) {
-      this.#turnMs = nowMs;
+    if (this.#turnStartMs === undefined) {
+      this.#turnStartMs = nowMs;
       this.#nextTurn = new Promise(resolve => {
         this.#clock.defer(() => {
-          this.#turnMs = undefined;
+          this.#turnStartMs = undefined;
           resolve();
         });
       });
     }
-    return nowMs - this.#turnMs < MAX_TURN_MS ? undefined : this.#nextTurn;
+    return nowMs - this.#turnStartMs < MAX_TURN_MS ? undefined : this.#nextTurn;
   }
 
   /** Runs a read. Returns undefined if a server must run it. */
-  collect({ plan, parameters }: Bound, format: RowFormat): Collected | undefined {
+  collect({ plan, parameters }: BoundStatement, format: RowFormat): Collected | undefined {
     const writer = this.#writer;
     writer.clear();
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
     writeParameters(writer, parameters, schema, this.#settings.dateParameters);
     const tuple = ParameterTuple.decode(new Reader(writer.bytes, 0, writer.offset), schema);
-    const rows = this.#reads.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
+    const rows = this.#reader.query(plan.bytes, !this.#settings.doubleQuotedStrings, tuple);
     if (rows === undefined) return undefined;
     const call = new Collected(plan, format);
     const parser = new FrameParser(Infinity);
@@ -75,6 +75,6 @@ export class DirectReads {
   }
 
   close(): void {
-    this.#reads.close();
+    this.#reader.close();
   }
 }

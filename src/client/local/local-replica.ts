@@ -46,11 +46,11 @@ const MIN_POLL_INTERVAL_MS = 25;
 /** The maximum number of commit indexes that the client remembers while the embedded node is behind. */
 const MAX_UNAPPLIED = 100;
 /** A read waits this long for a connection to the embedded node, then goes to the leader. */
-const ACQUIRE_MS = 1000;
+const ACQUIRE_TIMEOUT_MS = 1000;
 /** A read waits this long for the replica to reach its token, then goes to the leader. */
-const TOKEN_MS = 1000;
+const TOKEN_WAIT_MS = 1000;
 /** How often a waiting read checks for cancellation and for a forged token. */
-const CHECK_MS = 25;
+const CHECK_INTERVAL_MS = 25;
 /** The timeout for one request to a node. */
 const RESPONSE_TIMEOUT_MS = 2000;
 
@@ -63,9 +63,9 @@ function nodeFinder({ net }: ClientHost, address: string): Finder {
     search: connect,
     isLeader: () => true,
     isStillLeader: () => true,
-    unreachableMs: () => -Infinity,
+    lastUnreachableMs: () => -Infinity,
     forget() {},
-    learn() {},
+    refreshMembers() {},
   };
 }
 
@@ -76,17 +76,17 @@ export class LocalReplica {
   readonly #node: EmbeddedNode;
   readonly #finder: LeaderFinder;
   readonly #removeReader: () => void;
-  readonly #reads: DirectReads | undefined;
+  readonly #directReads: DirectReads | undefined;
   /** The node's last known position in the log. */
   #position: ReplicaPosition = { clusterId: undefined, index: 0 };
   /** The replica has everything that was committed before this time. */
   #upToDateMs = -Infinity;
   /** When this client's last write finished. */
-  #writtenMs = -Infinity;
+  #lastWriteMs = -Infinity;
   /** Commit indexes that the embedded node has not applied yet, each with the time when it was requested. */
-  #unapplied: { readonly ms: number; readonly index: number }[] = [];
+  #unappliedCommits: { readonly ms: number; readonly index: number }[] = [];
   /** The latest commit index from the leader, and when it was requested. */
-  #newest = { ms: -Infinity, index: 0 };
+  #latestCommit = { ms: -Infinity, index: 0 };
   /** The connection that polls the leader. */
   #leader: WireConnection | undefined = undefined;
   /** The same connection as `#leader`, once its server is known to support READINDEX. */
@@ -99,9 +99,14 @@ export class LocalReplica {
     this.#node = node;
     this.#finder = finder;
     this.#removeReader = node.replica.addReader();
-    this.#reads = node.localReader && new DirectReads(node.localReader, host.clock, settings);
-    const isLocal = { minConnections: 0, acquireTimeoutMs: ACQUIRE_MS, readsLocally: true, directReads: this.#reads };
-    this.pool = new Pool({ ...settings, ...isLocal, host }, nodeFinder(host, node.address), channels);
+    this.#directReads = node.localReader && new DirectReads(node.localReader, host.clock, settings);
+    const localSettings = {
+      minConnections: 0,
+      acquireTimeoutMs: ACQUIRE_TIMEOUT_MS,
+      readsLocally: true,
+      directReads: this.#directReads,
+    };
+    this.pool = new Pool({ ...settings, ...localSettings, host }, nodeFinder(host, node.address), channels);
     void this.#poll();
   }
 
@@ -113,34 +118,35 @@ export class LocalReplica {
   /** Whether the replica is fresh enough for a read that starts now. It must include this client's writes. */
   get isFresh(): boolean {
     const { ageMs } = this;
-    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#upToDateMs >= this.#writtenMs;
+    return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#upToDateMs >= this.#lastWriteMs;
   }
 
   /**
-   * Resolves with whether the replica is fresh enough and has reached the read token `after`. Waits up to `TOKEN_MS`
+   * Resolves with whether the replica is fresh enough and has reached the read token `after`. Waits up to `TOKEN_WAIT_MS`
    * for it to catch up.
    */
-  async hasWrite(after: string, cancellation: Cancellation | undefined): Promise<boolean> {
+  async waitForToken(after: string, cancellation: Cancellation | undefined): Promise<boolean> {
     const token = parseToken(after);
-    if (token === undefined || !this.isFresh || this.#has(token)) return this.isFresh;
+    if (token === undefined || !this.isFresh || this.#hasReached(token)) return this.isFresh;
     const startMs = this.#host.clock.monotonicMs();
     // The token is forged if a poll that started after this read returns a lower commit index.
-    const isForged = (): boolean => this.#newest.ms >= startMs && this.#newest.index < token.index;
-    const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_MS;
+    const isForged = (): boolean => this.#latestCommit.ms >= startMs && this.#latestCommit.index < token.index;
+    const isLate = (): boolean => this.#host.clock.monotonicMs() - startMs >= TOKEN_WAIT_MS;
     const shouldStop = (): boolean => isForged() || isLate() || this.#isClosed || cancellation?.error !== undefined;
-    let isRunning = await this.#reach(0, 0);
-    while (isRunning && !this.#has(token) && !shouldStop()) isRunning = await this.#reach(token.index, CHECK_MS);
-    return this.isFresh && (this.#has(token) || isForged());
+    let isRunning = await this.#waitForIndex(0, 0);
+    while (isRunning && !this.#hasReached(token) && !shouldStop())
+      isRunning = await this.#waitForIndex(token.index, CHECK_INTERVAL_MS);
+    return this.isFresh && (this.#hasReached(token) || isForged());
   }
 
   /** Whether the replica has reached a read token. */
-  #has(token: ReadToken): boolean {
+  #hasReached(token: ReadToken): boolean {
     const { index, clusterId } = this.#position;
     return isForeign(token, clusterId) || token.index <= index;
   }
 
   /** Waits for a log entry and updates the position. Resolves with false if the node has stopped or does not respond. */
-  async #reach(index: number, timeoutMs: number): Promise<boolean> {
+  async #waitForIndex(index: number, timeoutMs: number): Promise<boolean> {
     const reached = this.#node.replica.reach(index, timeoutMs).catch(() => undefined);
     // The node enforces `timeoutMs` in its own thread, which may be blocked.
     const position = await within(this.#host.clock, timeoutMs + RESPONSE_TIMEOUT_MS, reached, false);
@@ -153,17 +159,17 @@ export class LocalReplica {
    * Must be called when the client has received data that did not come from the replica. The data is as new as `token` or, if
    * that is undefined, as the leader's. Reads go to the leader until the replica has caught up.
    */
-  async seen(token: string | undefined): Promise<void> {
+  async markSeen(token: string | undefined): Promise<void> {
     const parsed = token === undefined ? undefined : parseToken(token);
-    if (parsed !== undefined && !this.#has(parsed)) await this.#reach(parsed.index, CHECK_MS);
-    if (parsed === undefined || !this.#has(parsed)) this.#writtenMs = this.#host.clock.monotonicMs();
+    if (parsed !== undefined && !this.#hasReached(parsed)) await this.#waitForIndex(parsed.index, CHECK_INTERVAL_MS);
+    if (parsed === undefined || !this.#hasReached(parsed)) this.#lastWriteMs = this.#host.clock.monotonicMs();
   }
 
   /** Must be called when a statement of this client may have written. `isSuccess` is true if the statement succeeded. */
-  written({ connection }: LeaderSession, isDone: boolean): void {
+  recordWrite({ connection }: LeaderSession, isSuccess: boolean): void {
     // If the embedded node is the leader, its replica already has the write.
-    if (isDone && connection.memberAddress === this.#node.address) return;
-    this.#writtenMs = this.#host.clock.monotonicMs();
+    if (isSuccess && connection.memberAddress === this.#node.address) return;
+    this.#lastWriteMs = this.#host.clock.monotonicMs();
   }
 
   /**
@@ -173,13 +179,13 @@ export class LocalReplica {
   canServeWithoutLeader(plan: Plan, after: string | undefined): boolean {
     if (!plan.isRead || plan.needsLeader) return false;
     const token = after === undefined ? undefined : parseToken(after);
-    if (token !== undefined && !this.#has(token)) return false;
-    this.#writtenMs = -Infinity;
+    if (token !== undefined && !this.#hasReached(token)) return false;
+    this.#lastWriteMs = -Infinity;
     return this.isFresh;
   }
 
   /** Must be called when a local read has failed. Returns whether the leader must run it instead. */
-  fallsBack(plan: Plan, error: DqliteError): boolean {
+  shouldFallBack(plan: Plan, error: DqliteError): boolean {
     if (error.sqliteCode === SQLITE_READONLY) {
       plan.needsLeader = true;
       return true;
@@ -208,7 +214,7 @@ export class LocalReplica {
     this.#isClosed = true;
     this.#timer?.cancel();
     this.#disconnect();
-    this.#reads?.close();
+    this.#directReads?.close();
     void this.pool.close(0);
   }
 
@@ -219,14 +225,14 @@ export class LocalReplica {
 
   #markStale(): void {
     this.#upToDateMs = -Infinity;
-    this.#unapplied = [];
+    this.#unappliedCommits = [];
   }
 
   /** Periodically measures the replica's staleness. */
   async #poll(): Promise<void> {
     const { clock } = this.#host;
     await this.#pollLeader();
-    if (this.#unapplied.length > 0) await this.#pollNode();
+    if (this.#unappliedCommits.length > 0) await this.#pollNode();
     if (this.#isClosed) return this.#disconnect();
     const pauseMs = Math.min(Math.max(this.#node.maxStalenessMs / 4, MIN_POLL_INTERVAL_MS), MAX_POLL_INTERVAL_MS);
     this.#timer = clock.setTimer(pauseMs, () => void this.#poll());
@@ -240,8 +246,8 @@ export class LocalReplica {
       const ms = clock.monotonicMs();
       const reply = await this.#leader.callWithin(clock, RESPONSE_TIMEOUT_MS, { kind: 'readIndex', id: this.#node.id });
       if (reply.kind !== 'readIndex') return;
-      this.#newest = { ms, index: reply.index };
-      if (this.#unapplied.length < MAX_UNAPPLIED) this.#unapplied.push(this.#newest);
+      this.#latestCommit = { ms, index: reply.index };
+      if (this.#unappliedCommits.length < MAX_UNAPPLIED) this.#unappliedCommits.push(this.#latestCommit);
     } catch (error) {
       // The leader rejects the request if the node no longer replicates data.
       if (error instanceof DqliteError && error.code === 'SQLITE') this.#markStale();
@@ -268,9 +274,9 @@ export class LocalReplica {
   }
 
   async #pollNode(): Promise<void> {
-    await this.#reach(0, 0);
+    await this.#waitForIndex(0, 0);
     const appliedIndex = this.#position.index;
-    for (const { ms, index } of this.#unapplied) if (index <= appliedIndex) this.#upToDateMs = ms;
-    this.#unapplied = this.#unapplied.filter(({ index }) => index > appliedIndex);
+    for (const { ms, index } of this.#unappliedCommits) if (index <= appliedIndex) this.#upToDateMs = ms;
+    this.#unappliedCommits = this.#unappliedCommits.filter(({ index }) => index > appliedIndex);
   }
 }

@@ -9,11 +9,11 @@ import { wordsOf } from '../../base/sql/words.ts';
 import type { Statements } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import { RECORDS } from './history.ts';
-import type { Format, Migration } from './migration.ts';
-import { ORPHANS, type Recorder } from './records.ts';
+import { RECORDS_TABLE } from './history.ts';
+import type { MigrationFormat, Migration } from './migration.ts';
+import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
-import { scriptOf, type FileScript } from './script.ts';
+import { parseScript, type FileScript } from './script.ts';
 
 /** A dedicated connection. */
 export interface MigrationConnection extends Statements, AsyncDisposable {}
@@ -22,41 +22,45 @@ export interface MigratedDatabase extends Statements {
   reserve(options?: CallOptions): Promise<MigrationConnection>;
 }
 
-export interface Context {
+export interface MigrationContext {
   readonly db: MigratedDatabase;
   readonly host: ClientHost;
   readonly call: CallOptions;
   /** Returns a new client for the same database that treats an unknown double-quoted name as a string. */
-  readonly lenient: () => MigratedDatabase & AsyncDisposable;
+  readonly openLenientClient: () => MigratedDatabase & AsyncDisposable;
   readonly warn: (message: string) => void;
 }
 
 type ForeignKeys = 'on' | 'off';
 
-const VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
-const UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
+const COUNT_VIOLATIONS = '(SELECT count(*) FROM pragma_foreign_key_check)';
+const FIND_UPDATE_ACTION = `SELECT 1 FROM sqlite_master AS t, pragma_foreign_key_list(t.name) AS k
   WHERE t.type = 'table' AND k.on_update NOT IN ('NO ACTION', 'RESTRICT') LIMIT 1`;
 /** With a trigger or ON CONFLICT REPLACE, any write may delete or update other rows. */
-const INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
-const PAUSE_MS = 100;
+const FIND_INDIRECT_CHANGE = `SELECT 1 FROM sqlite_master WHERE type = 'trigger' OR sql LIKE '%CONFLICT%REPLACE%' LIMIT 1`;
+const RETRY_DELAY_MS = 100;
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
 /** The formats in which a double-quoted string is an error. The tools of all other formats accept double-quoted strings. */
-const STRICT_NAMES: ReadonlySet<Format> = new Set(['plain', 'Drizzle']);
+const STRICT_QUOTING_FORMATS: ReadonlySet<MigrationFormat> = new Set(['plain', 'Drizzle']);
 
 /** Applies and records a migration. Returns false if another instance applied it first. */
-export async function apply(context: Context, recorder: Recorder, migration: Migration): Promise<boolean> {
+export async function applyMigration(
+  context: MigrationContext,
+  recorder: MigrationRecorder,
+  migration: Migration,
+): Promise<boolean> {
   const { db, call, warn } = context;
   const { name } = migration;
-  const script = scriptOf(migration.sql);
+  const script = parseScript(migration.sql);
   try {
     if (!(await runWithForeignKeys(context, recorder, migration, script))) return false;
   } catch (error) {
     throw error instanceof DqliteError ? migrationError(error, migration) : error;
   }
-  for (const pragma of script.omitted)
+  for (const pragma of script.omittedPragmas)
     warn(`the migration ${name} sets PRAGMA ${pragma}, which does not apply to a replicated database`);
-  if (script.vacuums) {
+  if (script.hasVacuum) {
     await db
       .exec('VACUUM', [], call)
       .catch((error: DqliteError) =>
@@ -68,29 +72,29 @@ export async function apply(context: Context, recorder: Recorder, migration: Mig
 
 /** Runs the migration with one setting of `foreign_keys`. If that setting proves wrong, rolls back and tries the other. */
 async function runWithForeignKeys(
-  context: Context,
-  recorder: Recorder,
+  context: MigrationContext,
+  recorder: MigrationRecorder,
   migration: Migration,
   script: FileScript,
 ): Promise<boolean> {
-  const [first, second] = await foreignKeysFor(context, migration, script);
+  const [first, second] = await chooseForeignKeySettings(context, migration, script);
   const mayReuseKeys = first === 'off' && script.foreignKeys === undefined && (script.mayInsert || script.mayUpdate);
   const check = mayReuseKeys ? await ReusedKeyCheck.of(context.db, script.statements, context.call) : undefined;
   const run = async (keys: ForeignKeys, warning?: string): Promise<boolean> => {
     const checked = keys === 'off' && warning === undefined ? check : undefined;
-    const sql = transactionOf(recorder, migration, script, keys, checked);
-    const isApplied = await runWithQuotes(context, migration, keys, sql);
+    const sql = buildTransaction(recorder, migration, script, keys, checked);
+    const isApplied = await runWithQuoteFallback(context, migration, keys, sql);
     if (isApplied && warning !== undefined) context.warn(`the migration ${migration.name} ${warning}`);
     return isApplied;
   };
-  const because = 'ran with foreign keys on, because turning them off would';
+  const warningPrefix = 'ran with foreign keys on, because turning them off would';
   try {
     return await run(first);
   } catch (error) {
-    const found = check?.findingOf(error);
+    const found = check?.parseFinding(error);
     if (found === undefined) {
-      if (second === undefined || !isAboutForeignKeys(error)) throw error;
-      return run(second, second === 'on' ? `${because} leave orphaned rows` : undefined);
+      if (second === undefined || !isForeignKeyError(error)) throw error;
+      return run(second, second === 'on' ? `${warningPrefix} leave orphaned rows` : undefined);
     }
     const { reuse, table } = found;
     if (reuse === 'chosen')
@@ -99,7 +103,7 @@ async function runWithForeignKeys(
         `ran with foreign keys off and reused keys of ${table}: any child rows now refer to the new rows`,
       );
     if (reuse === 'unrelated' && second === 'on')
-      return run('on', `${because} attach the children of deleted rows to new rows of ${table}`);
+      return run('on', `${warningPrefix} attach the children of deleted rows to new rows of ${table}`);
     const remedy =
       reuse === 'rebuilt'
         ? 'copy the ids into the rebuilt table and delete rows in a separate migration'
@@ -112,8 +116,8 @@ async function runWithForeignKeys(
 }
 
 /** Returns the `foreign_keys` setting to try first, and a fallback in case that fails with a foreign key error. */
-async function foreignKeysFor(
-  { db, call }: Context,
+async function chooseForeignKeySettings(
+  { db, call }: MigrationContext,
   { format, sql }: Migration,
   { foreignKeys, mayDelete, mayUpdate, mayInsert }: FileScript,
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
@@ -125,49 +129,51 @@ async function foreignKeysFor(
     inFile.test(sql) || (await db.query(inSchema, [], { ...call, rows: 'array' })).length > 0;
   const mayTriggerAction =
     mayDelete ||
-    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, UPDATE_ACTION))) ||
-    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, INDIRECT_CHANGE)));
+    (mayUpdate && (await has(/\bON\s+UPDATE\s+(?:CASCADE|SET)\b/i, FIND_UPDATE_ACTION))) ||
+    ((mayUpdate || mayInsert) && (await has(/\b(?:TRIGGER|REPLACE)\b/i, FIND_INDIRECT_CHANGE)));
   if (!mayTriggerAction) return ['on', 'off'];
   return format === 'Diesel' || format === 'Flyway' ? ['off'] : ['off', 'on'];
 }
 
-function isAboutForeignKeys(error: unknown): boolean {
+function isForeignKeyError(error: unknown): boolean {
   if (!(error instanceof DqliteError)) return false;
   return (
     error.sqliteCode === SQLITE_CONSTRAINT_FOREIGNKEY ||
-    error.message.includes(ORPHANS) ||
+    error.message.includes(ORPHANS_MESSAGE) ||
     /foreign key mismatch|REFERENCES column/.test(error.message)
   );
 }
 
 /** Builds the migration's transaction as a single SQL string, so that the server can move a slow statement to another thread. */
-function transactionOf(
-  recorder: Recorder,
+function buildTransaction(
+  recorder: MigrationRecorder,
   migration: Migration,
   { statements }: FileScript,
   keys: ForeignKeys,
   check: ReusedKeyCheck | undefined,
 ): string {
-  const own = `name = ${quoteText(migration.name)}`;
+  const recordCondition = `name = ${quoteText(migration.name)}`;
   const count = (sign: string): string =>
-    keys === 'on' ? '' : `UPDATE ${RECORDS} SET orphans = orphans ${sign} ${VIOLATIONS} WHERE ${own};`;
+    keys === 'on'
+      ? ''
+      : `UPDATE ${RECORDS_TABLE} SET orphans = orphans ${sign} ${COUNT_VIOLATIONS} WHERE ${recordCondition};`;
   // Inside a transaction, the only effect of this PRAGMA is that DROP TABLE fails if it would change rows in child
   // tables (design rules, "Foreign keys that stay on").
   const body = statements.flatMap(statement =>
     keys === 'on' && statement.head.startsWith('DROP TABLE')
       ? `PRAGMA foreign_keys=OFF; ${statement.text} PRAGMA foreign_keys=ON;`
-      : [withoutRows(statement.text, own), ...(check?.following(statement) ?? [])],
+      : [withoutRows(statement.text, recordCondition), ...(check?.statementsAfter(statement) ?? [])],
   );
   return [
     'BEGIN IMMEDIATE;',
     recorder.claim(migration),
     count('-'),
-    check?.before ?? '',
+    check?.setupSql ?? '',
     ...body,
     // Orphaned rows are detected by a CHECK constraint, so re-enable those constraints.
     statements.some(({ head }) => head.includes('IGNORE_CHECK')) ? 'PRAGMA ignore_check_constraints=OFF;' : '',
     count('+'),
-    check?.after ?? '',
+    check?.verifySql ?? '',
     recorder.finish(migration),
     'COMMIT',
   ].join('\n');
@@ -177,7 +183,7 @@ function transactionOf(
  * Rewrites a statement to return no rows, as scripts require (wire spec section 3.5). Queries still run to completion, because
  * some are designed to fail on bad data. `recordCondition` selects this migration's record.
  */
-function withoutRows(text: string, own: string): string {
+function withoutRows(text: string, recordCondition: string): string {
   const { verb, isRead, returning } = scanSql(text).statements[0]!;
   if (returning) {
     const clause = wordsOf(text).findLast(({ keyword }) => keyword === 'returning');
@@ -185,22 +191,22 @@ function withoutRows(text: string, own: string): string {
   }
   if (!isRead) return text;
   const count = `WITH dqlite_rows AS MATERIALIZED (${text.slice(0, -1)}) SELECT count(*) FROM dqlite_rows`;
-  return verb === 'EXPLAIN' ? '' : `UPDATE ${RECORDS} SET at = at WHERE ${own} AND (${count}) < 0;`;
+  return verb === 'EXPLAIN' ? '' : `UPDATE ${RECORDS_TABLE} SET at = at WHERE ${recordCondition} AND (${count}) < 0;`;
 }
 
-async function runWithQuotes(
-  context: Context,
+async function runWithQuoteFallback(
+  context: MigrationContext,
   { name, format }: Migration,
   keys: ForeignKeys,
   sql: string,
 ): Promise<boolean> {
   try {
-    return await commit(context, keys, sql);
+    return await commitWithRetries(context, keys, sql);
   } catch (error) {
     const quoted = error instanceof DqliteError ? DOUBLE_QUOTED_STRING_ERROR.exec(error.message)?.[1] : undefined;
-    if (quoted === undefined || STRICT_NAMES.has(format)) throw error;
-    await using db = context.lenient();
-    const isApplied = await commit({ ...context, db }, keys, sql);
+    if (quoted === undefined || STRICT_QUOTING_FORMATS.has(format)) throw error;
+    await using db = context.openLenientClient();
+    const isApplied = await commitWithRetries({ ...context, db }, keys, sql);
     if (isApplied)
       context.warn(
         `the migration ${name} uses the double-quoted name ${quoted}, which is not a column, so it was treated as a string`,
@@ -213,7 +219,11 @@ async function runWithQuotes(
  * Runs a transaction that starts by claiming the migration, and returns false if the claim fails. The claim makes it
  * safe to retry after a leader change or a lock timeout.
  */
-export async function commit({ db, host, call }: Context, keys: ForeignKeys, sql: string): Promise<boolean> {
+export async function commitWithRetries(
+  { db, host, call }: MigrationContext,
+  keys: ForeignKeys,
+  sql: string,
+): Promise<boolean> {
   for (;;) {
     await using connection = await db.reserve(call);
     try {
@@ -222,18 +232,18 @@ export async function commit({ db, host, call }: Context, keys: ForeignKeys, sql
       return true;
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
-      if (error.message.includes(`constraint failed: ${RECORDS}.`)) return false;
+      if (error.message.includes(`constraint failed: ${RECORDS_TABLE}.`)) return false;
       const isTransient = TRANSIENT_CODES.has(error.code) || error.sqliteCode === SQLITE_BUSY;
       if (!isTransient || call.signal?.aborted === true) throw error;
     }
-    await sleep(host.clock, PAUSE_MS, true);
+    await sleep(host.clock, RETRY_DELAY_MS, true);
   }
 }
 
 function migrationError(error: DqliteError, { name }: Migration): DqliteError {
   let { message, hint } = error;
-  if (message.includes(ORPHANS)) {
-    message = ORPHANS;
+  if (message.includes(ORPHANS_MESSAGE)) {
+    message = ORPHANS_MESSAGE;
     hint =
       'the migration ran with foreign keys off and was rolled back: change its SQL so that it leaves no orphaned rows';
   } else if (message.includes('foreign_keys=OFF')) {

@@ -3,24 +3,24 @@
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { mayReverse } from './effects.ts';
-import { entriesOf, foreignMigration, readMigration, readText, type DirEntry } from './files.ts';
+import { listEntries, externalMigration, readMigration, readText, type DirEntry } from './files.ts';
 import {
   compare,
   compareNumbered,
   compareVersions,
   dieselVersion,
   flywayVersion,
-  numberOf,
-  type Format,
+  leadingNumber,
+  type MigrationFormat,
   type Migration,
 } from './migration.ts';
 
 /** An entry that is not a migration. */
-export interface Ignored {
+export interface IgnoredEntry {
   readonly name: string;
   readonly reason: string;
   /** Whether the user might have intended it as a migration. */
-  readonly isSuspect: boolean;
+  readonly mayBeIntended: boolean;
 }
 
 export interface MigrationDirectory {
@@ -28,17 +28,17 @@ export interface MigrationDirectory {
   readonly path: string;
   /** Sorted in execution order. */
   readonly migrations: readonly Migration[];
-  readonly ignored: readonly Ignored[];
+  readonly ignored: readonly IgnoredEntry[];
   /** Compares migration names, including those whose files are not in the directory. */
   readonly compare: (a: string, b: string) => number;
 }
 
-type ClassifiedEntry = Migration | Ignored;
+type ClassifiedEntry = Migration | IgnoredEntry;
 
 const JOURNAL = 'meta/_journal.json';
-const SQL = /\.sql$/i;
+const SQL_FILE = /\.sql$/i;
 const CODE_FILE = /(?<!_test|\.test|\.spec|\.d)\.(?:[cm]?[jt]s|go|py|rb|php|rs|java|kt|cs|exs|sh|fizz|xml|ya?ml)$/i;
-const FLYWAY = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
+const FLYWAY_FILE = /^(?:[VBU]\d+(?:[._]\d+)*|R)__.*\.sql$|^V\d+(?:[._]\d+)*\.sql$/;
 const DOWN_WORD = /([._-])(?:down|undo|rollback|revert)(?=[._-]|$)/gi;
 /** Name endings that may mean a down migration, but are too common in ordinary names to justify skipping the file. */
 const AMBIGUOUS_DOWN = /(?:[a-z\d](?:Down|Undo|Rollback|Revert)|[Dd]owngrade|DOWNGRADE)(?:\.sql)?$/;
@@ -46,27 +46,31 @@ const MAX_DEPTH = 8;
 
 /** Reads a migration directory. Rejects with DqliteError if it has no migrations or cannot be read. */
 export async function readDirectory(root: string): Promise<MigrationDirectory> {
-  const entries = await entriesOf(root);
+  const entries = await listEntries(root);
   const hasJournal = entries.some(
     ({ name, children }) => name === 'meta' && children?.some(child => child.endsWith('.json')),
   );
   const isNumbered = entries.some(({ name }) => /^\d.*\.sql$/i.test(name));
-  const isFlyway = !isNumbered && entries.some(({ name }) => FLYWAY.test(name));
+  const isFlyway = !isNumbered && entries.some(({ name }) => FLYWAY_FILE.test(name));
   const found = await (hasJournal ? readJournal : isFlyway ? readFlyway : readNumbered)(root, entries);
-  const migrations = found.filter(one => 'sql' in one);
-  const ignored = found.filter(one => 'reason' in one);
-  if (migrations.every(({ isForeign }) => isForeign)) throw noMigrations(root, migrations[0], ignored);
-  const order = orderOf(migrations);
+  const migrations = found.filter(item => 'sql' in item);
+  const ignored = found.filter(item => 'reason' in item);
+  if (migrations.every(({ isExternal }) => isExternal)) throw noMigrationsError(root, migrations[0], ignored);
+  const order = chooseComparator(migrations);
   if (!hasJournal) migrations.sort((a, b) => order(a.name, b.name));
   return { path: root, migrations, ignored, compare: order };
 }
 
-function noMigrations(root: string, foreign: Migration | undefined, ignored: readonly Ignored[]): DqliteError {
-  const suspect = ignored.find(({ isSuspect }) => isSuspect);
+function noMigrationsError(
+  root: string,
+  foreign: Migration | undefined,
+  ignored: readonly IgnoredEntry[],
+): DqliteError {
+  const suspect = ignored.find(({ mayBeIntended }) => mayBeIntended);
   const first =
     foreign === undefined
       ? suspect && `${suspect.name} ${suspect.reason}`
-      : `${foreign.name} ${foreign.refusal!.reason}`;
+      : `${foreign.name} ${foreign.rejection!.reason}`;
   return new DqliteError(
     'CONFIGURATION',
     `no migrations found in ${path.resolve(root)}${first === undefined ? '' : `: ${first}`}`,
@@ -79,23 +83,28 @@ function noMigrations(root: string, foreign: Migration | undefined, ignored: rea
   );
 }
 
-function orderOf(migrations: readonly Migration[]): MigrationDirectory['compare'] {
-  const isAll = (format: Format): boolean => migrations.every(one => one.format === format || one.isForeign);
+function chooseComparator(migrations: readonly Migration[]): MigrationDirectory['compare'] {
+  const isAll = (format: MigrationFormat): boolean =>
+    migrations.every(item => item.format === format || item.isExternal);
   if (isAll('Flyway')) return compareFlyway;
   if (isAll('Diesel')) return (a, b) => compare(dieselVersion(a), dieselVersion(b)) || compare(a, b);
   return isAll('Prisma') || isAll('dbmate') ? compare : compareNumbered;
 }
 
-const ignore = ({ file }: DirEntry, reason: string, isSuspect = false): Ignored => ({ name: file, reason, isSuspect });
+const ignore = ({ file }: DirEntry, reason: string, mayBeIntended = false): IgnoredEntry => ({
+  name: file,
+  reason,
+  mayBeIntended,
+});
 
 /** Classifies an entry that is not part of the layout. */
-function classifyLeftover(entry: DirEntry, reason: string): Ignored {
-  if (entry.children?.some(name => SQL.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
-  return SQL.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
+function classifyLeftover(entry: DirEntry, reason: string): IgnoredEntry {
+  if (entry.children?.some(name => SQL_FILE.test(name))) return ignore(entry, 'is a subdirectory with SQL files', true);
+  return SQL_FILE.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
 }
 
-function codeMigration(entry: DirEntry, format: Format): Migration {
-  return foreignMigration(entry, format, {
+function codeMigration(entry: DirEntry, format: MigrationFormat): Migration {
+  return externalMigration(entry, format, {
     reason: 'is not an SQL file',
     hint: 'run it with its own tool and mark it as applied with --baseline, rewrite it in SQL, or move it out of the directory',
   });
@@ -106,9 +115,9 @@ function codeMigration(entry: DirEntry, format: Format): Migration {
 async function readJournal(root: string, entries: readonly DirEntry[]): Promise<ClassifiedEntry[]> {
   const file = path.join(root, JOURNAL);
   const migrations: Migration[] = [];
-  for (const [tag, when] of await journalOf(root)) {
+  for (const [tag, when] of await parseJournal(root)) {
     try {
-      migrations.push({ ...(await readMigration(root, `${tag}.sql`, tag, 'Drizzle')), when });
+      migrations.push({ ...(await readMigration(root, `${tag}.sql`, tag, 'Drizzle')), timestampMs: when });
     } catch (cause) {
       const message = `${file} lists a migration that cannot be read: ${tag}.sql`;
       throw new DqliteError('CONFIGURATION', message, { cause, hint: messageOf(cause) });
@@ -119,7 +128,7 @@ async function readJournal(root: string, entries: readonly DirEntry[]): Promise<
   return [...migrations, ...rest.map(entry => classifyLeftover(entry, `is not listed in ${JOURNAL}`))];
 }
 
-async function journalOf(root: string): Promise<ReadonlyMap<string, number | undefined>> {
+async function parseJournal(root: string): Promise<ReadonlyMap<string, number | undefined>> {
   try {
     const { entries } = JSON.parse((await readText(root, JOURNAL)).text) as { entries?: Record<string, unknown>[] };
     if (!Array.isArray(entries)) throw new Error('the "entries" array is missing');
@@ -154,12 +163,12 @@ async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0)
   for (const entry of entries) {
     const { name, file, children } = entry;
     if (children !== undefined && depth < MAX_DEPTH) {
-      found.push(...(await readFlyway(root, await entriesOf(root, file), depth + 1)));
+      found.push(...(await readFlyway(root, await listEntries(root, file), depth + 1)));
     } else if (/^(?:before|after)(?:Each)?Migrate(?:Applied|Statement)?(?:__.*)?\.sql$/.test(name)) {
       throw new DqliteError('CONFIGURATION', `${path.join(root, file)} is a Flyway callback, which is not supported`, {
         hint: 'move its SQL into a migration, or move the file out of the directory',
       });
-    } else if (!FLYWAY.test(name)) {
+    } else if (!FLYWAY_FILE.test(name)) {
       const isCode = flywayVersion(name) !== undefined && CODE_FILE.test(name);
       found.push(
         isCode
@@ -171,24 +180,24 @@ async function readFlyway(root: string, entries: readonly DirEntry[], depth = 0)
     } else {
       const hasSettings = entries.some(other => other.name === `${name}.conf`);
       const settings = hasSettings ? (await readText(root, `${file}.conf`)).text : '';
-      found.push(checkedForFlyway(await readMigration(root, file, name, 'Flyway'), settings));
+      found.push(checkFlywayFeatures(await readMigration(root, file, name, 'Flyway'), settings));
     }
   }
   return found;
 }
 
 /** Rejects a migration that uses a Flyway condition or placeholder. `settings` is the content of its `.conf` file. */
-function checkedForFlyway(migration: Migration, settings: string): Migration {
+function checkFlywayFeatures(migration: Migration, settings: string): Migration {
   const [condition] = /^\s*shouldExecute\b.*/m.exec(settings) ?? [];
   if (condition !== undefined) {
     const reason = `has a condition in its .conf file, which is not supported: ${condition.trim()}`;
-    return { ...migration, refusal: { reason, hint: 'remove either the condition or the migration' } };
+    return { ...migration, rejection: { reason, hint: 'remove either the condition or the migration' } };
   }
   const [placeholder] = /\$\{[^}\n]+\}/.exec(migration.sql) ?? [];
   if (placeholder === undefined || /^\s*placeholderReplacement\s*=\s*false\b/m.test(settings)) return migration;
   const reason = `contains the Flyway placeholder ${placeholder}, which is not supported`;
   const hint = `replace the placeholder with its value. If the text is not a placeholder, add placeholderReplacement=false to ${migration.name}.conf`;
-  return { ...migration, refusal: { reason, hint } };
+  return { ...migration, rejection: { reason, hint } };
 }
 
 // --- Numbered files and directories -------------------------------------------------------------------------------
@@ -203,7 +212,7 @@ async function readNumbered(root: string, entries: readonly DirEntry[]): Promise
   const found: ClassifiedEntry[] = [];
   const rest: DirEntry[] = [];
   for (const entry of entries) {
-    if (entry.children === undefined && isDown(entry.name.toLowerCase(), names)) {
+    if (entry.children === undefined && isDownMigration(entry.name.toLowerCase(), names)) {
       found.push(ignore(entry, 'is a down migration'));
       continue;
     }
@@ -221,27 +230,30 @@ async function readNumbered(root: string, entries: readonly DirEntry[]): Promise
     found.push(
       hasSqlCounterpart && CODE_FILE.test(entry.name)
         ? ignore(entry, 'is not an SQL file', true)
-        : unrecognized(entry, isWrangler, migrations),
+        : classifyUnrecognized(entry, isWrangler, migrations),
     );
   }
-  return [...migrations.map(migration => checkedForDown(checkedForYoyo(migration, migrations), migrations)), ...found];
+  return [
+    ...migrations.map(migration => checkAmbiguousDown(checkYoyoDependencies(migration, migrations), migrations)),
+    ...found,
+  ];
 }
 
 /** Whether a file is a down migration. `scale_down.sql` counts only if `scale_up.sql` or `scale.sql` exists too. */
-function isDown(name: string, names: ReadonlySet<string>): boolean {
+function isDownMigration(name: string, names: ReadonlySet<string>): boolean {
   if (/\.(?:down|rollback|revert)\.sql$|^\d+\.undo\b|\.undo\.sql$/.test(name)) return true;
   const hasUpCounterpart = ({ 0: word, 1: separator, index }: RegExpExecArray): boolean =>
     [`${separator}up`, `${separator}do`, ''].some(up =>
       names.has(name.slice(0, index) + up + name.slice(index + word.length)),
     );
-  return SQL.test(name) && downWords(name).some(hasUpCounterpart);
+  return SQL_FILE.test(name) && downWords(name).some(hasUpCounterpart);
 }
 
 /** Returns all matches, because the description can contain a down keyword too, as in `3_undo_history_down.sql`. */
 const downWords = (name: string): RegExpExecArray[] => [...name.matchAll(DOWN_WORD)];
 
 /** Rejects a migration that may be a down file. For example, `1_rollback.sql` runs only if its SQL does not undo `1_create.sql`. */
-function checkedForDown(migration: Migration, all: readonly Migration[]): Migration {
+function checkAmbiguousDown(migration: Migration, all: readonly Migration[]): Migration {
   const countOf = ({ name }: Migration): number => downWords(name).length + Number(AMBIGUOUS_DOWN.test(name));
   const length = countOf(migration);
   if (migration.format !== 'plain' || length === 0) return migration;
@@ -255,12 +267,12 @@ function checkedForDown(migration: Migration, all: readonly Migration[]): Migrat
     return { ...migration, warning: migration.warning ?? warning };
   }
   const hint = 'if it is a down migration, rename it to NUMBER.down.sql; otherwise give it a unique number';
-  return { ...migration, refusal: { reason: `may be the down migration of ${up.name}`, hint } };
+  return { ...migration, rejection: { reason: `may be the down migration of ${up.name}`, hint } };
 }
 
 async function readFile(root: string, { name }: DirEntry): Promise<Migration | undefined> {
-  if (!SQL.test(name)) return undefined;
-  if (numberOf(name) !== undefined) {
+  if (!SQL_FILE.test(name)) return undefined;
+  if (leadingNumber(name) !== undefined) {
     const format = /^\d+\.do\./.test(name) ? 'Postgrator' : /\.up\.sql$/i.test(name) ? 'up/down' : 'plain';
     return readMigration(root, name, name, format);
   }
@@ -272,23 +284,23 @@ async function readFile(root: string, { name }: DirEntry): Promise<Migration | u
 async function readSubdirectory(
   root: string,
   { name, children }: DirEntry,
-  format: Format,
+  format: MigrationFormat,
 ): Promise<Migration | undefined> {
   if (children!.includes('migration.sql')) {
-    if (format === 'plain' && numberOf(name) === undefined) return undefined;
+    if (format === 'plain' && leadingNumber(name) === undefined) return undefined;
     const migration = await readMigration(root, `${name}/migration.sql`, name, format);
     const when = Date.parse(name.replace(/^(\d{4})(\d\d)(\d\d)(\d\d)(\d\d)(\d\d).*/, '$1-$2-$3T$4:$5:$6Z'));
-    return /^\d{14}/.test(name) && !Number.isNaN(when) ? { ...migration, when } : migration;
+    return /^\d{14}/.test(name) && !Number.isNaN(when) ? { ...migration, timestampMs: when } : migration;
   }
   return children!.includes('up.sql') ? readMigration(root, `${name}/up.sql`, name, 'Diesel') : undefined;
 }
 
-function unrecognized(entry: DirEntry, isWrangler: boolean, migrations: readonly Migration[]): ClassifiedEntry {
+function classifyUnrecognized(entry: DirEntry, isWrangler: boolean, migrations: readonly Migration[]): ClassifiedEntry {
   const { name, children } = entry;
-  if (numberOf(name) === undefined) {
-    if (isWrangler && SQL.test(name)) {
+  if (leadingNumber(name) === undefined) {
+    if (isWrangler && SQL_FILE.test(name)) {
       const reason = 'has no number, but wrangler would apply it';
-      return foreignMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
+      return externalMigration(entry, 'plain', { reason, hint: 'give it a number, or move it out of the directory' });
     }
     return classifyLeftover(entry, 'has no number at the start of its name');
   }
@@ -296,27 +308,28 @@ function unrecognized(entry: DirEntry, isWrangler: boolean, migrations: readonly
     return CODE_FILE.test(name)
       ? codeMigration(entry, 'plain')
       : ignore(entry, 'is not an SQL file', !/_test\.go$|\.map$/.test(name));
-  if (!children.some(child => SQL.test(child) || CODE_FILE.test(child))) return ignore(entry, 'has no SQL file', true);
+  if (!children.some(child => SQL_FILE.test(child) || CODE_FILE.test(child)))
+    return ignore(entry, 'has no SQL file', true);
   if (!mayBeMigration(entry, migrations))
     return ignore(entry, 'is a subdirectory without migration.sql or up.sql', true);
   const reason = 'is a directory without migration.sql or up.sql';
-  return foreignMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
+  return externalMigration(entry, 'plain', { reason, hint: 'rename its SQL file, or move it out of the directory' });
 }
 
 /** Whether a subdirectory may be a migration. One like `2025-retired` is not, if it has numbered files or an out-of-sequence number. */
 function mayBeMigration({ name, children }: DirEntry, migrations: readonly Migration[]): boolean {
-  if (children!.some(child => SQL.test(child) && numberOf(child) !== undefined)) return false;
-  const number = numberOf(name)!;
+  if (children!.some(child => SQL_FILE.test(child) && leadingNumber(child) !== undefined)) return false;
+  const number = leadingNumber(name)!;
   const isNear = (other = 0n): boolean => number <= other + 1n || String(number).length === String(other).length;
-  return migrations.length === 0 || migrations.some(migration => isNear(numberOf(migration.name)));
+  return migrations.length === 0 || migrations.some(migration => isNear(leadingNumber(migration.name)));
 }
 
 /** yoyo orders migrations by their dependencies, so reject any dependency that contradicts the numeric order. */
-function checkedForYoyo(migration: Migration, all: readonly Migration[]): Migration {
+function checkYoyoDependencies(migration: Migration, all: readonly Migration[]): Migration {
   const dependencies = /^-- depends:(.*)/m.exec(migration.sql)?.[1]!.trim().split(/\s+/) ?? [];
   const later = dependencies.find(
     id => compareNumbered(id, migration.name) > 0 && all.some(({ name }) => name === `${id}.sql`),
   );
   if (later === undefined) return migration;
-  return { ...migration, refusal: { reason: `depends on ${later}, which comes later`, hint: 'renumber the files' } };
+  return { ...migration, rejection: { reason: `depends on ${later}, which comes later`, hint: 'renumber the files' } };
 }

@@ -4,8 +4,8 @@ import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { hashOf, type Format, type Migration, type Rejection } from './migration.ts';
-import { sectionsOf } from './sections.ts';
+import { hexDigest, type MigrationFormat, type Migration, type Rejection } from './migration.ts';
+import { splitSections } from './sections.ts';
 
 export interface DirEntry {
   readonly name: string;
@@ -19,7 +19,7 @@ export interface DirEntry {
 const isVisible = (name: string): boolean => !name.startsWith('.') && name !== 'lost+found';
 
 /** Lists a directory without its hidden entries. Follows symbolic links. Rejects with DqliteError CONFIGURATION. */
-export async function entriesOf(root: string, subdirectory = ''): Promise<DirEntry[]> {
+export async function listEntries(root: string, subdirectory = ''): Promise<DirEntry[]> {
   const directory = path.resolve(root, subdirectory);
   const names = await readdir(directory).catch((cause: unknown) => {
     throw new DqliteError('CONFIGURATION', `cannot read the migrations directory: ${directory}`, { cause });
@@ -53,12 +53,17 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
 }
 
 /** Reads one migration. `format` is the caller's guess from the file name, which markers in a plain file can refine. */
-export async function readMigration(root: string, file: string, name: string, format: Format): Promise<Migration> {
+export async function readMigration(
+  root: string,
+  file: string,
+  name: string,
+  format: MigrationFormat,
+): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
-  const checksum = hashOf('sha256', text.replaceAll('\r\n', '\n').trimEnd());
+  const checksum = hexDigest('sha256', text.replaceAll('\r\n', '\n').trimEnd());
   // With bare CR as the line ending, the first comment would swallow the rest of the file.
   const lines = text.trimEnd().includes('\n') ? text : text.replaceAll('\r', '\n');
-  const sections = sectionsOf(lines);
+  const sections = splitSections(lines);
   const read = { name, file, text, bytes, checksum };
   if (format === 'plain') return { ...read, ...sections, format: sections.format ?? format };
   // The original tool runs the whole file, so a comment such as "-- Down" is not a marker.
@@ -67,6 +72,6 @@ export async function readMigration(root: string, file: string, name: string, fo
 }
 
 /** Returns a migration that only another tool can run. */
-export function foreignMigration({ name, file }: DirEntry, format: Format, refusal: Rejection): Migration {
-  return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', refusal, isForeign: true };
+export function externalMigration({ name, file }: DirEntry, format: MigrationFormat, rejection: Rejection): Migration {
+  return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', rejection, isExternal: true };
 }

@@ -4,9 +4,9 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { fold, quoteText } from '../../base/sql/quote.ts';
 import type { Statements } from '../coordination/database.ts';
 import type { CallOptions } from '../types.ts';
-import { MAY_BE_HISTORY, OTHER_HISTORY, TOOLS, type ToolTable, type Tool } from './tools.ts';
+import { HISTORY_TABLE_NAME, UNSUPPORTED_HISTORY_TABLE_NAME, TOOLS, type ToolTable, type Tool } from './tools.ts';
 
-export const RECORDS = 'dqlite_migration';
+export const RECORDS_TABLE = 'dqlite_migration';
 
 export interface ToolRow {
   readonly key: string;
@@ -27,12 +27,12 @@ export interface AppliedHistory {
   readonly records: ReadonlyMap<string, string>;
   readonly tools: readonly ToolHistory[];
   /** Other evidence that migrations have run: nonempty history tables in an unknown format, and `user_version`. */
-  readonly unknown: readonly string[];
+  readonly unknownSources: readonly string[];
   /** The names of all tables. */
   readonly tables: readonly string[];
 }
 
-type Read = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
+type QueryFunction = (sql: string) => PromiseLike<readonly (readonly unknown[])[]>;
 
 /** Reads the history without changing the database. `ignored` lists the tables to skip, and may include `user_version`. */
 export async function readHistory(
@@ -40,38 +40,41 @@ export async function readHistory(
   ignored: readonly string[],
   call: CallOptions,
 ): Promise<AppliedHistory> {
-  const read: Read = sql => db.query(sql, [], { ...call, rows: 'array' });
+  const read: QueryFunction = sql => db.query(sql, [], { ...call, rows: 'array' });
   const isIgnored = (name: string): boolean => ignored.some(other => fold(other) === fold(name));
   let records = await readRecords(read);
   for (;;) {
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
-    const { tools, unknown } = await readOthers(
+    const { tools, unknownSources: unknown } = await readToolHistories(
       read,
-      tables.filter(name => name !== RECORDS && !isIgnored(name)),
+      tables.filter(name => name !== RECORDS_TABLE && !isIgnored(name)),
     );
     const [[version] = []] = await read('SELECT user_version FROM pragma_user_version');
     if (Number(version) > 0 && !isIgnored('user_version')) unknown.push('user_version');
     // These reads are separate transactions, so start over if another instance applied a migration between them.
     const before = records;
     records = await readRecords(read);
-    if (records.size === before.size) return { records, tools, unknown, tables };
+    if (records.size === before.size) return { records, tools, unknownSources: unknown, tables };
   }
 }
 
-async function readRecords(read: Read): Promise<Map<string, string>> {
+async function readRecords(read: QueryFunction): Promise<Map<string, string>> {
   try {
-    const rows = await read(`SELECT name, checksum FROM ${RECORDS}`);
+    const rows = await read(`SELECT name, checksum FROM ${RECORDS_TABLE}`);
     return new Map(rows.map(([name, checksum]) => [String(name), String(checksum)]));
   } catch (error) {
-    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS}`)) return new Map();
+    if (error instanceof DqliteError && error.message.includes(`no such table: ${RECORDS_TABLE}`)) return new Map();
     throw error;
   }
 }
 
-async function readOthers(read: Read, names: readonly string[]): Promise<{ tools: ToolHistory[]; unknown: string[] }> {
+async function readToolHistories(
+  read: QueryFunction,
+  names: readonly string[],
+): Promise<{ tools: ToolHistory[]; unknownSources: string[] }> {
   const tools: ToolHistory[] = [];
   const unknown: string[] = [];
-  for (const name of names.filter(name => MAY_BE_HISTORY.test(name) || OTHER_HISTORY.test(name))) {
+  for (const name of names.filter(name => HISTORY_TABLE_NAME.test(name) || UNSUPPORTED_HISTORY_TABLE_NAME.test(name))) {
     const described = await read(`SELECT lower(name) FROM pragma_table_info(${quoteText(name)}) ORDER BY 1`);
     const table = {
       name,
@@ -85,9 +88,9 @@ async function readOthers(read: Read, names: readonly string[]): Promise<{ tools
       const values = await read(`SELECT ${texts} FROM (${tool.select(table)}) WHERE key IS NOT NULL`);
       const rows = values.map(([key, state, checksum, name]) => ({ key, state, checksum, name }) as ToolRow);
       tools.push({ tool, table, rows });
-    } else if (OTHER_HISTORY.test(name) || TOOLS.some(({ table }) => table === name)) {
+    } else if (UNSUPPORTED_HISTORY_TABLE_NAME.test(name) || TOOLS.some(({ table }) => table === name)) {
       if ((await read(`SELECT 1 FROM ${table.id} LIMIT 1`)).length > 0) unknown.push(name);
     }
   }
-  return { tools, unknown };
+  return { tools, unknownSources: unknown };
 }

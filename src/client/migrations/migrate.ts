@@ -5,12 +5,12 @@ import type { Statements } from '../coordination/database.ts';
 import { withTable } from '../coordination/helper-table.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import { apply, commit, type Context } from './apply.ts';
+import { applyMigration, commitWithRetries, type MigrationContext } from './apply.ts';
 import { readDirectory, type MigrationDirectory } from './directory.ts';
-import { readHistory, RECORDS } from './history.ts';
+import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
-import { isProblem, planOf, type MigrationStatus, type FileStep } from './plan.ts';
-import { DEFINITION, Recorder } from './records.ts';
+import { isProblem, planMigrations, type MigrationStatus, type FileStep } from './plan.ts';
+import { RECORDS_DEFINITION, MigrationRecorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -34,7 +34,10 @@ export async function migrationStatus(
   folder: string,
   { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
 ): Promise<MigrationStatus[]> {
-  const { steps } = planOf(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
+  const { steps } = planMigrations(
+    await readDirectory(folder),
+    await readHistory(db, ignoreHistory, { signal, timeoutMs }),
+  );
   return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
     name,
     state,
@@ -45,7 +48,7 @@ export async function migrationStatus(
 
 /** Returns the names of the migrations that this call has applied. Rejects with DqliteError. */
 export async function migrate(
-  clients: Pick<Context, 'db' | 'lenient'>,
+  clients: Pick<MigrationContext, 'db' | 'openLenientClient'>,
   host: ClientHost,
   directory: MigrationDirectory,
   options: MigrateOptions = {},
@@ -61,49 +64,49 @@ export async function migrate(
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
     const history = await readHistory(db, ignoreHistory, call);
-    const plan = planOf(directory, history);
+    const plan = planMigrations(directory, history);
     const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
-    const steps = baseline === false ? pendingOf(plan.steps, done) : baselineOf(plan.steps, baseline);
+    const steps = baseline === false ? pendingSteps(plan.steps, done) : baselineSteps(plan.steps, baseline);
     for (const { name, migration } of isFirst && baseline === false ? steps : [])
       if (migration!.warning !== undefined) warn(`the migration ${name} ${migration!.warning}`);
     const names = steps.map(({ name }) => name);
     if (dryRun || steps.length === 0) return [...applied, ...names];
-    await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS, DEFINITION, async () =>
-      db.query(`SELECT 1 FROM ${RECORDS} LIMIT 1`, [], { ...call, rows: 'array' }),
+    await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, RECORDS_DEFINITION, async () =>
+      db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
-    const recorder = new Recorder(plan, history.tables);
+    const recorder = new MigrationRecorder(plan, history.tables);
     if (baseline !== false) {
-      if (await commit(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
+      if (await commitWithRetries(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
       continue;
     }
     let isCurrent = true;
     for (const { name, migration } of steps) {
       applying?.(name);
-      const isApplied = await apply(context, recorder, migration!);
+      const isApplied = await applyMigration(context, recorder, migration!);
       if (isApplied) applied.push(name);
       done.add(migration!);
-      isCurrent = recorder.committed(migration!) && isApplied;
+      isCurrent = recorder.onCommitted(migration!) && isApplied;
       if (!isCurrent) break;
     }
     if (isCurrent) return applied;
   }
 }
 
-function throwUsage({ name, reason, hint }: FileStep): never {
+function throwStepError({ name, reason, hint }: FileStep): never {
   throw new DqliteError('CONFIGURATION', `the migration ${name} ${reason}`, { hint, committed: false });
 }
 
-function pendingOf(steps: readonly FileStep[], done: ReadonlySet<Migration>): FileStep[] {
+function pendingSteps(steps: readonly FileStep[], done: ReadonlySet<Migration>): FileStep[] {
   const problem = steps.find(isProblem);
-  if (problem !== undefined) throwUsage(problem);
+  if (problem !== undefined) throwStepError(problem);
   return steps.filter(({ state, migration }) => state === 'pending' && !done.has(migration!));
 }
 
 /** Returns the migrations that a baseline marks as applied. A baseline overrides every problem except those in `dqlite_migration`. */
-function baselineOf(steps: readonly FileStep[], last: true | string): FileStep[] {
+function baselineSteps(steps: readonly FileStep[], last: true | string): FileStep[] {
   const problem = steps.find(step => isProblem(step) && (step.isRecorded || step.state === 'missing'));
-  if (problem !== undefined) throwUsage(problem);
+  if (problem !== undefined) throwStepError(problem);
   const files = steps.filter(({ migration }) => migration !== undefined);
   const end = last === true ? files.length - 1 : indexOf(files, last);
   const marked = files.slice(0, end + 1).filter(({ isRecorded, state }) => !isRecorded && state !== 'ignored');
@@ -111,7 +114,7 @@ function baselineOf(steps: readonly FileStep[], last: true | string): FileStep[]
   const second = marked.findIndex(({ name }, i) => name === marked[i - 1]?.name);
   if (second === -1) return marked;
   const [one, other] = marked.slice(second - 1, second + 1).map(({ migration }) => migration!.file);
-  return throwUsage({
+  return throwStepError({
     ...marked[second]!,
     reason: `is defined twice: ${one} and ${other}`,
     hint: 'renumber one of the two files',

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 
 /** The tool that a migration was written for, judging by its name and content. */
-export type Format =
+export type MigrationFormat =
   | 'plain' // also wrangler, and sqlx without down files
   | 'up/down' // golang-migrate and sqlx
   | 'dbmate'
@@ -27,7 +27,7 @@ export interface Migration {
   readonly name: string;
   /** The path relative to the migration directory, with forward slashes. */
   readonly file: string;
-  readonly format: Format;
+  readonly format: MigrationFormat;
   /** The whole file. */
   readonly text: string;
   readonly bytes: Uint8Array;
@@ -36,20 +36,20 @@ export interface Migration {
   /** The hex SHA-256 of `text`, ignoring CRLF and trailing whitespace. Persisted, so the format must not change. */
   readonly checksum: string;
   /** Drizzle's timestamp, in milliseconds. */
-  readonly when?: number | undefined;
+  readonly timestampMs?: number | undefined;
   /** Why the migration cannot run. Relevant only while it is pending. */
-  readonly refusal?: Rejection | undefined;
+  readonly rejection?: Rejection | undefined;
   /** Why the migration may not run as its author intended, worded to follow "the migration NAME" in a warning. */
   readonly warning?: string | undefined;
   /** Whether this is a non-SQL migration. Releases up to 0.3.0 skipped these. */
-  readonly isForeign?: boolean;
+  readonly isExternal?: boolean;
 }
 
-export const hashOf = (algorithm: string, content: Uint8Array | string): string =>
+export const hexDigest = (algorithm: string, content: Uint8Array | string): string =>
   createHash(algorithm).update(content).digest('hex');
 
 /** Returns the number at the start of a name. */
-export function numberOf(name: string): bigint | undefined {
+export function leadingNumber(name: string): bigint | undefined {
   const digits = /^\d+/.exec(name)?.[0];
   return digits === undefined ? undefined : BigInt(digits);
 }
@@ -60,7 +60,7 @@ export function compare<T extends string | bigint>(a: T, b: T): number {
 
 /** Orders by the leading number, so 9_a.sql comes before 10_b.sql. Names without a number come last. */
 export function compareNumbered(a: string, b: string): number {
-  const [first, second] = [numberOf(a), numberOf(b)];
+  const [first, second] = [leadingNumber(a), leadingNumber(b)];
   if (first === undefined || second === undefined)
     return first === second ? compare(a, b) : first === undefined ? 1 : -1;
   return compare(first, second) || compare(a, b);
@@ -68,7 +68,7 @@ export function compareNumbered(a: string, b: string): number {
 
 /** Orders dotted versions: 1.9 comes before 1.10, and 1.0 equals 1. */
 export function compareVersions(a: string, b: string): number {
-  const [first, second] = [a, b].map(version => version.split('.').map(part => numberOf(part) ?? 0n)) as [
+  const [first, second] = [a, b].map(version => version.split('.').map(part => leadingNumber(part) ?? 0n)) as [
     bigint[],
     bigint[],
   ];

@@ -2,8 +2,15 @@
 
 import type { MigrationDirectory } from './directory.ts';
 import type { AppliedHistory, ToolHistory } from './history.ts';
-import { compareVersions, dieselVersion, flywayVersion, isRepeatable, numberOf, type Migration } from './migration.ts';
-import { scriptOf } from './script.ts';
+import {
+  compareVersions,
+  dieselVersion,
+  flywayVersion,
+  isRepeatable,
+  leadingNumber,
+  type Migration,
+} from './migration.ts';
+import { parseScript } from './script.ts';
 import { FAILED_HINT, isFlywayBaseline, matchHistory, type ToolMatches } from './tool-history.ts';
 
 /**
@@ -57,22 +64,22 @@ export const isProblem = ({ state }: MigrationStatus): boolean =>
 
 const RESTORE_HINT = 'restore the original file, and put the changes in a new migration';
 
-export function planOf(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
+export function planMigrations(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
   const { migrations, ignored } = directory;
   const { own, withoutFile } = recordedSteps(directory, history.records);
   const recorded = new Set(own.keys());
   const names = new Set(history.records.keys());
   const all = history.tools.map(tool => ({ ...tool, ...matchHistory(tool, migrations, recorded, names) }));
   const related = all.filter(({ isRelated }) => isRelated);
-  const known = migrations.map(migration => own.get(migration) ?? foreignStep(migration, related));
+  const known = migrations.map(migration => own.get(migration) ?? stepFromToolHistory(migration, related));
   const steps = checkPending(withFlywayBaseline(known));
   const unrelated = [
     ...all.filter(({ isRelated, rows }) => !isRelated && rows.length > 0).map(({ table }) => table.name),
-    ...history.unknown,
+    ...history.unknownSources,
   ];
   // Once dqlite-node has its own records, the leftovers of earlier tools do not matter.
   const isUnexplained = history.records.size === 0 && related.length === 0 && unrelated.length > 0;
-  const first = migrations.find(({ isForeign }) => !isForeign)!;
+  const first = migrations.find(({ isExternal }) => !isExternal)!;
   return {
     steps: [
       ...(isUnexplained ? [unexplainedHistoryStep(unrelated[0]!, steps[0]!)] : steps.slice(0, 1)),
@@ -86,8 +93,8 @@ export function planOf(directory: MigrationDirectory, history: AppliedHistory): 
           hint: FAILED_HINT,
         })),
       ),
-      ...ignored.map(({ name, reason, isSuspect }): FileStep => {
-        if (!history.records.has(name)) return { name, reason, state: isSuspect ? 'skipped' : 'ignored' };
+      ...ignored.map(({ name, reason, mayBeIntended }): FileStep => {
+        if (!history.records.has(name)) return { name, reason, state: mayBeIntended ? 'skipped' : 'ignored' };
         return {
           name,
           state: 'skipped',
@@ -97,7 +104,7 @@ export function planOf(directory: MigrationDirectory, history: AppliedHistory): 
     ],
     tools: all.filter(({ isRelated, tool, table, rows }) => {
       const isDefault = table.name === tool.table && tool.keyOf(first) !== undefined;
-      return isRelated || (isDefault && (rows.length === 0 || tool.creates?.format === first.format));
+      return isRelated || (isDefault && (rows.length === 0 || tool.autoCreate?.format === first.format));
     }),
   };
 }
@@ -111,11 +118,11 @@ function recordedSteps(
   const unmatched = new Map(records);
   for (const { name } of [...migrations, ...ignored]) unmatched.delete(name);
   for (const migration of migrations) {
-    const { name, checksum, isForeign } = migration;
+    const { name, checksum, isExternal } = migration;
     const step = { name, migration, isRecorded: true };
     const recorded = records.get(name);
     if (recorded === undefined) {
-      const [before] = isForeign ? [] : ([...unmatched].find(([, other]) => other === checksum) ?? []);
+      const [before] = isExternal ? [] : ([...unmatched].find(([, other]) => other === checksum) ?? []);
       if (before === undefined) continue;
       unmatched.delete(before);
       own.set(migration, { ...step, state: 'applied', reason: `was applied as ${before}` });
@@ -130,7 +137,7 @@ function recordedSteps(
       own.set(migration, isRepeatable(migration) ? { name, migration, state: 'pending' } : { ...step, ...changed });
     }
   }
-  const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isForeign)?.name;
+  const last = migrations.findLast(migration => !isRepeatable(migration) && !migration.isExternal)?.name;
   const withoutFile = [...unmatched]
     .sort(([a], [b]) => compare(a, b))
     .flatMap(([name, checksum]): FileStep | [] => {
@@ -143,7 +150,7 @@ function recordedSteps(
   return { own, withoutFile };
 }
 
-function foreignStep(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): FileStep {
+function stepFromToolHistory(migration: Migration, histories: readonly (ToolHistory & ToolMatches)[]): FileStep {
   const { name } = migration;
   const findings = histories.flatMap(({ byMigration, table }) => {
     const finding = byMigration.get(migration);
@@ -173,7 +180,7 @@ function uniqueVersion(migration: Migration): string | undefined {
   const { format, name } = migration;
   if (format === 'Flyway') return isFlywayBaseline(migration) ? undefined : flywayVersion(name);
   if (format === 'Diesel') return /^\d+$/.exec(dieselVersion(name))?.[0];
-  return format === 'goose' || format === 'Postgrator' ? numberOf(name)?.toString() : undefined;
+  return format === 'goose' || format === 'Postgrator' ? leadingNumber(name)?.toString() : undefined;
 }
 
 /** Validates all pending migrations before any of them runs. */
@@ -183,15 +190,16 @@ function checkPending(steps: readonly FileStep[]): FileStep[] {
   return steps.map((step, i) => {
     if (step.state !== 'pending') return step;
     const migration = step.migration!;
-    const { format, isForeign } = migration;
-    const rejection = migration.refusal ?? scriptOf(migration.sql).refusal;
-    if (isForeign && i < newestRecorded) return { ...step, ...rejection, state: 'skipped' };
+    const { format, isExternal } = migration;
+    const rejection = migration.rejection ?? parseScript(migration.sql).rejection;
+    if (isExternal && i < newestRecorded) return { ...step, ...rejection, state: 'skipped' };
     if (rejection !== undefined) return { ...step, ...rejection, state: 'blocked' };
     const version = uniqueVersion(migration);
     const duplicate = [steps[i - 1], steps[i + 1]].find(other => {
-      const its = other && uniqueVersion(other.migration!);
+      const otherVersion = other && uniqueVersion(other.migration!);
       return (
-        other?.name === step.name || (version !== undefined && its !== undefined && compareVersions(version, its) === 0)
+        other?.name === step.name ||
+        (version !== undefined && otherVersion !== undefined && compareVersions(version, otherVersion) === 0)
       );
     });
     const hint = 'give the migration a new version number';

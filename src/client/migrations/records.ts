@@ -1,22 +1,22 @@
 /** Builds the statements that record migrations: in `dqlite_migration`, and in the history tables of other tools. */
 
 import { quoteText } from '../../base/sql/quote.ts';
-import { RECORDS, type ToolHistory } from './history.ts';
+import { RECORDS_TABLE, type ToolHistory } from './history.ts';
 import { isRepeatable, type Migration } from './migration.ts';
 import type { MigrationPlan, FileStep } from './plan.ts';
 import { TOOLS } from './tools.ts';
 
-export const ORPHANS = 'rows have lost the rows that they refer to';
-export const DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
-  at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CONSTRAINT "${ORPHANS}" CHECK (orphans <= 0)) WITHOUT ROWID`;
+export const ORPHANS_MESSAGE = 'rows have lost the rows that they refer to';
+export const RECORDS_DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_TABLE} (name TEXT PRIMARY KEY, checksum TEXT NOT NULL,
+  at TEXT NOT NULL DEFAULT CURRENT_TIMESTAMP, orphans INTEGER NOT NULL DEFAULT 0 CONSTRAINT "${ORPHANS_MESSAGE}" CHECK (orphans <= 0)) WITHOUT ROWID`;
 
-type Target = Pick<ToolHistory, 'tool' | 'table'>;
+type HistoryTarget = Pick<ToolHistory, 'tool' | 'table'>;
 
 /** Builds the statements that record the migrations of one plan. A new plan needs a new recorder. */
-export class Recorder {
-  readonly #targets: Target[];
+export class MigrationRecorder {
+  readonly #targets: HistoryTarget[];
   /** Setup statements, which run only in the first transaction. */
-  readonly #setup: string[] = [];
+  readonly #setupStatements: string[] = [];
 
   /** `tables` are the names of all tables in the database. */
   constructor({ steps, tools }: MigrationPlan, tables: readonly string[]) {
@@ -24,20 +24,21 @@ export class Recorder {
     const settled = steps.filter(
       ({ migration, state }) => migration !== undefined && (state === 'applied' || state === 'skipped'),
     );
-    const first = steps.find(({ migration }) => migration !== undefined && !migration.isForeign)!.migration!;
-    const tool = TOOLS.find(({ creates }) => creates?.format === first.format);
+    const first = steps.find(({ migration }) => migration !== undefined && !migration.isExternal)!.migration!;
+    const tool = TOOLS.find(({ autoCreate }) => autoCreate?.format === first.format);
     if (tool !== undefined && !tables.includes(tool.table)) {
-      const definition = tool.creates!.definition(first);
+      const definition = tool.autoCreate!.definition(first);
       const columns = definition.split(',').map(column => column.trim().split(' ', 1).join());
       const target = { tool, table: { name: tool.table, id: tool.table, columns } };
       this.#targets.push(target);
-      this.#setup.push(`CREATE TABLE IF NOT EXISTS ${tool.table} (${definition});`);
-      for (const { migration } of settled) this.#setup.push(foreignRecord(target, migration!));
+      this.#setupStatements.push(`CREATE TABLE IF NOT EXISTS ${tool.table} (${definition});`);
+      for (const { migration } of settled) this.#setupStatements.push(toolRecordSql(target, migration!));
     }
     // Copy other tools' records, so that their tables can be dropped. Skip the table that dqlite-node maintains.
     const isCopied = ({ isRecorded, table }: FileStep): boolean =>
       !isRecorded && table !== undefined && table !== tool?.table;
-    for (const { migration } of settled.filter(isCopied)) this.#setup.push(ownRecord(migration!, 'OR IGNORE'));
+    for (const { migration } of settled.filter(isCopied))
+      this.#setupStatements.push(recordSql(migration!, 'OR IGNORE'));
   }
 
   /**
@@ -46,61 +47,62 @@ export class Recorder {
    */
   claim(migration: Migration): string {
     const { name, checksum } = migration;
-    const outdated = `DELETE FROM ${RECORDS} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
+    const outdated = `DELETE FROM ${RECORDS_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;
     const conditions = this.#targets.map(target => isRecordedSql(target, migration));
     return [
       isRepeatable(migration) ? outdated : '',
-      ownRecord(migration, ''),
-      ...this.#setup,
-      `UPDATE ${RECORDS} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
+      recordSql(migration, ''),
+      ...this.#setupStatements,
+      `UPDATE ${RECORDS_TABLE} SET checksum = NULL WHERE name = ${quoteText(name)} AND (${['0', ...conditions].join(' OR ')});`,
     ].join('\n');
   }
 
   /** Returns the closing statements of a migration's transaction. */
   finish(migration: Migration): string {
-    const targets = this.#targets.filter(target => !mentions(migration, target));
-    return targets.map(target => foreignRecord(target, migration)).join('\n');
+    const targets = this.#targets.filter(target => !touchesHistoryTable(migration, target));
+    return targets.map(target => toolRecordSql(target, migration)).join('\n');
   }
 
   /** Must be called after a migration's transaction. Returns whether the plan is still valid. */
-  committed(migration: Migration): boolean {
-    this.#setup.length = 0;
-    return !this.#targets.some(target => mentions(migration, target));
+  onCommitted(migration: Migration): boolean {
+    this.#setupStatements.length = 0;
+    return !this.#targets.some(target => touchesHistoryTable(migration, target));
   }
 
   /** Returns SQL that marks migrations as applied without running them. It fails if another instance has recorded one of them. */
   baseline(steps: readonly FileStep[]): string {
-    const own = steps.map(({ migration }) => ownRecord(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
+    const own = steps.map(({ migration }) => recordSql(migration!, isRepeatable(migration!) ? 'OR REPLACE' : ''));
     const foreign = this.#targets.flatMap(target =>
       steps
         .filter(
           ({ state, table }) =>
             state === 'pending' || state === 'failed' || (state === 'blocked' && table === undefined),
         )
-        .map(({ migration }) => foreignRecord(target, migration!)),
+        .map(({ migration }) => toolRecordSql(target, migration!)),
     );
-    return [...own, ...this.#setup, ...foreign].join('\n');
+    return [...own, ...this.#setupStatements, ...foreign].join('\n');
   }
 }
 
-const ownRecord = ({ name, checksum }: Migration, onConflict: string): string =>
-  `INSERT ${onConflict} INTO ${RECORDS} (name, checksum) VALUES (${quoteText(name)}, '${checksum}');`;
+const recordSql = ({ name, checksum }: Migration, onConflict: string): string =>
+  `INSERT ${onConflict} INTO ${RECORDS_TABLE} (name, checksum) VALUES (${quoteText(name)}, '${checksum}');`;
 
-function foreignRecord({ tool, table }: Target, migration: Migration): string {
+function toolRecordSql({ tool, table }: HistoryTarget, migration: Migration): string {
   const key = tool.keyOf(migration);
   return key === undefined ? '' : `${tool.record(table, migration, key)};`;
 }
 
-function isRecordedSql({ tool, table }: Target, migration: Migration): string {
+function isRecordedSql({ tool, table }: HistoryTarget, migration: Migration): string {
   const key = tool.keyOf(migration);
   if (key === undefined) return '0';
   return (
-    tool.has?.(table, migration, key) ?? `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${quoteText(key)})`
+    tool.isRecordedSql?.(table, migration, key) ??
+    `EXISTS (SELECT 1 FROM ${table.id} WHERE ${tool.key} = ${quoteText(key)})`
   );
 }
 
 /** Whether a migration writes to a history table or drops it, as some migrations do. */
-function mentions({ sql }: Migration, { table }: Target): boolean {
+function touchesHistoryTable({ sql }: Migration, { table }: HistoryTarget): boolean {
   const name = table.name.replaceAll(/\W/g, '.');
   return new RegExp(`\\b(?:INTO|TABLE|EXISTS)\\s+["\`[]?${name}\\b`, 'i').test(sql);
 }

@@ -19,23 +19,23 @@ import type { FileStatement } from './script.ts';
  * - `ambiguous`: SQLite assigned the key, and the rows have some values in common
  * - `rebuilt`: SQLite assigned the key, in a table that replaces the parent table
  */
-export type Reuse = 'chosen' | 'unrelated' | 'ambiguous' | 'rebuilt';
+export type ReuseKind = 'chosen' | 'unrelated' | 'ambiguous' | 'rebuilt';
 
 /** The kinds of reuse in order of precedence: the first kind that is found is reported. */
-const REUSES: readonly Reuse[] = ['ambiguous', 'unrelated', 'rebuilt', 'chosen'];
+const REUSE_KINDS: readonly ReuseKind[] = ['ambiguous', 'unrelated', 'rebuilt', 'chosen'];
 
 /** The columns of a parent table that foreign keys refer to. */
-interface Key {
+interface ParentKey {
   readonly table: string;
   readonly columns: readonly string[];
   /** The other columns, by which rows are compared. */
   readonly content: readonly string[];
   readonly children: { readonly table: string; readonly columns: readonly string[] }[];
   /** Set if the migration rebuilds the parent table, in which case the rows of the replacement table are compared. */
-  readonly successor?: Successor;
+  readonly replacement?: ReplacementTable;
 }
 
-interface Successor {
+interface ReplacementTable {
   /** The statement that creates the table, and its name at that time. Undefined if the table is not new or has no rowid. */
   readonly created: { readonly statement: FileStatement; readonly name: string } | undefined;
 }
@@ -54,17 +54,17 @@ const FOREIGN_KEYS = `SELECT json_object('child', c.name, 'parent', p.name,
   FROM sqlite_master AS c, pragma_foreign_key_list(c.name) AS k, sqlite_master AS p
   WHERE c.type = 'table' AND p.type = 'table' AND p.rootpage > 0 AND p.name = k."table" COLLATE NOCASE
   GROUP BY c.name, k.id`;
-const STATE = 'dqlite_reused_key';
+const STATE_TABLE = 'dqlite_reused_key';
 
 export class ReusedKeyCheck {
-  readonly #keys: readonly Key[];
+  readonly #keys: readonly ParentKey[];
   /** The tables whose rows or names the migration changes itself. */
-  readonly #changed: ReadonlySet<string | undefined>;
+  readonly #changedTables: ReadonlySet<string | undefined>;
 
-  private constructor(keys: readonly Key[], effects: readonly SqlEffect[]) {
+  private constructor(keys: readonly ParentKey[], effects: readonly SqlEffect[]) {
     this.#keys = keys;
     const isAddition = ({ verb, rest }: SqlEffect): boolean => verb === 'alter' && rest[0]?.keyword === 'add';
-    this.#changed = new Set(effects.filter(effect => !isAddition(effect)).map(({ target }) => target));
+    this.#changedTables = new Set(effects.filter(effect => !isAddition(effect)).map(({ target }) => target));
   }
 
   /** Prepares the check for a migration's statements. Returns undefined if the schema has no foreign keys. */
@@ -78,64 +78,67 @@ export class ReusedKeyCheck {
     const dropped = effects.flatMap(({ verb, rest }) =>
       verb === 'alter' && rest[0]?.keyword === 'drop' ? rest.at(-1)!.name : [],
     );
-    const keys = new Map<string, Key>();
+    const keys = new Map<string, ParentKey>();
     for (const [json] of await db.query(FOREIGN_KEYS, [], { ...call, rows: 'array' })) {
       const foreignKey = JSON.parse(String(json)) as ForeignKey;
-      const key = keyOf(foreignKey, dropped);
+      const key = resolveParentKey(foreignKey, dropped);
       if (key === undefined) continue;
       const id = JSON.stringify([key.table, key.columns]);
       keys.set(id, { ...key, children: [...(keys.get(id)?.children ?? []), ...key.children] });
     }
-    const successors = successorsOf(statements);
+    const replacements = findReplacementTables(statements);
     const rebuilt = [...keys.values()].flatMap(key => {
-      const successor = successors.get(fold(key.table));
-      return successor === undefined ? [] : { ...key, successor };
+      const replacement = replacements.get(fold(key.table));
+      return replacement === undefined ? [] : { ...key, replacement };
     });
     return keys.size === 0 ? undefined : new ReusedKeyCheck([...keys.values(), ...rebuilt], effects);
   }
 
   /** The statements that run before the migration's SQL. */
-  get before(): string {
+  get setupSql(): string {
     const checks = this.#keys.flatMap((_, n) =>
-      REUSES.map(reuse => `CONSTRAINT "${STATE} ${reuse} ${n}" CHECK (found IS NOT '${reuse} ${n}')`),
+      REUSE_KINDS.map(reuse => `CONSTRAINT "${STATE_TABLE} ${reuse} ${n}" CHECK (found IS NOT '${reuse} ${n}')`),
     );
-    return `CREATE TABLE ${STATE} (is_assigned, found, ${checks.join(', ')});
-      INSERT INTO ${STATE} VALUES (0, NULL);
-      ${this.#keys.map((key, n) => (key.successor ? formerTableOf(key, n, '1') : triggersOf(key, n))).join('\n')}`;
+    return `CREATE TABLE ${STATE_TABLE} (is_assigned, found, ${checks.join(', ')});
+      INSERT INTO ${STATE_TABLE} VALUES (0, NULL);
+      ${this.#keys.map((key, n) => (key.replacement ? formerRowsTableSql(key, n, '1') : trackingTriggersSql(key, n))).join('\n')}`;
   }
 
   /** Returns the statements that must run right after this statement of the migration. */
-  following(statement: FileStatement): string[] {
-    return this.#keys.flatMap(({ successor }, n) =>
-      successor?.created?.statement === statement ? assignmentTriggersOf(successor.created.name, n) : [],
+  statementsAfter(statement: FileStatement): string[] {
+    return this.#keys.flatMap(({ replacement }, n) =>
+      replacement?.created?.statement === statement ? assignmentTriggersSql(replacement.created.name, n) : [],
     );
   }
 
   /** The statements that run after the migration's SQL. They fail if a key with child rows was reused, and otherwise clean up. */
-  get after(): string {
-    const checks = REUSES.flatMap(reuse => this.#keys.flatMap((key, n) => this.#checksOf(key, n, reuse)));
+  get verifySql(): string {
+    const checks = REUSE_KINDS.flatMap(reuse => this.#keys.flatMap((key, n) => this.#checkStatements(key, n, reuse)));
     const drops = this.#keys.flatMap((_, n) => [
-      ...['delete', 'update', 'assign', 'insert'].map(event => `DROP TRIGGER IF EXISTS ${STATE}_${n}_${event};`),
-      `DROP TABLE ${STATE}_${n};`,
+      ...['delete', 'update', 'assign', 'insert'].map(event => `DROP TRIGGER IF EXISTS ${STATE_TABLE}_${n}_${event};`),
+      `DROP TABLE ${STATE_TABLE}_${n};`,
     ]);
-    return [...checks, ...drops, `DROP TABLE ${STATE};`].join('\n');
+    return [...checks, ...drops, `DROP TABLE ${STATE_TABLE};`].join('\n');
   }
 
   /** Returns the kind of reuse and the table, if this check caused the error. */
-  findingOf(error: unknown): { readonly reuse: Reuse; readonly table: string } | undefined {
-    const match = error instanceof DqliteError && new RegExp(`failed: ${STATE} (\\w+) (\\d+)`).exec(error.message);
-    return match ? { reuse: match[1] as Reuse, table: this.#keys[Number(match[2])]!.table } : undefined;
+  parseFinding(error: unknown): { readonly reuse: ReuseKind; readonly table: string } | undefined {
+    const match =
+      error instanceof DqliteError && new RegExp(`failed: ${STATE_TABLE} (\\w+) (\\d+)`).exec(error.message);
+    return match ? { reuse: match[1] as ReuseKind, table: this.#keys[Number(match[2])]!.table } : undefined;
   }
 
-  #checksOf(key: Key, n: number, reuse: Reuse): string[] {
-    const { columns, children, successor } = key;
-    if (reuse !== 'chosen' && (reuse === 'rebuilt') !== (successor !== undefined)) return [];
+  #checkStatements(key: ParentKey, n: number, reuse: ReuseKind): string[] {
+    const { columns, children, replacement } = key;
+    if (reuse !== 'chosen' && (reuse === 'rebuilt') !== (replacement !== undefined)) return [];
     const exists = (condition: string): string =>
-      successor ? existsInSuccessor(key, n, condition) : `EXISTS (SELECT 1 FROM ${STATE}_${n} WHERE ${condition})`;
+      replacement
+        ? existsInReplacementSql(key, n, condition)
+        : `EXISTS (SELECT 1 FROM ${STATE_TABLE}_${n} WHERE ${condition})`;
     const failIf = (condition: string): string =>
-      `UPDATE ${STATE} SET found = '${reuse} ${n}' WHERE ${exists(condition)};`;
+      `UPDATE ${STATE_TABLE} SET found = '${reuse} ${n}' WHERE ${exists(condition)};`;
     return children.flatMap(child => {
-      if (this.#changed.has(fold(child.table))) return reuse === 'chosen' ? failIf('reuse IS NOT NULL') : [];
+      if (this.#changedTables.has(fold(child.table))) return reuse === 'chosen' ? failIf('reuse IS NOT NULL') : [];
       const referenced = `SELECT ${child.columns.map(quoteName).join()} FROM ${quoteName(child.table)}`;
       return failIf(`reuse = '${reuse}' AND (${columns.map((_, i) => `k${i}`).join()}) IN (${referenced})`);
     });
@@ -143,7 +146,10 @@ export class ReusedKeyCheck {
 }
 
 /** Returns the parent key of a foreign key. Undefined if the key does not match the parent table, or its rows cannot be compared. */
-function keyOf({ child, parent, pairs, columns }: ForeignKey, dropped: readonly string[]): Key | undefined {
+function resolveParentKey(
+  { child, parent, pairs, columns }: ForeignKey,
+  dropped: readonly string[],
+): ParentKey | undefined {
   const sorted = pairs.toSorted(([a], [b]) => a - b);
   const key = sorted.flatMap(
     ([seq, , to]) =>
@@ -160,43 +166,43 @@ function keyOf({ child, parent, pairs, columns }: ForeignKey, dropped: readonly 
 const isComputed = (defaultValue: string | null): boolean =>
   wordsOf(defaultValue ?? '').some(({ keyword }) => keyword === '(' || keyword.startsWith('current_'));
 
-const each = (names: readonly string[], separator: string, text: (name: string, i: number) => string): string =>
+const joinColumns = (names: readonly string[], separator: string, text: (name: string, i: number) => string): string =>
   names.map((name, i) => text(quoteName(name), i)).join(separator);
 
 /** Returns the statements that create a table with the parent's rows for which `condition` holds. */
-const formerTableOf = ({ table, columns, content }: Key, n: number, condition: string): string =>
-  `CREATE TABLE ${STATE}_${n} AS SELECT NULL AS reuse, ${each(columns, ', ', (name, i) => `${name} AS k${i}`)},
-    ${each(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
-  CREATE INDEX ${STATE}_${n}_key ON ${STATE}_${n} (${each(columns, ', ', (_, i) => `k${i}`)});`;
+const formerRowsTableSql = ({ table, columns, content }: ParentKey, n: number, condition: string): string =>
+  `CREATE TABLE ${STATE_TABLE}_${n} AS SELECT NULL AS reuse, ${joinColumns(columns, ', ', (name, i) => `${name} AS k${i}`)},
+    ${joinColumns(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
+  CREATE INDEX ${STATE_TABLE}_${n}_key ON ${STATE_TABLE}_${n} (${joinColumns(columns, ', ', (_, i) => `k${i}`)});`;
 
 /**
  * Returns triggers that save the first row to lose each key and compare new rows with it. They use no child table, which may be
  * dropped.
  */
-function triggersOf(key: Key, n: number): string {
+function trackingTriggersSql(key: ParentKey, n: number): string {
   const { table, columns, content } = key;
-  const [parent, former] = [quoteName(table), `${STATE}_${n}`];
-  const hasKeyOf = (row: string): string => each(columns, ' AND ', (name, i) => `k${i} = ${row}.${name}`);
-  const keep = `INSERT INTO ${former} SELECT NULL, ${each([...columns, ...content], ', ', name => `OLD.${name}`)}
+  const [parent, former] = [quoteName(table), `${STATE_TABLE}_${n}`];
+  const hasKeyOf = (row: string): string => joinColumns(columns, ' AND ', (name, i) => `k${i} = ${row}.${name}`);
+  const keep = `INSERT INTO ${former} SELECT NULL, ${joinColumns([...columns, ...content], ', ', name => `OLD.${name}`)}
     WHERE NOT EXISTS (SELECT 1 FROM ${former} WHERE ${hasKeyOf('OLD')});`;
   const compare = (isAssigned: string): string => `UPDATE ${former} SET reuse = CASE
-    WHEN ${each(content, ' AND ', (name, i) => `c${i} IS NEW.${name}`)} THEN NULL
+    WHEN ${joinColumns(content, ' AND ', (name, i) => `c${i} IS NEW.${name}`)} THEN NULL
     WHEN NOT ${isAssigned} THEN 'chosen'
-    WHEN ${each(content, ' OR ', (name, i) => `c${i} = NEW.${name}`)} THEN 'ambiguous'
+    WHEN ${joinColumns(content, ' OR ', (name, i) => `c${i} = NEW.${name}`)} THEN 'ambiguous'
     ELSE 'unrelated' END WHERE ${hasKeyOf('NEW')};`;
   // In a BEFORE trigger, a rowid that SQLite has yet to assign is -1.
-  return `${formerTableOf(key, n, '0')}
+  return `${formerRowsTableSql(key, n, '0')}
     CREATE TRIGGER ${former}_delete AFTER DELETE ON ${parent} BEGIN ${keep} END;
     CREATE TRIGGER ${former}_update AFTER UPDATE ON ${parent}
-      WHEN ${each(columns, ' OR ', name => `OLD.${name} IS NOT NEW.${name}`)} BEGIN ${keep} ${compare('0')} END;
+      WHEN ${joinColumns(columns, ' OR ', name => `OLD.${name} IS NOT NEW.${name}`)} BEGIN ${keep} ${compare('0')} END;
     CREATE TRIGGER ${former}_assign BEFORE INSERT ON ${parent}
-      BEGIN UPDATE ${STATE} SET is_assigned = NEW.${quoteName(columns[0]!)} IS -1; END;
-    CREATE TRIGGER ${former}_insert AFTER INSERT ON ${parent} BEGIN ${compare(`(SELECT is_assigned FROM ${STATE})`)} END;`;
+      BEGIN UPDATE ${STATE_TABLE} SET is_assigned = NEW.${quoteName(columns[0]!)} IS -1; END;
+    CREATE TRIGGER ${former}_insert AFTER INSERT ON ${parent} BEGIN ${compare(`(SELECT is_assigned FROM ${STATE_TABLE})`)} END;`;
 }
 
 /** Returns the tables that take over the name of a dropped or renamed table, keyed by the case-folded name. */
-function successorsOf(statements: readonly FileStatement[]): Map<string, Successor> {
-  const tables = new Map<string, Successor>();
+function findReplacementTables(statements: readonly FileStatement[]): Map<string, ReplacementTable> {
+  const tables = new Map<string, ReplacementTable>();
   const freed = new Set<string>();
   for (const statement of statements.filter(({ head }) => /^(?:CREATE|DROP|ALTER) TABLE\b/.test(head))) {
     const { verb, target: name = '', rest } = effectsOf(statement.text)[0]!;
@@ -214,31 +220,31 @@ function successorsOf(statements: readonly FileStatement[]): Map<string, Success
 }
 
 /** Returns triggers that mark the former rows whose keys SQLite assigns again. They use only the rowid, since columns may change. */
-const assignmentTriggersOf = (table: string, n: number): string =>
-  `CREATE TRIGGER ${STATE}_${n}_assign BEFORE INSERT ON ${quoteName(table)}
-    BEGIN UPDATE ${STATE} SET is_assigned = NEW._rowid_ IS -1; END;
-  CREATE TRIGGER ${STATE}_${n}_insert AFTER INSERT ON ${quoteName(table)}
-    BEGIN UPDATE ${STATE}_${n} SET reuse = (SELECT is_assigned FROM ${STATE}) WHERE k0 = +NEW._rowid_; END;`;
+const assignmentTriggersSql = (table: string, n: number): string =>
+  `CREATE TRIGGER ${STATE_TABLE}_${n}_assign BEFORE INSERT ON ${quoteName(table)}
+    BEGIN UPDATE ${STATE_TABLE} SET is_assigned = NEW._rowid_ IS -1; END;
+  CREATE TRIGGER ${STATE_TABLE}_${n}_insert AFTER INSERT ON ${quoteName(table)}
+    BEGIN UPDATE ${STATE_TABLE}_${n} SET reuse = (SELECT is_assigned FROM ${STATE_TABLE}) WHERE k0 = +NEW._rowid_; END;`;
 
 /**
  * Returns an expression that tests `condition` on the keys that are in both the old and the rebuilt table. A rebuild often
  * converts values, so a copied key counts as reused only if the two rows have no value in common.
  */
-function existsInSuccessor({ table, columns, content }: Key, n: number, condition: string): string {
+function existsInReplacementSql({ table, columns, content }: ParentKey, n: number, condition: string): string {
   const info = `pragma_table_xinfo(${quoteText(table)})`;
   const has = (name: string, test = '1'): string =>
     `EXISTS (SELECT 1 FROM ${info} WHERE name = ${quoteText(name)} COLLATE NOCASE AND ${test})`;
   const hasKeyIndex = `EXISTS (SELECT 1 FROM pragma_index_list(${quoteText(table)}) WHERE origin = 'pk')`;
   const isAssigned = `f.reuse AND ${has(columns[0]!, 'pk')} AND NOT ${hasKeyIndex}`;
   // The unary plus converts a former value to the type of the new column.
-  const differs = `(${each(content, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(content[i]!)}`)})`;
-  const pairs = `SELECT ${each(columns, ', ', (_, i) => `f.k${i}`)}, CASE
+  const differs = `(${joinColumns(content, ' OR ', (name, i) => `n.${name} IS NOT +f.c${i} AND ${has(content[i]!)}`)})`;
+  const pairs = `SELECT ${joinColumns(columns, ', ', (_, i) => `f.k${i}`)}, CASE
       WHEN ${isAssigned} AND ${differs} THEN 'rebuilt'
-      WHEN ${each(content, ' OR ', (name, i) => `n.${name} = +f.c${i}`)} THEN NULL
+      WHEN ${joinColumns(content, ' OR ', (name, i) => `n.${name} = +f.c${i}`)} THEN NULL
       WHEN ${isAssigned} OR ${differs} THEN 'chosen' END AS reuse
-    FROM ${quoteName(table)} AS n CROSS JOIN ${STATE}_${n} AS f
-    WHERE ${each(columns, ' AND ', (name, i) => `f.k${i} = +n.${name}`)}`;
+    FROM ${quoteName(table)} AS n CROSS JOIN ${STATE_TABLE}_${n} AS f
+    WHERE ${joinColumns(columns, ' AND ', (name, i) => `f.k${i} = +n.${name}`)}`;
   // The outer query supplies NULL for columns that the new table does not have.
-  const nulls = each([...columns, ...content], ', ', name => `NULL AS ${name}`);
+  const nulls = joinColumns([...columns, ...content], ', ', name => `NULL AS ${name}`);
   return `(SELECT EXISTS (SELECT 1 FROM (${pairs}) WHERE ${condition}) FROM (SELECT ${nulls}) AS n)`;
 }

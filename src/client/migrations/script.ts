@@ -22,10 +22,10 @@ export interface FileScript {
   readonly mayUpdate: boolean;
   readonly mayInsert: boolean;
   /** VACUUM cannot run in a transaction, so it runs after the commit. */
-  readonly vacuums: boolean;
+  readonly hasVacuum: boolean;
   /** The PRAGMAs that are left out. */
-  readonly omitted: readonly string[];
-  readonly refusal: Rejection | undefined;
+  readonly omittedPragmas: readonly string[];
+  readonly rejection: Rejection | undefined;
 }
 
 const HEAD_TOKENS = 8;
@@ -35,43 +35,44 @@ const BEGIN = /^BEGIN\b/;
 const COMMIT = /^(?:COMMIT|END)\b/;
 const VACUUM = /^VACUUM(?: MAIN)?$/;
 /** PRAGMAs that only return rows, even with an argument. */
-const REPORT = /_(?:check|x?info|list)$/;
+const READ_ONLY_PRAGMA = /_(?:check|x?info|list)$/;
 /** File-level settings, which the server rejects in a script. They affect neither the schema nor the data. */
 const FILE_SETTING =
   /^(?:journal_\w+|secure_delete|incremental_vacuum|analysis_limit|synchronous|busy_timeout|locking_mode|page_size|cache_size|mmap_size|temp_store|wal_\w+)$/;
 
-const isOfMain = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
+const isMainSchemaPragma = ({ schema = 'main' }: Pragma): boolean => schema === 'main';
 
-/** Whether a statement is left out of the transaction, because it has no effect there or `apply` does its work. */
-function isHandled({ text, head }: FileStatement): boolean {
+/** Whether a statement is left out of the transaction, because it has no effect there or `applyMigration` does its work. */
+function isLeftOut({ text, head }: FileStatement): boolean {
   if (BEGIN.test(head) || COMMIT.test(head) || VACUUM.test(head)) return true;
   const pragma = pragmaOf(text);
   if (pragma === undefined) return false;
   const { name, value } = pragma;
   if (name === 'foreign_keys') return true;
   return (
-    isOfMain(pragma) && (REPORT.test(name) || FILE_SETTING.test(name) || (value === undefined && name !== 'optimize'))
+    isMainSchemaPragma(pragma) &&
+    (READ_ONLY_PRAGMA.test(name) || FILE_SETTING.test(name) || (value === undefined && name !== 'optimize'))
   );
 }
 
-export function scriptOf(sql: string): FileScript {
-  const { all, isComplete, mayDelete } = split(sql);
+export function parseScript(sql: string): FileScript {
+  const { all, isComplete, mayDelete } = splitScript(sql);
   const settings = all.flatMap(({ text }) => foreignKeysSetting(text) ?? []);
-  const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isOfMain);
+  const pragmas = all.flatMap(({ text }) => pragmaOf(text) ?? []).filter(isMainSchemaPragma);
   const runs = (verb: RegExp): boolean => all.some(({ text, head }) => !head.startsWith('CREATE') && verb.test(text));
   return {
-    statements: all.filter(statement => !isHandled(statement)),
+    statements: all.filter(statement => !isLeftOut(statement)),
     foreignKeys: settings.includes(false) ? 'off' : settings.length > 0 ? 'on' : undefined,
     mayDelete,
     mayUpdate: runs(/\bUPDATE\b/i),
     mayInsert: runs(/\b(?:INSERT|REPLACE)\b/i),
-    vacuums: all.some(({ head }) => VACUUM.test(head)),
-    omitted: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
-    refusal: textRejection(sql, isComplete) ?? controlRejection(all),
+    hasVacuum: all.some(({ head }) => VACUUM.test(head)),
+    omittedPragmas: pragmas.map(({ name }) => name).filter(name => FILE_SETTING.test(name)),
+    rejection: textRejection(sql, isComplete) ?? transactionControlRejection(all),
   };
 }
 
-function split(sql: string): { all: FileStatement[]; isComplete: boolean; mayDelete: boolean } {
+function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; mayDelete: boolean } {
   const all: FileStatement[] = [];
   let stage: Stage = 'none';
   let head: string[] = [];
@@ -124,7 +125,7 @@ const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 
  * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do
  * to escape the tool's transaction and turn foreign keys off.
  */
-function controlRejection(statements: readonly FileStatement[]): Rejection | undefined {
+function transactionControlRejection(statements: readonly FileStatement[]): Rejection | undefined {
   const hint = 'use BEGIN and COMMIT in pairs, or remove them: the migration and its record run in one transaction';
   if (statements.some(({ head }) => /^ROLLBACK\b(?!.* TO )/.test(head))) return { reason: 'contains a ROLLBACK', hint };
   const control = statements.flatMap(({ head }) => (BEGIN.test(head) ? 'BEGIN' : COMMIT.test(head) ? 'COMMIT' : []));

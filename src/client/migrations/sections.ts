@@ -3,13 +3,13 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
 import { mayReverse } from './effects.ts';
-import type { Format, Rejection } from './migration.ts';
+import type { MigrationFormat, Rejection } from './migration.ts';
 
 export interface Sections {
   /** Undefined if the file has no markers. */
-  readonly format: Format | undefined;
+  readonly format: MigrationFormat | undefined;
   readonly sql: string;
-  readonly refusal?: Rejection | undefined;
+  readonly rejection?: Rejection | undefined;
   readonly warning?: string | undefined;
 }
 
@@ -21,7 +21,7 @@ interface Comment {
 }
 
 interface Markers {
-  readonly format: Format;
+  readonly format: MigrationFormat;
   readonly up: RegExp;
   readonly down: RegExp;
 }
@@ -40,35 +40,36 @@ const STARTS_WITH_DOWN = /^--\s+down\b/i;
 /** Markers of other tools (tern, MyBatis, Play) and homemade ones, with their punctuation removed. */
 const OTHER_DOWN =
   /^(?:(?:migrat(?:e|ion) )?(?:downs?|downgrade|undo|rollback|revert)(?: (?:migration|script|section))?|create above drop below)$/i;
-const LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
-const UNDOES = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
+const DOWN_LABEL = /^--\W*(?:down\s*[:(]|(?:undo|rollback|revert)\s*:)/i;
+const UNDO_VERB = /^(?:DROP|DELETE|ALTER|UPDATE)$/i;
 
 /** A hint for error messages. It also works for a file that is already applied, because a renamed file keeps its checksum. */
-const RUN_WHOLE_FILE = 'rename the file to end in .up.sql, which runs all of it';
+const RUN_WHOLE_FILE_HINT = 'rename the file to end in .up.sql, which runs all of it';
 
 /** Unsupported directives that would change which statements run. */
-const UNSUPPORTED: readonly (readonly [directive: RegExp, what: string])[] = [
+const UNSUPPORTED_DIRECTIVES: readonly (readonly [directive: RegExp, what: string])[] = [
   [/^--+\s*\+goose\s+(?!(?:up|down|statementbegin|statementend|no transaction|envsub off)$)/i, 'goose'],
   [/^--\s*atlas:(?:checkpoint|delimiter|txtar|import|assert)\b/, 'Atlas'],
   [/^--\s*liquibase formatted sql\b/i, 'Liquibase'],
 ];
 
-export function sectionsOf(text: string): Sections {
+export function splitSections(text: string): Sections {
   const comments = commentsOf(text);
   const markers = MARKERS.find(({ up, down }) =>
     comments.some(comment => up.test(comment.text) || down.test(comment.text)),
   );
-  const sections = markers === undefined ? unmarked(text, comments) : marked(text, comments, markers);
-  for (const [directive, tool] of UNSUPPORTED) {
+  const sections =
+    markers === undefined ? splitWithoutToolMarkers(text, comments) : splitAtToolMarkers(text, comments, markers);
+  for (const [directive, tool] of UNSUPPORTED_DIRECTIVES) {
     const comment = comments.find(({ text }) => directive.test(text));
     if (comment === undefined) continue;
-    const reason = `has an unsupported ${tool} directive: ${quoted(text, comment)}`;
-    return { ...sections, refusal: { reason, hint: 'replace the directive with plain SQL' } };
+    const reason = `has an unsupported ${tool} directive: ${describeComment(text, comment)}`;
+    return { ...sections, rejection: { reason, hint: 'replace the directive with plain SQL' } };
   }
   return sections;
 }
 
-function marked(text: string, comments: readonly Comment[], { format, up, down }: Markers): Sections {
+function splitAtToolMarkers(text: string, comments: readonly Comment[], { format, up, down }: Markers): Sections {
   const markers = comments.filter(comment => up.test(comment.text) || down.test(comment.text));
   const ups = markers.flatMap((marker, i) =>
     up.test(marker.text) ? [text.slice(marker.end, markers[i + 1]?.start)] : [],
@@ -76,58 +77,60 @@ function marked(text: string, comments: readonly Comment[], { format, up, down }
   const sections = { format, sql: ups.join('\n;') };
   const first = markers[0]!;
   if (hasSql(text.slice(0, first.start))) {
-    const reason = `has SQL before its first marker, ${quoted(text, first)}`;
-    return { ...sections, refusal: { reason, hint: 'move that SQL into the up section, or remove it' } };
+    const reason = `has SQL before its first marker, ${describeComment(text, first)}`;
+    return { ...sections, rejection: { reason, hint: 'move that SQL into the up section, or remove it' } };
   }
   // sql-migrate accepts its sections in any order, and dbmate accepts several pairs.
   const isValid = format === 'sql-migrate' || (up.test(first.text) && (format === 'dbmate' || ups.length === 1));
   if (isValid) return sections;
   const reason = `must begin with its ${format === 'goose' ? 'only ' : ''}up section, as ${format} requires`;
-  return { ...sections, refusal: { reason, hint: 'correct the markers in the file' } };
+  return { ...sections, rejection: { reason, hint: 'correct the markers in the file' } };
 }
 
-function unmarked(text: string, comments: readonly Comment[]): Sections {
+function splitWithoutToolMarkers(text: string, comments: readonly Comment[]): Sections {
   const hasUp = comments.some(comment => UP.test(comment.text));
   const first = comments.find(comment => STARTS_WITH_DOWN.test(comment.text));
-  const certain = comments.find(comment => DOWN.test(comment.text));
-  const cut = hasUp || certain !== undefined ? first : undefined;
+  const downMarker = comments.find(comment => DOWN.test(comment.text));
+  const cut = hasUp || downMarker !== undefined ? first : undefined;
   const sql = text.slice(0, cut?.start);
   const format = hasUp || cut !== undefined ? 'sqlite' : undefined;
   const isUpBehindCut = cut !== undefined && comments.some(({ text, start }) => start > cut.start && UP.test(text));
-  const others = otherMarkers(sql, comments);
+  const others = findLikelyDownMarkers(sql, comments);
   const isDownSection = ({ text, start }: Comment): boolean =>
     OTHER_DOWN.test(withoutPunctuation(text)) || mayReverse(sql.slice(start), sql.slice(0, start));
-  const doubtful = isUpBehindCut || (certain !== undefined && cut !== certain) ? cut : others.find(isDownSection);
-  if (doubtful !== undefined) {
-    const reason = `may have a down section at ${quoted(text, doubtful)}`;
-    const remedy = certain === undefined ? RUN_WHOLE_FILE : 'reword it';
+  const ambiguousComment =
+    isUpBehindCut || (downMarker !== undefined && cut !== downMarker) ? cut : others.find(isDownSection);
+  if (ambiguousComment !== undefined) {
+    const reason = `may have a down section at ${describeComment(text, ambiguousComment)}`;
+    const remedy = downMarker === undefined ? RUN_WHOLE_FILE_HINT : 'reword it';
     const hint = `put the down section last, after a "-- Down" line; if this is an ordinary comment, ${remedy}`;
-    return { format, sql, refusal: { reason, hint } };
+    return { format, sql, rejection: { reason, hint } };
   }
-  if (cut !== undefined && isCutDoubtful(text, cut, hasUp)) {
-    const warning = `ends at ${quoted(text, cut)}, and the SQL after it is skipped as a down section. If this is an ordinary comment, put that SQL in a new migration`;
+  if (cut !== undefined && isCutAmbiguous(text, cut, hasUp)) {
+    const warning = `ends at ${describeComment(text, cut)}, and the SQL after it is skipped as a down section. If this is an ordinary comment, put that SQL in a new migration`;
     return { format, sql, warning };
   }
-  const warning = others[0] && `continues after ${quoted(text, others[0])}, which is treated as an ordinary comment`;
+  const warning =
+    others[0] && `continues after ${describeComment(text, others[0])}, which is treated as an ordinary comment`;
   return { format, sql, warning };
 }
 
 /** Whether the comment at which the file is cut may be ordinary prose instead of a down marker, with SQL after it. */
-function isCutDoubtful(text: string, cut: Comment, hasUp: boolean): boolean {
+function isCutAmbiguous(text: string, cut: Comment, hasUp: boolean): boolean {
   const isMarker = DOWN.test(cut.text);
   if (isMarker && hasUp) return false;
   const { statements } = scanSql(text.slice(cut.end));
-  return statements.some(({ verb }) => verb !== 'DROP' || !(isMarker || LABEL.test(cut.text)));
+  return statements.some(({ verb }) => verb !== 'DROP' || !(isMarker || DOWN_LABEL.test(cut.text)));
 }
 
 const withoutPunctuation = (text: string): string => text.replaceAll(/\W+/g, ' ').trim();
 
 /** Returns the comments that read like the start of a down section and are followed by statements that undo something. */
-function otherMarkers(sql: string, comments: readonly Comment[]): Comment[] {
+function findLikelyDownMarkers(sql: string, comments: readonly Comment[]): Comment[] {
   const hasLooseUp = comments.some(({ text }) => /^--\W*(?:\w+\W+)?up\b/i.test(text));
   return comments.filter(({ text, start }) => {
     const words = withoutPunctuation(text);
-    const isMarker = OTHER_DOWN.test(words) || LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
+    const isMarker = OTHER_DOWN.test(words) || DOWN_LABEL.test(text) || (hasLooseUp && /^(?:\w+ )?down\b/i.test(words));
     if (!isMarker || !hasSql(sql.slice(0, start))) return false;
     const rest = sql.slice(start);
     const verbs = scanSql(rest).statements.map(({ verb }) => verb);
@@ -136,7 +139,7 @@ function otherMarkers(sql: string, comments: readonly Comment[]): Comment[] {
     const isDocumentation = /;\s*$/m.test(rest.slice(0, next?.start));
     // Accept any statement: if the up section drops or deletes, the down section may only create or insert.
     if (!isDocumentation && hasLooseUp && OTHER_DOWN.test(words)) return verbs.length > 0;
-    return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDOES.test(verb));
+    return (isDocumentation ? verbs.slice(0, 1) : verbs).some(verb => UNDO_VERB.test(verb));
   });
 }
 
@@ -157,5 +160,5 @@ function hasSql(text: string): boolean {
   return first !== undefined;
 }
 
-const quoted = (text: string, comment: Comment): string =>
+const describeComment = (text: string, comment: Comment): string =>
   `"${comment.text}" (line ${text.slice(0, comment.start).split('\n').length})`;

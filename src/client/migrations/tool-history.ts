@@ -1,7 +1,14 @@
 /** Matches the rows of another tool's history table to the migrations in a directory. */
 
 import type { ToolRow, ToolHistory } from './history.ts';
-import { compareVersions, hashOf, isRepeatable, numberOf, type Migration, type Rejection } from './migration.ts';
+import {
+  compareVersions,
+  hexDigest,
+  isRepeatable,
+  leadingNumber,
+  type Migration,
+  type Rejection,
+} from './migration.ts';
 import { drizzle } from './tools.ts';
 
 /** A migration's state according to a history table. `skipped` means that the tool has not run it and never will. */
@@ -27,9 +34,11 @@ export function matchHistory(
 ): ToolMatches {
   const { tool, table, rows } = history;
   const keyed = migrations.filter(migration => tool.keyOf(migration) !== undefined);
-  const matches = match(history, keyed);
+  const matches = pairRows(history, keyed);
   const matched = new Set(matches.values());
-  const ownKeys = new Set(keyed.filter(one => recorded.has(one)).map(one => matches.get(one)?.key));
+  const ownKeys = new Set(
+    keyed.filter(migration => recorded.has(migration)).map(migration => matches.get(migration)?.key),
+  );
   // dqlite-node allows out-of-order migrations, so only rows written by the other tool can mark a migration as too old.
   const foreign = rows.filter(({ key, name }) => !ownKeys.has(key) && !names.has(name ?? key));
   const matchedKeys = new Set([...matched].map(({ key }) => key));
@@ -40,8 +49,8 @@ export function matchHistory(
     const row = matches.get(migration);
     const finding =
       row === undefined
-        ? withoutRow(history, migration, keyed, foreign, withoutFile)
-        : withRow(history, migration, row);
+        ? stateWithoutRow(history, migration, keyed, foreign, withoutFile)
+        : stateFromRow(history, migration, row);
     if (finding !== undefined)
       byMigration.set(migration, { ...finding, reason: finding.reason.replace('TABLE', source) });
   }
@@ -53,36 +62,42 @@ export function matchHistory(
   };
 }
 
-type Keys = readonly [
+type KeyExtractors = readonly [
   ofRow: (row: ToolRow) => string | null,
   ofMigration: (migration: Migration) => string | undefined,
 ];
 
-const secondOf = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
-const fileHash = ({ bytes }: Migration): string => hashOf('sha256', bytes);
+const toSeconds = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
+const fileHash = ({ bytes }: Migration): string => hexDigest('sha256', bytes);
 
 /**
  * The ways to match Drizzle's rows, best first. `drizzle-kit up` renames migrations and truncates their timestamps to seconds.
  * Only Drizzle 1.0 records names.
  */
-const DRIZZLE_KEYS: readonly Keys[] = [
+const DRIZZLE_KEYS: readonly KeyExtractors[] = [
   [({ name }) => name, ({ name }) => name],
-  [({ key, checksum }) => `${secondOf(key)} ${checksum}`, one => `${secondOf(one.when)} ${fileHash(one)}`],
-  [({ key, name }) => (name === null ? key : null), ({ when }) => String(when)],
   [
-    ({ key, name }) => (name === null ? secondOf(key) : null),
-    ({ when }) => (when! % 1000 === 0 ? secondOf(when) : undefined),
+    ({ key, checksum }) => `${toSeconds(key)} ${checksum}`,
+    migration => `${toSeconds(migration.timestampMs)} ${fileHash(migration)}`,
+  ],
+  [({ key, name }) => (name === null ? key : null), ({ timestampMs }) => String(timestampMs)],
+  [
+    ({ key, name }) => (name === null ? toSeconds(key) : null),
+    ({ timestampMs }) => (timestampMs! % 1000 === 0 ? toSeconds(timestampMs) : undefined),
   ],
   [({ checksum, name }) => (name === null ? checksum : null), fileHash],
 ];
 
 /** Normalizes a version, because Flyway treats 1, 01 and 1.0 as the same. */
-const normalized = (key: string | undefined): string | undefined =>
+const normalizeVersion = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
 /** Pairs each migration with at most one row, and each row with at most one migration. */
-function match({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
-  const byKey: Keys = [({ key }) => normalized(key)!, migration => normalized(tool.keyOf(migration))];
+function pairRows({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
+  const byKey: KeyExtractors = [
+    ({ key }) => normalizeVersion(key)!,
+    migration => normalizeVersion(tool.keyOf(migration)),
+  ];
   const matches = new Map<Migration, ToolRow>();
   // Prefer `applied` rows, because a migration that failed and then succeeded has a row in each state.
   const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
@@ -107,16 +122,16 @@ export const isFlywayBaseline = ({ format, name }: Migration): boolean => format
 export const FAILED_HINT =
   'the migration may be partly applied. Either finish it manually and run --baseline --to with its name, or revert it manually and delete its row from the history table';
 
-function withRow({ tool }: ToolHistory, migration: Migration, row: ToolRow): ToolMatch | undefined {
+function stateFromRow({ tool }: ToolHistory, migration: Migration, row: ToolRow): ToolMatch | undefined {
   if (row.state === 'failed') return { state: 'failed', reason: 'is marked as failed in TABLE', hint: FAILED_HINT };
-  const { text, bytes, isForeign } = migration;
+  const { text, bytes, isExternal } = migration;
   const unix = text.replaceAll('\r\n', '\n');
   // A checkout on another system may have different line endings.
   const forms = [text, Buffer.from(bytes).toString(), unix, unix.replaceAll('\n', '\r\n')];
   const isSame =
     tool.checksum === undefined ||
     row.checksum === null ||
-    isForeign ||
+    isExternal ||
     forms.some(form => tool.checksum!(form) === row.checksum);
   if (isSame) return { state: 'applied', reason: 'is recorded in TABLE' };
   if (isRepeatable(migration)) return undefined;
@@ -127,7 +142,7 @@ function withRow({ tool }: ToolHistory, migration: Migration, row: ToolRow): Too
   };
 }
 
-function withoutRow(
+function stateWithoutRow(
   { tool }: ToolHistory,
   migration: Migration,
   all: readonly Migration[],
@@ -137,18 +152,21 @@ function withoutRow(
   const key = tool.keyOf(migration)!;
   if (isRepeatable(migration)) return undefined;
   const isNotOlder = (row: ToolRow): boolean =>
-    numberOf(row.key) !== undefined && numberOf(key) !== undefined && compareVersions(row.key, key) >= 0;
+    leadingNumber(row.key) !== undefined && leadingNumber(key) !== undefined && compareVersions(row.key, key) >= 0;
   if (foreign.some(row => row.state === 'baseline' && isNotOlder(row)))
     return { state: 'applied', reason: 'is at or below the version recorded in TABLE' };
   if (isFlywayBaseline(migration)) return undefined;
-  const twin =
+  const duplicate =
     tool === drizzle
       ? undefined
       : all.find(
-          other => other !== migration && !isFlywayBaseline(other) && normalized(tool.keyOf(other)) === normalized(key),
+          other =>
+            other !== migration &&
+            !isFlywayBaseline(other) &&
+            normalizeVersion(tool.keyOf(other)) === normalizeVersion(key),
         );
-  if (twin !== undefined) {
-    const reason = `has the same version as ${twin.name}, so TABLE cannot distinguish them`;
+  if (duplicate !== undefined) {
+    const reason = `has the same version as ${duplicate.name}, so TABLE cannot distinguish them`;
     return {
       state: 'blocked',
       reason,

@@ -5,10 +5,10 @@ import { crc32 } from 'node:zlib';
 import {
   dieselVersion,
   flywayVersion,
-  hashOf,
+  hexDigest,
   isRepeatable,
-  numberOf,
-  type Format,
+  leadingNumber,
+  type MigrationFormat,
   type Migration,
 } from './migration.ts';
 
@@ -38,26 +38,26 @@ export interface Tool {
   /** Returns the statements that record a migration and clear any earlier failure. */
   record(table: ToolTable, migration: Migration, key: string): string;
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
-  readonly has?: (table: ToolTable, migration: Migration, key: string) => string;
+  readonly isRecordedSql?: (table: ToolTable, migration: Migration, key: string) => string;
   /** If set, dqlite-node creates the table when it applies migrations in this format. */
-  readonly creates?: { readonly format: Format; definition(migration: Migration): string };
+  readonly autoCreate?: { readonly format: MigrationFormat; definition(migration: Migration): string };
 }
 
-const rows = (
+const selectRowsSql = (
   table: ToolTable,
   key: string,
   { state = "'applied'", checksum = 'NULL', name = 'NULL', where = 'true' } = {},
 ): string =>
   `SELECT ${key} AS key, ${state} AS state, ${checksum} AS checksum, ${name} AS name FROM ${table.id} WHERE ${where}`;
 
-const failedIf = (condition: string): string => `CASE WHEN ${condition} THEN 'failed' ELSE 'applied' END`;
-const isTrue = (column: string): string => `${column} IN (1, '1', 'true')`;
+const failedIfSql = (condition: string): string => `CASE WHEN ${condition} THEN 'failed' ELSE 'applied' END`;
+const isTrueSql = (column: string): string => `${column} IN (1, '1', 'true')`;
 
 /** Returns a `keyOf` for tools whose key is a file's leading number. It also accepts non-SQL migrations, which have no format. */
-const numberFor =
-  (...formats: readonly Format[]) =>
-  ({ name, file, format, isForeign }: Migration): string | undefined =>
-    name === file && (formats.includes(format) || isForeign) ? numberOf(name)?.toString() : undefined;
+const numberKeyFor =
+  (...formats: readonly MigrationFormat[]) =>
+  ({ name, file, format, isExternal }: Migration): string | undefined =>
+    name === file && (formats.includes(format) || isExternal) ? leadingNumber(name)?.toString() : undefined;
 
 const prisma: Tool = {
   name: 'Prisma',
@@ -65,15 +65,18 @@ const prisma: Tool = {
   columns: /\bfinished_at .*migration_name rolled_back_at\b/,
   key: 'migration_name',
   select: table =>
-    rows(table, 'migration_name', { state: failedIf('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
+    selectRowsSql(table, 'migration_name', {
+      state: failedIfSql('finished_at IS NULL'),
+      where: 'rolled_back_at IS NULL',
+    }),
   keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
-  has: ({ id }, _, key) =>
+  isRecordedSql: ({ id }, _, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${quoteText(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
   record: ({ id }, { bytes }, key) => `
     UPDATE ${id} SET rolled_back_at = unixepoch() * 1000 WHERE migration_name = ${quoteText(key)} AND finished_at IS NULL;
     INSERT INTO ${id} (id, checksum, finished_at, migration_name, started_at, applied_steps_count)
-    VALUES (lower(hex(randomblob(16))), '${hashOf('sha256', bytes)}', unixepoch() * 1000, ${quoteText(key)}, unixepoch() * 1000, 1)`,
-  creates: {
+    VALUES (lower(hex(randomblob(16))), '${hexDigest('sha256', bytes)}', unixepoch() * 1000, ${quoteText(key)}, unixepoch() * 1000, 1)`,
+  autoCreate: {
     format: 'Prisma',
     definition: () => `id TEXT PRIMARY KEY NOT NULL, checksum TEXT NOT NULL, finished_at DATETIME,
       migration_name TEXT NOT NULL, logs TEXT, rolled_back_at DATETIME, started_at DATETIME NOT NULL DEFAULT current_timestamp,
@@ -90,19 +93,19 @@ export const drizzle: Tool = {
   columns: /^(?:applied_at )?created_at hash id(?: name)?$/,
   key: 'created_at',
   select: table =>
-    rows(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
-  keyOf: ({ when }) => when?.toString(),
+    selectRowsSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
+  keyOf: ({ timestampMs }) => timestampMs?.toString(),
   skipsOlder: hasJournal,
-  has: ({ id }, { bytes }, key) =>
-    `EXISTS (SELECT 1 FROM ${id} WHERE created_at = ${key} AND hash = '${hashOf('sha256', bytes)}')`,
+  isRecordedSql: ({ id }, { bytes }, key) =>
+    `EXISTS (SELECT 1 FROM ${id} WHERE created_at = ${key} AND hash = '${hexDigest('sha256', bytes)}')`,
   record({ id, columns }, migration, key) {
-    const values = `'${hashOf('sha256', migration.bytes)}', ${key}`;
+    const values = `'${hexDigest('sha256', migration.bytes)}', ${key}`;
     if (hasJournal(migration) || !columns.includes('name'))
       return `INSERT INTO ${id} (hash, created_at) VALUES (${values})`;
     return `INSERT INTO ${id} (hash, created_at, name, applied_at)
       VALUES (${values}, ${quoteText(migration.name)}, strftime('%Y-%m-%dT%H:%M:%fZ'))`;
   },
-  creates: {
+  autoCreate: {
     format: 'Drizzle',
     definition: migration =>
       hasJournal(migration)
@@ -116,7 +119,7 @@ const dbmate: Tool = {
   table: 'schema_migrations',
   columns: /^version$/,
   key: 'version',
-  select: table => rows(table, 'version'),
+  select: table => selectRowsSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'dbmate' ? /^\d+/.exec(name)?.[0] : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
 };
@@ -128,24 +131,25 @@ const golangMigrate: Tool = {
   columns: /^dirty version$/,
   key: 'version',
   select: ({ id }) => `SELECT version AS key, 'baseline' AS state, NULL AS checksum, NULL AS name FROM ${id}
-    UNION ALL SELECT version, ${failedIf(isTrue('dirty'))}, NULL, NULL FROM ${id}`,
-  keyOf: ({ name, format }) => (format === 'up/down' ? numberOf(name)?.toString() : undefined),
+    UNION ALL SELECT version, ${failedIfSql(isTrueSql('dirty'))}, NULL, NULL FROM ${id}`,
+  keyOf: ({ name, format }) => (format === 'up/down' ? leadingNumber(name)?.toString() : undefined),
   record: ({ id }, _, key) => `DELETE FROM ${id} WHERE version <= ${key};
     INSERT INTO ${id} (version, dirty) SELECT ${key}, 0 WHERE NOT EXISTS (SELECT 1 FROM ${id})`,
 };
 
 /** Returns a condition for applied versions. Only each version's last row counts, because old goose releases add a row on rollback. */
-const gooseApplied = (id: string): string =>
-  `version_id > 0 AND ${isTrue('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
+const gooseAppliedSql = (id: string): string =>
+  `version_id > 0 AND ${isTrueSql('is_applied')} AND id IN (SELECT max(id) FROM ${id} GROUP BY version_id)`;
 
 const goose: Tool = {
   name: 'goose',
   table: 'goose_db_version',
   columns: /^id is_applied (?:tstamp )?version_id$/,
   key: 'version_id',
-  select: table => rows(table, 'version_id', { where: gooseApplied(table.id) }),
-  keyOf: numberFor('goose'),
-  has: ({ id }, _, key) => `EXISTS (SELECT 1 FROM ${id} WHERE version_id = ${key} AND ${gooseApplied(id)})`,
+  select: table => selectRowsSql(table, 'version_id', { where: gooseAppliedSql(table.id) }),
+  keyOf: numberKeyFor('goose'),
+  isRecordedSql: ({ id }, _, key) =>
+    `EXISTS (SELECT 1 FROM ${id} WHERE version_id = ${key} AND ${gooseAppliedSql(id)})`,
   record: ({ id }, _, key) => `INSERT INTO ${id} (version_id, is_applied) VALUES (${key}, 1)`,
 };
 
@@ -154,7 +158,7 @@ const sqlMigrate: Tool = {
   table: 'gorp_migrations',
   columns: /^applied_at id$/,
   key: 'id',
-  select: table => rows(table, 'id'),
+  select: table => selectRowsSql(table, 'id'),
   keyOf: ({ name, format }) => (format === 'sql-migrate' ? name : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
@@ -165,13 +169,16 @@ const sqlx: Tool = {
   columns: /^checksum description execution_time installed_on success version$/,
   key: 'version',
   select: table =>
-    rows(table, 'version', { state: failedIf(`NOT ${isTrue('success')}`), checksum: 'lower(hex(checksum))' }),
-  keyOf: numberFor('plain', 'up/down', 'sqlite'),
-  checksum: text => hashOf('sha384', text),
+    selectRowsSql(table, 'version', {
+      state: failedIfSql(`NOT ${isTrueSql('success')}`),
+      checksum: 'lower(hex(checksum))',
+    }),
+  keyOf: numberKeyFor('plain', 'up/down', 'sqlite'),
+  checksum: text => hexDigest('sha384', text),
   record({ id }, { name, bytes }, key) {
     const description = name.replace(/^\d+_?|(?:\.up)?\.sql$/g, '').replaceAll('_', ' ');
     return `REPLACE INTO ${id} (version, description, success, checksum, execution_time)
-      VALUES (${key}, ${quoteText(description)}, 1, x'${hashOf('sha384', bytes)}', 0)`;
+      VALUES (${key}, ${quoteText(description)}, 1, x'${hexDigest('sha384', bytes)}', 0)`;
   },
 };
 
@@ -181,7 +188,7 @@ const wrangler: Tool = {
   table: 'd1_migrations',
   columns: /^applied_at id name$/,
   key: 'name',
-  select: table => rows(table, 'name'),
+  select: table => selectRowsSql(table, 'name'),
   keyOf: ({ file }) => file,
   record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
@@ -191,7 +198,7 @@ const diesel: Tool = {
   table: '__diesel_schema_migrations',
   columns: /^run_on version$/,
   key: 'version',
-  select: table => rows(table, 'version'),
+  select: table => selectRowsSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
 };
@@ -201,9 +208,9 @@ const flywayChecksum = (text: string): string => String(crc32(text.replaceAll(/[
 /** The SQL for a row's key: its version or, for a repeatable migration, its description. */
 const FLYWAY_KEY = "coalesce(version, 'R ' || description)";
 /** Returns a condition for each migration's last row, which alone counts, because it may record an undo, a deletion or a rerun. */
-const flywayCurrent = (
+const flywayCurrentRowSql = (
   id: string,
-): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrue('success')})
+): string => `type NOT IN ('SCHEMA', 'DELETE') AND NOT (type LIKE 'UNDO%' AND ${isTrueSql('success')})
   AND installed_rank IN (SELECT max(installed_rank) FROM ${id} GROUP BY ${FLYWAY_KEY})`;
 
 const flyway: Tool = {
@@ -212,21 +219,21 @@ const flyway: Tool = {
   columns: /^checksum description execution_time installed_by installed_on installed_rank script success type version$/,
   key: 'version',
   select: table =>
-    rows(table, FLYWAY_KEY, {
-      state: `CASE WHEN NOT ${isTrue('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
+    selectRowsSql(table, FLYWAY_KEY, {
+      state: `CASE WHEN NOT ${isTrueSql('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
       checksum: 'checksum',
-      where: flywayCurrent(table.id),
+      where: flywayCurrentRowSql(table.id),
     }),
   keyOf({ name, format }) {
     return format === 'Flyway' ? (flywayVersion(name) ?? `R ${flywayDescription(name)}`) : undefined;
   },
   checksum: flywayChecksum,
-  has: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
-    WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrent(id)})`,
+  isRecordedSql: ({ id }, { text }, key) => `EXISTS (SELECT 1 FROM ${id}
+    WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND checksum = ${flywayChecksum(text)} AND ${flywayCurrentRowSql(id)})`,
   record({ id }, migration, key) {
     const { name, file, text } = migration;
     const version = isRepeatable(migration) ? 'NULL' : quoteText(key);
-    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrue('success')};
+    return `DELETE FROM ${id} WHERE ${FLYWAY_KEY} = ${quoteText(key)} AND NOT ${isTrueSql('success')};
       INSERT INTO ${id} (installed_rank, version, description, type, script, checksum, installed_by, execution_time, success)
       SELECT coalesce(max(installed_rank), 0) + 1, ${version}, ${quoteText(flywayDescription(name))},
         '${name.startsWith('B') ? 'SQL_BASELINE' : 'SQL'}', ${quoteText(file)}, ${flywayChecksum(text)}, '', 0, 1 FROM ${id}`;
@@ -238,12 +245,12 @@ const postgrator: Tool = {
   table: 'schemaversion',
   columns: /^md5 name run_at version$/,
   key: 'version',
-  select: table => rows(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
-  keyOf: numberFor('Postgrator'),
-  checksum: text => hashOf('md5', text),
+  select: table => selectRowsSql(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
+  keyOf: numberKeyFor('Postgrator'),
+  checksum: text => hexDigest('md5', text),
   skipsOlder: () => true,
   record: ({ id }, { name, bytes }, key) => `INSERT INTO ${id} (version, name, md5, run_at)
-    VALUES (${key}, ${quoteText(name.split('.').slice(2, -1)[0] ?? '')}, '${hashOf('md5', bytes)}', datetime())`,
+    VALUES (${key}, ${quoteText(name.split('.').slice(2, -1)[0] ?? '')}, '${hexDigest('md5', bytes)}', datetime())`,
 };
 
 const sqlite: Tool = {
@@ -251,8 +258,8 @@ const sqlite: Tool = {
   table: 'migrations',
   columns: /^down id name up$/,
   key: 'id',
-  select: table => rows(table, 'id'),
-  keyOf: numberFor('sqlite', 'plain'),
+  select: table => selectRowsSql(table, 'id'),
+  keyOf: numberKeyFor('sqlite', 'plain'),
   skipsOlder: () => true,
   record({ id }, { name, text, sql }, key) {
     const down = text.slice(sql.length).replace(/^.*/, '');
@@ -277,8 +284,8 @@ export const TOOLS: readonly Tool[] = [
 ];
 
 /** Only tables with matching names are checked against the tools above. */
-export const MAY_BE_HISTORY: RegExp = /migrat|goose|flyway|^(?:schema_?|db_?)?versions?$|schema_history$/i;
+export const HISTORY_TABLE_NAME: RegExp = /migrat|goose|flyway|^(?:schema_?|db_?)?versions?$|schema_history$/i;
 
 /** History tables of unsupported tools, and common homemade ones. Their rows cannot be matched to files. */
-export const OTHER_HISTORY: RegExp =
+export const UNSUPPORTED_HISTORY_TABLE_NAME: RegExp =
   /^(?:_*(?:(?:schema|db|knex|kysely|typeorm|mikro_orm|yoyo|django|seaql|applied)_)?migrations?(?:_history)?|schema_?versions?|SequelizeMeta|alembic_version|atlas_schema_revisions|DATABASECHANGELOG|__EFMigrationsHistory|refinery_schema_history)$/i;

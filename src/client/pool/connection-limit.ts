@@ -15,54 +15,54 @@ export interface LimitedPool {
 
 export class ConnectionLimit {
   readonly max: number;
-  #used = 0;
+  #openCount = 0;
   /** The pools that may have idle connections, the least recently used first. */
-  readonly #idle = new Set<LimitedPool>();
-  readonly #waiting = new Set<LimitedPool>();
+  readonly #idlePools = new Set<LimitedPool>();
+  readonly #waitingPools = new Set<LimitedPool>();
 
   constructor(max: number) {
     this.max = max;
   }
 
   /** Returns whether the pool may open a connection. If not, its `grow` is called later. */
-  take(pool: LimitedPool): boolean {
-    for (const oldest of this.#idle) {
-      while (this.#used >= this.max && oldest.closeIdle());
-      if (this.#used < this.max) break;
-      this.#idle.delete(oldest);
+  tryReserve(pool: LimitedPool): boolean {
+    for (const oldest of this.#idlePools) {
+      while (this.#openCount >= this.max && oldest.closeIdle());
+      if (this.#openCount < this.max) break;
+      this.#idlePools.delete(oldest);
     }
-    const isFree = this.#used < this.max;
-    if (isFree) this.#used++;
-    else this.#waiting.add(pool);
+    const isFree = this.#openCount < this.max;
+    if (isFree) this.#openCount++;
+    else this.#waitingPools.add(pool);
     return isFree;
   }
 
   /** Counts a connection that is already open. */
   add(): void {
-    this.#used++;
+    this.#openCount++;
   }
 
   /** Must be called when a connection has left its pool, or could not be opened. */
   release(pool: LimitedPool): void {
-    this.#used--;
-    if (pool.size === 0) this.#idle.delete(pool);
-    for (const next of this.#waiting) {
-      if (this.#used >= this.max) return;
-      this.#waiting.delete(next);
+    this.#openCount--;
+    if (pool.size === 0) this.#idlePools.delete(pool);
+    for (const next of this.#waitingPools) {
+      if (this.#openCount >= this.max) return;
+      this.#waitingPools.delete(next);
       next.grow();
     }
   }
 
   /** Must be called when a connection becomes idle. */
   markIdle(pool: LimitedPool): void {
-    this.#idle.delete(pool);
-    this.#idle.add(pool);
+    this.#idlePools.delete(pool);
+    this.#idlePools.add(pool);
   }
 
   /** Returns whether a pool must close a connection that a call has returned, because another pool needs it more. */
   isNeededElsewhere(pool: LimitedPool, hasWaiters: boolean): boolean {
-    for (const other of this.#waiting) {
-      if (!other.wantsMore) this.#waiting.delete(other);
+    for (const other of this.#waitingPools) {
+      if (!other.wantsMore) this.#waitingPools.delete(other);
       else if (other !== pool) return !hasWaiters || other.size < pool.size;
     }
     return false;

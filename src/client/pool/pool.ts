@@ -21,7 +21,7 @@ import type { Finder } from '../transport/leader.ts';
 import type { ConnectionLimit, LimitedPool } from './connection-limit.ts';
 import { PooledSession, type PooledSessionOptions } from './pooled-session.ts';
 import { SharedSocket, type Connector } from './shared-socket.ts';
-import { Sharing } from './sharing.ts';
+import { ReadSharing } from './sharing.ts';
 
 type PoolSettings = Settings &
   PooledSessionOptions & {
@@ -45,7 +45,7 @@ export interface PoolState {
 
 interface Waiter {
   /** Whether the call may be pipelined with other calls on one connection. */
-  readonly shares: boolean;
+  readonly canShare: boolean;
   readonly resolve: (session: PooledSession) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -65,28 +65,28 @@ export class Pool implements LimitedPool {
   readonly #channels: Channels;
   /** Traces all calls on these connections. */
   readonly traces: Traces;
-  readonly #all = new Set<PooledSession>();
+  readonly #sessions = new Set<PooledSession>();
   /** A stack: the most recently used connection is reused first. */
   #idle: PooledSession[] = [];
   #parked: PooledSession | undefined = undefined;
-  readonly #sharing: Sharing;
+  readonly #sharing: ReadSharing;
   readonly #waiters = new Queue<Waiter>();
-  #opening = 0;
+  #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
-  #calls = 0;
+  #activeCalls = 0;
   /** While `draining`, running calls continue and new ones are rejected. */
   #phase: 'open' | 'draining' | 'closed' = 'open';
   #closing: Promise<void> | undefined = undefined;
-  #drained: (() => void) | undefined = undefined;
+  #onDrained: (() => void) | undefined = undefined;
   #checkTimer: Timer | undefined = undefined;
   /** Unresponsive servers for which the pool is looking for a replacement leader. */
-  readonly #unresponsive = new Set<string>();
+  readonly #unresponsiveServers = new Set<string>();
   /** Why the last attempt to open a connection failed; undefined if it succeeded. */
-  #failure: unknown = undefined;
+  #lastOpenError: unknown = undefined;
 
   constructor(settings: PoolSettings, finder: Finder, channels: Channels) {
     this.#settings = settings;
-    this.#sharing = new Sharing(settings.host.clock);
+    this.#sharing = new ReadSharing(settings.host.clock);
     this.#finder = finder;
     const multiplexes = settings.multiplex && settings.maxConnections > 1;
     this.#connector = settings.connector ?? (multiplexes ? new SharedSocket(finder, settings.host) : finder);
@@ -96,7 +96,7 @@ export class Pool implements LimitedPool {
 
   get state(): PoolState {
     const idle = this.#idle.length;
-    return { busy: this.#all.size - idle, idle, opening: this.#opening, waiting: this.#waiters.length };
+    return { busy: this.#sessions.size - idle, idle, opening: this.#openingCount, waiting: this.#waiters.length };
   }
 
   get leader(): string | undefined {
@@ -106,12 +106,12 @@ export class Pool implements LimitedPool {
   /** Runs a call. `close` waits for it. Rejects with DqliteError CLOSED once `close` was called. */
   async run<T>(call: () => Promise<T>): Promise<T> {
     if (this.#phase !== 'open') throw closedError();
-    this.#settings.singleCaller?.begin(this.#calls);
-    this.#calls++;
+    this.#settings.singleCaller?.begin(this.#activeCalls);
+    this.#activeCalls++;
     try {
       return await call();
     } finally {
-      this.#calls--;
+      this.#activeCalls--;
       this.#notifyIfDrained();
     }
   }
@@ -141,18 +141,18 @@ export class Pool implements LimitedPool {
   acquire(
     cancellation?: Cancellation,
     limitMs: number = this.#settings.acquireTimeoutMs,
-    shares = false,
+    canShare = false,
   ): Promise<PooledSession> {
     return new Promise((resolve, reject) => {
       if (this.#phase === 'closed') throw closedError();
       if (cancellation?.error !== undefined) throw withOutcome(cancellation.error, { committed: false });
-      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => leave(this.#timeout()), true);
+      const timer = this.#settings.host.clock.setTimer(Math.max(limitMs, 0), () => leave(this.#timeoutError()), true);
       const end = (): void => {
         timer.cancel();
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
-        shares,
+        canShare,
         resolve: session => {
           end();
           resolve(session);
@@ -172,10 +172,10 @@ export class Pool implements LimitedPool {
   }
 
   /** The error for a call that has waited too long. */
-  #timeout(): DqliteError {
+  #timeoutError(): DqliteError {
     const { acquireTimeoutMs, maxConnections, limit } = this.#settings;
-    if (this.#opening > 0) {
-      if (this.#failure instanceof DqliteError) return this.#failure;
+    if (this.#openingCount > 0) {
+      if (this.#lastOpenError instanceof DqliteError) return this.#lastOpenError;
       return new DqliteError('TIMEOUT', `no server responded within ${acquireTimeoutMs} ms`, {
         hint: 'check whether the servers are overloaded, or raise acquireTimeoutMs',
         committed: false,
@@ -185,7 +185,7 @@ export class Pool implements LimitedPool {
     const option = isTotalLimit ? `maxTotalConnections (${limit.max})` : `maxConnections (${maxConnections})`;
     return new DqliteError(
       'TIMEOUT',
-      `no connection became available within ${acquireTimeoutMs} ms: ${isTotalLimit ? limit.max : this.#all.size} are in use`,
+      `no connection became available within ${acquireTimeoutMs} ms: ${isTotalLimit ? limit.max : this.#sessions.size} are in use`,
       {
         hint: `check whether an open stream or transaction holds a connection while it awaits this call, or raise ${option}`,
         committed: false,
@@ -196,8 +196,8 @@ export class Pool implements LimitedPool {
   /** Whether all calls must use the pool's only connection, because it has temporary tables or settings. */
   get hasConnectionState(): boolean {
     if (this.#settings.maxConnections > 1) return false;
-    const [session] = this.#all;
-    return session?.hasState === true || this.#settings.temporaryObjects?.exist === true;
+    const [session] = this.#sessions;
+    return session?.hasState === true || this.#settings.temporaryObjects?.hasAny === true;
   }
 
   /**
@@ -206,8 +206,8 @@ export class Pool implements LimitedPool {
    * connection's last call, which may show that the server has lost leadership.
    */
   release(session: PooledSession, error?: unknown): void {
-    assert(this.#all.has(session), 'a session belongs to its pool');
-    if (isLeaderLoss(error)) this.#leaderLost(session.connection);
+    assert(this.#sessions.has(session), 'a session belongs to its pool');
+    if (isLeaderLoss(error)) this.#onLeaderLost(session.connection);
     if (this.#sharing.leave(session)) return;
     if (session.isBroken || !this.#finder.isLeader(session.connection)) return this.discard(session);
     if (!session.isIdle) return void session.rollback().then(() => this.release(session));
@@ -217,8 +217,8 @@ export class Pool implements LimitedPool {
     const { host, checkIntervalMs, limit } = this.#settings;
     const isRetired = this.#connector.isRetired?.(session.connection) === true;
     if (isRetired || limit?.isNeededElsewhere(this, this.#waiters.length > 0) === true) return this.discard(session);
-    session.usedMs = host.clock.monotonicMs();
-    this.#finder.learn(session.connection, checkIntervalMs);
+    session.lastUsedMs = host.clock.monotonicMs();
+    this.#finder.refreshMembers(session.connection, checkIntervalMs);
     this.#offer(session);
   }
 
@@ -230,18 +230,18 @@ export class Pool implements LimitedPool {
     if (this.#phase !== 'open') return this.discard(session);
     this.#parked?.close();
     this.#parked = session;
-    session.usedMs = this.#settings.host.clock.monotonicMs();
-    this.#all.delete(session);
+    session.lastUsedMs = this.#settings.host.clock.monotonicMs();
+    this.#sessions.delete(session);
     this.#settings.limit?.release(this);
     this.grow();
   }
 
   /** If the failed statement needs the connection that was set aside, puts it back in the pool and returns true. */
-  restores(error: unknown): boolean {
+  tryUnpark(error: unknown): boolean {
     const parked = this.#parked;
-    if (parked?.isBroken !== false || this.#settings.singleCaller?.claims(parked, error) !== true) return false;
+    if (parked?.isBroken !== false || this.#settings.singleCaller?.tryAdopt(parked, error) !== true) return false;
     this.#parked = undefined;
-    this.#all.add(parked);
+    this.#sessions.add(parked);
     this.#settings.limit?.add();
     this.#offer(parked);
     return true;
@@ -257,10 +257,10 @@ export class Pool implements LimitedPool {
     const { limit } = this.#settings;
     const waiter = this.#waiters.shift();
     if (waiter !== undefined) {
-      const isShared = waiter.shares && session.canShareReads;
+      const isShared = waiter.canShare && session.canShareReads;
       if (isShared) this.#sharing.begin(session);
       waiter.resolve(session);
-      while (isShared && this.#waiters.peek()?.shares === true && this.#sharing.join(() => true) !== undefined) {
+      while (isShared && this.#waiters.peek()?.canShare === true && this.#sharing.join(() => true) !== undefined) {
         this.#waiters.shift()!.resolve(session);
       }
     } else if (this.#phase !== 'open' || limit?.isNeededElsewhere(this, false) === true) {
@@ -294,7 +294,7 @@ export class Pool implements LimitedPool {
   }
 
   /** Closes the idle connections to a server that is no longer the leader. */
-  #leaderLost(server: WireConnection): void {
+  #onLeaderLost(server: WireConnection): void {
     this.#finder.forget(server);
     this.#removeIdle(({ connection }) => connection.memberAddress === server.memberAddress);
   }
@@ -308,11 +308,11 @@ export class Pool implements LimitedPool {
 
   /** Frees the plan's prepared statement on every connection. */
   finalize(plan: Plan): void {
-    for (const session of this.#all) session.finalize(plan);
+    for (const session of this.#sessions) session.finalize(plan);
   }
 
   #remove(session: PooledSession): void {
-    const wasMember = this.#all.delete(session);
+    const wasMember = this.#sessions.delete(session);
     if (!session.isBroken) session.close();
     if (wasMember) this.#settings.limit?.release(this);
     this.#notifyIfDrained();
@@ -321,45 +321,46 @@ export class Pool implements LimitedPool {
   // --- Opening --------------------------------------------------------------------------------------------------
 
   get size(): number {
-    return this.#all.size + this.#opening;
+    return this.#sessions.size + this.#openingCount;
   }
 
   get wantsMore(): boolean {
     const { minConnections, maxConnections } = this.#settings;
-    const isWanted = this.#opening < this.#waiters.length || (this.#phase === 'open' && this.size < minConnections);
+    const isWanted =
+      this.#openingCount < this.#waiters.length || (this.#phase === 'open' && this.size < minConnections);
     return isWanted && this.size < maxConnections;
   }
 
   grow(): void {
-    while (this.wantsMore && this.#settings.limit?.take(this) !== false) void this.#open();
+    while (this.wantsMore && this.#settings.limit?.tryReserve(this) !== false) void this.#open();
   }
 
   /** Opens one connection. Retries as long as calls are waiting. Never rejects. */
   async #open(): Promise<void> {
     const { host } = this.#settings;
-    this.#opening++;
+    this.#openingCount++;
     for (let attempt = 0; ; attempt++) {
       try {
         const session = await this.traces.connect(trace => this.#openOnce(trace));
-        this.#opening--;
-        this.#failure = undefined;
-        this.#all.add(session);
+        this.#openingCount--;
+        this.#lastOpenError = undefined;
+        this.#sessions.add(session);
         session.connection.onBroken = () => this.#onBroken(session);
-        session.usedMs = host.clock.monotonicMs();
+        session.lastUsedMs = host.clock.monotonicMs();
         if (session.isBroken) this.discard(session);
         else this.#offer(session);
         this.#startChecking();
         return;
       } catch (error) {
-        this.#failure = error;
+        this.#lastOpenError = error;
         if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
       }
-      if (this.#waiters.length < this.#opening) break;
+      if (this.#waiters.length < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.
       await sleep(host.clock, delayOf(BACKOFF, attempt) * (0.75 + host.random.uint32() / 2 ** 33), true);
-      if (this.#waiters.length < this.#opening) break;
+      if (this.#waiters.length < this.#openingCount) break;
     }
-    this.#opening--;
+    this.#openingCount--;
     this.#settings.limit?.release(this);
     this.#startChecking();
   }
@@ -372,17 +373,17 @@ export class Pool implements LimitedPool {
       connection = await this.#connector.connect();
       trace?.sentTo(connection.address);
       const session = await PooledSession.open(connection, database, this.#settings);
-      this.#publish(connection.address, startMs, undefined);
-      this.#finder.learn(connection, MEMBER_LIST_MAX_AGE_MS);
+      this.#publishConnectEvent(connection.address, startMs, undefined);
+      this.#finder.refreshMembers(connection, MEMBER_LIST_MAX_AGE_MS);
       return session;
     } catch (error) {
       if (connection !== undefined && isRetryable(error)) this.#finder.forget(connection);
-      this.#publish(connection?.address, startMs, error);
+      this.#publishConnectEvent(connection?.address, startMs, error);
       throw error;
     }
   }
 
-  #publish(server: string | undefined, startMs: number, error: unknown): void {
+  #publishConnectEvent(server: string | undefined, startMs: number, error: unknown): void {
     const { connect } = this.#channels;
     if (!connect.hasSubscribers) return;
     const { host, database } = this.#settings;
@@ -408,7 +409,7 @@ export class Pool implements LimitedPool {
       this.#checkTimer = undefined;
       this.#checkSilentConnections();
       if (isSecondHalf) this.#checkIdleConnections();
-      const hasConnections = this.#all.size > 0 || this.#parked?.isBroken === false;
+      const hasConnections = this.#sessions.size > 0 || this.#parked?.isBroken === false;
       if (hasConnections || this.#settings.minConnections > 0) this.#startChecking(!isSecondHalf);
     });
   }
@@ -417,13 +418,13 @@ export class Pool implements LimitedPool {
   #checkIdleConnections(): void {
     const { host, idleTimeoutMs, minConnections, checkIntervalMs } = this.#settings;
     const nowMs = host.clock.monotonicMs();
-    if (this.#parked !== undefined && nowMs - this.#parked.usedMs >= idleTimeoutMs) this.#parked.close();
+    if (this.#parked !== undefined && nowMs - this.#parked.lastUsedMs >= idleTimeoutMs) this.#parked.close();
     for (const session of [...this.#idle]) {
-      const idleMs = nowMs - session.usedMs;
-      if (idleMs >= idleTimeoutMs && this.#all.size > minConnections && !this.#holdsTemporaryObjects(session)) {
+      const idleMs = nowMs - session.lastUsedMs;
+      if (idleMs >= idleTimeoutMs && this.#sessions.size > minConnections && !this.#holdsTemporaryObjects(session)) {
         this.#removeIdle(other => other === session);
       } else if (idleMs >= checkIntervalMs) {
-        void this.#examine(session);
+        void this.#checkLeadership(session);
       }
     }
     this.grow();
@@ -435,19 +436,20 @@ export class Pool implements LimitedPool {
    */
   #checkSilentConnections(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
-    for (const session of this.#all) {
+    for (const session of this.#sessions) {
       const { connection } = session;
-      const isSilent = connection.awaitsResponse && connection.receivedBytes === session.heardBytes;
-      session.heardBytes = connection.awaitsResponse ? connection.receivedBytes : -1;
-      session.heardSocketBytes = connection.socket.receivedBytes;
-      session.silentMs = isSilent ? Math.min(session.silentMs, nowMs) : Infinity;
-      if (isSilent && !this.#unresponsive.has(connection.memberAddress)) void this.#searchForNewLeader(connection);
+      const isSilent = connection.awaitsResponse && connection.receivedBytes === session.bytesAtLastCheck;
+      session.bytesAtLastCheck = connection.awaitsResponse ? connection.receivedBytes : -1;
+      session.socketBytesAtLastCheck = connection.socket.receivedBytes;
+      session.silentSinceMs = isSilent ? Math.min(session.silentSinceMs, nowMs) : Infinity;
+      if (isSilent && !this.#unresponsiveServers.has(connection.memberAddress))
+        void this.#searchForNewLeader(connection);
     }
   }
 
   async #searchForNewLeader(silent: WireConnection): Promise<void> {
     const { address, memberAddress } = silent;
-    this.#unresponsive.add(memberAddress);
+    this.#unresponsiveServers.add(memberAddress);
     try {
       const found = await this.#finder.search();
       found.close();
@@ -457,20 +459,20 @@ export class Pool implements LimitedPool {
         : `is not responding, and ${found.address} is now the leader`;
       const error = new DqliteError('CONNECTION', `${address} ${reason}`);
       const silentSockets = new Set<WireConnection>();
-      for (const session of this.#all) {
+      for (const session of this.#sessions) {
         const { connection } = session;
         if (connection.memberAddress !== memberAddress || !connection.awaitsResponse) continue;
         if (isStillLeader && !this.#wasUnreachable(session)) continue;
         connection.close(error);
-        if (connection.socket.receivedBytes === session.heardSocketBytes) silentSockets.add(connection.socket);
+        if (connection.socket.receivedBytes === session.socketBytesAtLastCheck) silentSockets.add(connection.socket);
       }
       // Close the silent sockets too, because their other channels would wait for the same TCP retransmission.
       for (const socket of silentSockets) socket.close(error);
-      if (!isStillLeader) this.#leaderLost(silent);
+      if (!isStillLeader) this.#onLeaderLost(silent);
     } catch {
       // No other leader was found, so keep waiting for the silent server.
     } finally {
-      this.#unresponsive.delete(memberAddress);
+      this.#unresponsiveServers.delete(memberAddress);
     }
   }
 
@@ -478,15 +480,18 @@ export class Pool implements LimitedPool {
    * Whether the server was unreachable while this connection was silent. TCP retransmits with exponential backoff, so
    * the response could be delayed by as long as the outage lasted.
    */
-  #wasUnreachable({ connection, heardBytes, silentMs }: PooledSession): boolean {
-    return connection.receivedBytes === heardBytes && this.#finder.unreachableMs(connection.address) >= silentMs;
+  #wasUnreachable({ connection, bytesAtLastCheck, silentSinceMs }: PooledSession): boolean {
+    return (
+      connection.receivedBytes === bytesAtLastCheck &&
+      this.#finder.lastUnreachableMs(connection.address) >= silentSinceMs
+    );
   }
 
   /**
    * Checks that the server of an idle connection is still the leader. If a call takes the connection in the meantime,
    * its request is pipelined behind this check.
    */
-  async #examine(session: PooledSession): Promise<void> {
+  async #checkLeadership(session: PooledSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;
     const { address } = connection;
@@ -498,8 +503,8 @@ export class Pool implements LimitedPool {
     try {
       const reply = await connection.call({ kind: 'leader' });
       if (reply.kind !== 'server' || !this.#finder.isStillLeader(connection, reply.address))
-        this.#leaderLost(connection);
-      else this.#finder.learn(connection, checkIntervalMs);
+        this.#onLeaderLost(connection);
+      else this.#finder.refreshMembers(connection, checkIntervalMs);
     } catch {
       // The connection broke, and `#onBroken` has already handled that.
     } finally {
@@ -520,17 +525,17 @@ export class Pool implements LimitedPool {
     this.#checkTimer?.cancel();
     this.#parked?.close();
     for (const session of this.#idle.splice(0)) this.#remove(session);
-    const drained = new Promise<void>(resolve => (this.#drained = resolve));
+    const drained = new Promise<void>(resolve => (this.#onDrained = resolve));
     this.#notifyIfDrained();
     await within(this.#settings.host.clock, timeoutMs, drained);
     this.#phase = 'closed';
     for (const waiter of this.#waiters.drain()) waiter.reject(closedError());
-    for (const session of this.#all) session.close();
+    for (const session of this.#sessions) session.close();
   }
 
   /** Lets `close` continue once no call is running and no connection is open. */
   #notifyIfDrained(): void {
-    if (this.#phase === 'draining' && this.#calls === 0 && this.#all.size === 0) this.#drained?.();
+    if (this.#phase === 'draining' && this.#activeCalls === 0 && this.#sessions.size === 0) this.#onDrained?.();
   }
 }
 

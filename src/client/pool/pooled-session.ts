@@ -3,7 +3,7 @@
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
 import type { ConnectionUse } from '../query/connection-state.ts';
-import type { Bound, Plan } from '../query/plan.ts';
+import type { BoundStatement, Plan } from '../query/plan.ts';
 import type { Collected } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -21,29 +21,29 @@ export interface PooledSessionOptions extends SessionConfig {
   readonly directReads?: DirectReads | undefined;
 }
 
-const MAX_TEMPORARY = 100;
+const MAX_TEMPORARY_OBJECTS = 100;
 
 export class PooledSession extends LeaderSession {
   readonly #options: PooledSessionOptions;
   /** Whether a statement with `altersConnection` in its plan has run since a caller reserved this connection. */
   isAltered = false;
   isReserved = false;
-  /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY`. */
+  /** The temporary objects that this session's statements may have created, up to the latest `MAX_TEMPORARY_OBJECTS`. */
   temporary: ConnectionUse['created'] = [];
   /** Whether this session replaces a connection lost in a failover, so that lost temporary objects must be reported. */
   isResumed = false;
   /** Whether the session may have temporary tables or settings that change what a read returns. */
   hasState = false;
   /** The number of fast reads sharing this session, or 0 if it is not shared. */
-  sharers = 0;
+  sharedCallCount = 0;
   /** When this session was last returned to the pool. */
-  usedMs = 0;
+  lastUsedMs = 0;
   /** The bytes received as of the pool's last check, or -1 if no request was pending then. */
-  heardBytes = -1;
+  bytesAtLastCheck = -1;
   /** The bytes received as of the pool's last check on the whole socket, which may have other channels. */
-  heardSocketBytes = 0;
+  socketBytesAtLastCheck = 0;
   /** When the pool first noticed that the server was silent, or Infinity if it is not. */
-  silentMs: number = Infinity;
+  silentSinceMs: number = Infinity;
 
   constructor(connection: WireConnection, options: PooledSessionOptions, features: number) {
     super(connection, options, features);
@@ -51,26 +51,26 @@ export class PooledSession extends LeaderSession {
   }
 
   protected override get isShared(): boolean {
-    return this.sharers > 0;
+    return this.sharedCallCount > 0;
   }
 
-  override execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true)
+  override execute(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+    if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true)
       return this.#execute(bound, format, cancellation);
-    return this.#tracked(
+    return this.#sendTracked(
       bound,
       sent => this.#execute(sent, format, cancellation),
       (_, end) => end(true),
     );
   }
 
-  override stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    const send = (sent: Bound): Promise<RowStream> => {
+  override stream(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+    const send = (sent: BoundStatement): Promise<RowStream> => {
       this.#recordEffects(sent.plan);
       return super.stream(sent, format, cancellation);
     };
-    if (this.#options.temporaryObjects?.concern(this, bound.plan) !== true) return send(bound);
-    return this.#tracked(bound, send, (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')));
+    if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true) return send(bound);
+    return this.#sendTracked(bound, send, (stream, end) => void stream.ended.then(({ kind }) => end(kind === 'done')));
   }
 
   override async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
@@ -80,10 +80,10 @@ export class PooledSession extends LeaderSession {
   }
 
   /** Runs `send`, and reports the outcome to `TemporaryObjects`. `watch` must call `end` when the statement ends. */
-  async #tracked<T>(
-    bound: Bound,
-    send: (bound: Bound) => Promise<T>,
-    watch: (result: T, end: (isDone: boolean) => void) => void,
+  async #sendTracked<T>(
+    bound: BoundStatement,
+    send: (bound: BoundStatement) => Promise<T>,
+    watch: (result: T, end: (isSuccess: boolean) => void) => void,
   ): Promise<T> {
     const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
     try {
@@ -96,15 +96,19 @@ export class PooledSession extends LeaderSession {
     }
   }
 
-  #execute(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  #execute(bound: BoundStatement, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     this.#recordEffects(bound.plan);
     if (this.#options.directReads === undefined) return super.execute(bound, format, cancellation);
     return this.#readInThread(bound, format, cancellation);
   }
 
-  async #readInThread(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  async #readInThread(
+    bound: BoundStatement,
+    format: RowFormat,
+    cancellation: Cancellation | undefined,
+  ): Promise<Collected> {
     const directReads = this.#options.directReads!;
-    const pause = directReads.pause();
+    const pause = directReads.yieldIfDue();
     if (pause !== undefined) await pause;
     const read = cancellation?.error === undefined ? directReads.collect(bound, format) : undefined;
     if (read === undefined) return super.execute(bound, format, cancellation);
@@ -114,11 +118,11 @@ export class PooledSession extends LeaderSession {
   }
 
   #recordEffects(plan: Plan): void {
-    this.#options.singleCaller?.running(this, plan);
+    this.#options.singleCaller?.recordStatement(this, plan);
     if (!plan.altersConnection) return;
     this.isAltered = true;
     const { created, hazard } = plan.connectionUse;
-    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY);
+    this.temporary = [...this.temporary, ...created].slice(-MAX_TEMPORARY_OBJECTS);
     this.hasState ||= created.length > 0 || hazard?.state === 'setting';
   }
 }

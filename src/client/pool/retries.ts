@@ -12,7 +12,7 @@ import type { Settings } from '../options.ts';
 import type { Plan } from '../query/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import { isBusy, canRetryOnAnotherServer, notSent, RetryElsewhere } from '../transport/failure.ts';
+import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';
 import type { Pool } from './pool.ts';
 import type { PooledSession } from './pooled-session.ts';
 
@@ -95,14 +95,18 @@ export class Retries {
     const { clock } = this.#host;
     const mayBeLocal = plan.isRead && !plan.needsLeader && this.#replica?.isFresh === true;
     const replica = mayBeLocal && !this.#pool.hasConnectionState ? this.#replica : undefined;
-    if (replica !== undefined && (after === undefined || (await replica.hasWrite(after, cancellation)))) {
+    if (replica !== undefined && (after === undefined || (await replica.waitForToken(after, cancellation)))) {
       let session: PooledSession | undefined;
       try {
         session = replica.pool.takeIdle() ?? (await replica.pool.acquire(cancellation));
         return await work(session, replica.pool);
       } catch (error) {
         if (session !== undefined) replica.pool.release(session, error);
-        if (!(error instanceof DqliteError) || cancellation?.error !== undefined || !replica.fallsBack(plan, error))
+        if (
+          !(error instanceof DqliteError) ||
+          cancellation?.error !== undefined ||
+          !replica.shouldFallBack(plan, error)
+        )
           throw error;
       }
     }
@@ -110,11 +114,11 @@ export class Retries {
     let lostServers = 0;
     for (let attempt = 1; ; attempt++) {
       // A call that can be canceled must not share a connection: an interrupt could stop another call's statement.
-      const shares = plan.isQuick && cancellation === undefined;
+      const canShare = plan.isFastRead && cancellation === undefined;
       const session =
         (attempt === 1 ? acquired : undefined) ??
-        this.#take(shares) ??
-        (await this.#acquire(plan, cancellation, budget, shares, after));
+        this.#takeAvailable(canShare) ??
+        (await this.#acquire(plan, cancellation, budget, canShare, after));
       if (session === undefined) return this.run(plan, cancellation, work, budget, after);
       budget.stop();
       const startMs = clock.monotonicMs();
@@ -125,7 +129,7 @@ export class Retries {
         this.#pool.release(session, error);
         if (error instanceof RetryElsewhere) {
           // Do not share a connection on the next attempt.
-          plan.isQuick = false;
+          plan.isFastRead = false;
           continue;
         }
         if (!(error instanceof DqliteError)) throw error;
@@ -139,14 +143,14 @@ export class Retries {
         const mayRetry = hasTimeLeft && error.committed !== 'unknown' && lostServers < MAX_LOST_SERVERS;
         if (!mayRetry || cancellation?.error !== undefined) throw error;
         await this.pause(attempt, error);
-        if (cancellation?.error !== undefined) throw notSent(cancellation.error, plan);
+        if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
       }
     }
   }
 
   /** Returns a connection if one is available now. */
-  #take(shares: boolean): PooledSession | undefined {
-    return (shares ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle();
+  #takeAvailable(canShare: boolean): PooledSession | undefined {
+    return (canShare ? this.#pool.takeShared() : undefined) ?? this.#pool.takeIdle();
   }
 
   /** Waits for a connection. Returns undefined if the read should use the local replica instead. */
@@ -154,17 +158,17 @@ export class Retries {
     plan: Plan,
     cancellation: Cancellation | undefined,
     budget: WaitBudget,
-    shares: boolean,
+    canShare: boolean,
     after: string | undefined,
   ): Promise<PooledSession | undefined> {
     budget.start();
     try {
-      return await this.#pool.acquire(cancellation, budget.leftMs, shares);
+      return await this.#pool.acquire(cancellation, budget.leftMs, canShare);
     } catch (error) {
       if (!(error instanceof DqliteError)) throw error;
       const mayBeLocal = error.code === 'NO_LEADER' && !this.#pool.hasConnectionState;
       if (mayBeLocal && this.#replica?.canServeWithoutLeader(plan, after) === true) return undefined;
-      throw notSent(this.#replica?.withStaleness(plan, error) ?? error, plan);
+      throw notSentError(this.#replica?.withStaleness(plan, error) ?? error, plan);
     }
   }
 

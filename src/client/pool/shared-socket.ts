@@ -3,7 +3,7 @@
 import { within } from '../../base/host/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { HEAD_START_MS, leaderNamedBy, type Finder } from '../transport/leader.ts';
+import { HEAD_START_MS, requestLeaderAddress, type Finder } from '../transport/leader.ts';
 
 /** Opens the connections of pools. */
 export interface Connector {
@@ -52,7 +52,7 @@ export class SharedSocket {
 
   /** Closes the channel unless the leader responds on it promptly. A socket can die without any error. */
   async #reachesLeader(channel: WireConnection): Promise<boolean> {
-    const leads = leaderNamedBy(channel).then(leader => this.#finder.isStillLeader(channel, leader));
+    const leads = requestLeaderAddress(channel).then(leader => this.#finder.isStillLeader(channel, leader));
     // Ignore errors: the caller then opens a new socket, which either works or reports the cause.
     const outcome = await within(this.#host.clock, HEAD_START_MS, leads, false).catch(() => 'failed' as const);
     if (outcome === true) return true;
@@ -66,7 +66,7 @@ export class SharedSocket {
 
   async #dial(): Promise<WireConnection> {
     const connection = await this.#finder.connect();
-    this.#isUnsupported = !connection.canMultiplex || connection.address === this.#host.sameThread;
+    this.#isUnsupported = !connection.canMultiplex || connection.address === this.#host.sameThreadAddress;
     if (this.#isUnsupported || connection.error !== undefined) return connection;
     this.#socket = connection;
     return connection.multiplex(this.#host.clock);

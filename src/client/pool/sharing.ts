@@ -11,7 +11,7 @@ const MAX_SHARED_CALLS = 128;
 /** Calls that are stuck behind a slow call move to another connection after one to two times this delay. */
 const SLOW_CALL_MS = 50;
 
-export class Sharing {
+export class ReadSharing {
   readonly #clock: Clock;
   /** The connection that new calls may join. */
   #current: PooledSession | undefined = undefined;
@@ -24,38 +24,38 @@ export class Sharing {
   /** Joins the shared connection. Returns undefined if there is none or it is full. */
   join(isUsable: (session: PooledSession) => boolean): PooledSession | undefined {
     const session = this.#current;
-    if (session === undefined || session.sharers === MAX_SHARED_CALLS || !isUsable(session)) return undefined;
-    session.sharers++;
-    this.#watch(session);
+    if (session === undefined || session.sharedCallCount === MAX_SHARED_CALLS || !isUsable(session)) return undefined;
+    session.sharedCallCount++;
+    this.#watchForSlowCall(session);
     return session;
   }
 
   /** Makes this session the shared connection. */
   begin(session: PooledSession): void {
-    session.sharers = 1;
+    session.sharedCallCount = 1;
     this.#current = session;
   }
 
   /** Must be called when a call ends. Returns whether other calls are still using its connection. */
   leave(session: PooledSession): boolean {
-    if (session.sharers > 0) session.sharers--;
-    if (session.sharers > 0) return true;
+    if (session.sharedCallCount > 0) session.sharedCallCount--;
+    if (session.sharedCallCount > 0) return true;
     if (this.#current === session) this.#current = undefined;
     return false;
   }
 
-  #watch(session: PooledSession): void {
+  #watchForSlowCall(session: PooledSession): void {
     if (this.#isWatching) return;
     this.#isWatching = true;
-    const { oldest } = session;
+    const { oldestCall } = session;
     this.#clock.setTimer(SLOW_CALL_MS, () => {
       this.#isWatching = false;
-      if (session.sharers > 1 && oldest !== undefined && oldest === session.oldest) {
+      if (session.sharedCallCount > 1 && oldestCall !== undefined && oldestCall === session.oldestCall) {
         if (this.#current === session) this.#current = undefined;
-        oldest.plan.isQuick = false;
-        session.retryCallsBehind(oldest);
+        oldestCall.plan.isFastRead = false;
+        session.retryCallsBehind(oldestCall);
       }
-      if (this.#current !== undefined && this.#current.sharers > 1) this.#watch(this.#current);
+      if (this.#current !== undefined && this.#current.sharedCallCount > 1) this.#watchForSlowCall(this.#current);
     });
   }
 }

@@ -13,22 +13,22 @@ import type { Plan } from '../query/plan.ts';
 export class SingleCaller {
   #isOverlapping = false;
   /** The connection of the last write. `unknown` if calls have overlapped since that write began. */
-  #writer: TempOwner | 'none' | 'unknown' = 'none';
-  readonly #temporary: TemporaryObjects;
+  #lastWriter: TempOwner | 'none' | 'unknown' = 'none';
+  readonly #temporaryObjects: TemporaryObjects;
 
   constructor(temporary: TemporaryObjects) {
-    this.#temporary = temporary;
+    this.#temporaryObjects = temporary;
   }
 
   /** Records the start of every call. `others` is the number of calls that are already running. */
   begin(others: number): void {
     this.#isOverlapping = others > 0;
-    if (this.#isOverlapping) this.#writer = 'unknown';
+    if (this.#isOverlapping) this.#lastWriter = 'unknown';
   }
 
   /** Returns whether this is the home connection, which holds the client's temporary objects. */
   isHome(connection: TempOwner): boolean {
-    return connection === this.#temporary.home;
+    return connection === this.#temporaryObjects.home;
   }
 
   /**
@@ -36,27 +36,28 @@ export class SingleCaller {
    * temporary objects. If the statement needs one of those objects, this method makes `parked` the connection for
    * temporary objects and returns true.
    */
-  claims(parked: TempOwner, error: unknown): boolean {
-    if (!(error instanceof DqliteError) || this.#isOverlapping || this.#temporary.home !== undefined) return false;
+  tryAdopt(parked: TempOwner, error: unknown): boolean {
+    if (!(error instanceof DqliteError) || this.#isOverlapping || this.#temporaryObjects.home !== undefined)
+      return false;
     const missing = /^no such table: (?:temp\.)?(.*)$/s.exec(fold(error.message))?.[1];
     if (!parked.temporary.some(({ name }) => name === missing)) return false;
-    this.#temporary.adopt(parked, parked.temporary);
+    this.#temporaryObjects.adopt(parked, parked.temporary);
     return true;
   }
 
   /** Must be called before a statement outside of a transaction runs on a pooled connection. Throws DqliteError USAGE. */
-  admit(connection: TempOwner, { connectionUse: { hazard }, sql }: Plan): void {
-    const { home } = this.#temporary;
+  checkStatement(connection: TempOwner, { connectionUse: { hazard }, sql }: Plan): void {
+    const { home } = this.#temporaryObjects;
     const isTemporary = hazard?.state === 'temporary';
-    if (hazard?.state === 'counters' && this.#writer !== connection && this.#writer !== 'none') {
+    if (hazard?.state === 'counters' && this.#lastWriter !== connection && this.#lastWriter !== 'none') {
       throw poolHazardError(hazard, sql);
     }
     if (isTemporary && (this.#isOverlapping || (home ?? connection) !== connection)) throw poolHazardError(hazard, sql);
-    if (isTemporary) this.#temporary.adopt(connection);
+    if (isTemporary) this.#temporaryObjects.adopt(connection);
   }
 
   /** Must be called before every statement. */
-  running(connection: TempOwner, plan: Plan): void {
-    if (plan.changesRows) this.#writer = this.#isOverlapping ? 'unknown' : connection;
+  recordStatement(connection: TempOwner, plan: Plan): void {
+    if (plan.changesRows) this.#lastWriter = this.#isOverlapping ? 'unknown' : connection;
   }
 }

@@ -21,7 +21,7 @@ export interface TempOwner {
   readonly inTransaction: boolean;
 }
 
-interface Tracked extends ObjectName {
+interface TrackedObject extends ObjectName {
   readonly connection: TempOwner;
   isReported?: boolean;
 }
@@ -31,31 +31,31 @@ interface TrackedRun {
   /** The SQL to send. A DROP of a lost temporary object is rewritten, so that it cannot drop a permanent object. */
   readonly plan: Plan;
   /** Must be called when the statement has finished. `isSuccess` is true if it succeeded. */
-  readonly end: (isDone: boolean) => void;
+  readonly end: (isSuccess: boolean) => void;
 }
 
 /** An undo record for the object with this key. `previous` is undefined if the statement created the object. */
-interface Change {
+interface UndoRecord {
   readonly key: string;
-  readonly previous: Tracked | undefined;
+  readonly previous: TrackedObject | undefined;
 }
 
 /** A transaction or a savepoint. */
-interface Level {
+interface TransactionLevel {
   /** The savepoint name, or undefined for a transaction opened with BEGIN. */
   readonly name: string | undefined;
-  readonly changes: Change[];
+  readonly changes: UndoRecord[];
 }
 
 /** Returns an object's key. Triggers have a separate namespace from tables, views and indexes. */
 const keyOf = ({ type, name }: ObjectName): string => `${type === 'trigger' ? type : 'table'} ${name}`;
 
-const changesOf = (levels: readonly Level[]): Change[] => levels.flatMap(({ changes }) => changes);
+const changesOf = (levels: readonly TransactionLevel[]): UndoRecord[] => levels.flatMap(({ changes }) => changes);
 
 export class TemporaryObjects {
   #home: TempOwner | undefined = undefined;
-  #objects = new Map<string, Tracked>();
-  readonly #transactions = new Map<TempOwner, Level[]>();
+  #objects = new Map<string, TrackedObject>();
+  readonly #transactions = new Map<TempOwner, TransactionLevel[]>();
   readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
   readonly #hasOneConnection: boolean;
 
@@ -73,7 +73,7 @@ export class TemporaryObjects {
   }
 
   /** Whether any temporary objects are tracked, including lost ones. */
-  get exist(): boolean {
+  get hasAny(): boolean {
     return this.#objects.size > 0;
   }
 
@@ -86,18 +86,20 @@ export class TemporaryObjects {
   }
 
   /** Whether the caller must call `begin` before it sends this statement. */
-  concern(connection: TempOwner, { connectionUse }: Plan): boolean {
-    return this.exist || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#keeps(connection));
+  needsTracking(connection: TempOwner, { connectionUse }: Plan): boolean {
+    return (
+      this.hasAny || this.#transactions.size > 0 || (connectionUse.created.length > 0 && this.#keepsObjects(connection))
+    );
   }
 
   /** Whether later calls will use the objects that are created on this connection. */
-  #keeps(connection: TempOwner): boolean {
+  #keepsObjects(connection: TempOwner): boolean {
     return connection.isResumed || (!connection.isReserved && (this.#hasOneConnection || connection === this.home));
   }
 
   /** Starts tracking a statement. Throws DqliteError USAGE if it needs an object that the connection does not have. */
   begin(connection: TempOwner, plan: Plan): TrackedRun {
-    if (plan.connectionUse.created.length > 0 && this.#keeps(connection)) this.adopt(connection);
+    if (plan.connectionUse.created.length > 0 && this.#keepsObjects(connection)) this.adopt(connection);
     for (const [other, levels] of this.#transactions) {
       if (!other.isBroken) continue;
       this.#undo(changesOf(levels), false);
@@ -122,15 +124,21 @@ export class TemporaryObjects {
     });
     this.#objects = objects;
     return {
-      plan: copied === 0 ? plan : new Plan(sql + plan.sql.slice(copied), { isAtomic: plan.isSingle }),
-      end: isDone => {
-        if (!isDone) return this.#undo(changes.flat(), plan.isSingle && !connection.isBroken);
-        for (const [i, use] of uses.entries()) this.#ran(connection, plan.statements[i]!, use, changes[i]!);
+      plan: copied === 0 ? plan : new Plan(sql + plan.sql.slice(copied), { isAtomic: plan.isAtomic }),
+      end: isSuccess => {
+        if (!isSuccess) return this.#undo(changes.flat(), plan.isAtomic && !connection.isBroken);
+        for (const [i, use] of uses.entries()) this.#onStatementDone(connection, plan.statements[i]!, use, changes[i]!);
       },
     };
   }
 
-  #check(objects: Map<string, Tracked>, connection: TempOwner, plan: Plan, use: ObjectUse, text: StatementText): void {
+  #check(
+    objects: Map<string, TrackedObject>,
+    connection: TempOwner,
+    plan: Plan,
+    use: ObjectUse,
+    text: StatementText,
+  ): void {
     const { created } = plan.connectionUse;
     const isChange = text.kind === 'change';
     for (const object of objects.values()) {
@@ -145,12 +153,12 @@ export class TemporaryObjects {
       }
       // Any write might reach the trigger's table through a cascade, so the first write always reports that the trigger
       // was lost.
-      if (isTrigger && isReported === true && use.written !== table) continue;
+      if (isTrigger && isReported === true && use.writtenTable !== table) continue;
       if (!isTrigger && use.created?.name === name) continue;
       // A setup script may write before it creates a trigger, and may create views and triggers before their tables.
       const isDeferred =
         use.created?.type === 'view' || (use.created?.type === 'trigger' && use.created.table !== name);
-      if ((isTrigger || isDeferred) && created.some(one => keyOf(one) === keyOf(object))) continue;
+      if ((isTrigger || isDeferred) && created.some(other => keyOf(other) === keyOf(object))) continue;
       for (const other of objects.values()) other.isReported ||= isChange && other.connection !== this.home;
       const message = `the temporary object ${name} was lost with its connection`;
       const hint = `create it again, or run DROP ${type.toUpperCase()} IF EXISTS temp.${quoteName(name)}`;
@@ -159,11 +167,11 @@ export class TemporaryObjects {
   }
 
   /** Updates `objects` with the effects of a statement, and returns the undo records. */
-  #apply(objects: Map<string, Tracked>, connection: TempOwner, use: ObjectUse): Change[] {
+  #apply(objects: Map<string, TrackedObject>, connection: TempOwner, use: ObjectUse): UndoRecord[] {
     const { created, dropped, renamedTo, tables } = use;
     const { home } = this;
-    const removed: Tracked[] = [];
-    const added: Tracked[] = [];
+    const removed: TrackedObject[] = [];
+    const added: TrackedObject[] = [];
     const known = created && objects.get(keyOf(created));
     const isRecreated = known !== undefined && known.connection !== home && known.connection !== connection;
     for (const object of objects.values()) {
@@ -181,7 +189,9 @@ export class TemporaryObjects {
     }
     // An object that the same script has just dropped counts as new, and stays tracked.
     const isNew =
-      known === undefined && created !== undefined && (this.#keeps(connection) || this.#objects.has(keyOf(created)));
+      known === undefined &&
+      created !== undefined &&
+      (this.#keepsObjects(connection) || this.#objects.has(keyOf(created)));
     if (isNew || isRecreated) {
       if (home === undefined) this.adopt(connection);
       added.push({ ...created!, connection });
@@ -195,7 +205,12 @@ export class TemporaryObjects {
   /**
    * Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects.
    */
-  #ran(connection: TempOwner, { kind }: StatementText, { lastName }: ObjectUse, changes: readonly Change[]): void {
+  #onStatementDone(
+    connection: TempOwner,
+    { kind }: StatementText,
+    { lastName }: ObjectUse,
+    changes: readonly UndoRecord[],
+  ): void {
     // A transaction may have begun before the first object was created.
     const levels =
       this.#transactions.get(connection) ?? (connection.inTransaction ? [{ name: undefined, changes: [] }] : []);
@@ -223,7 +238,7 @@ export class TemporaryObjects {
    * Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation
    * (`isCertain`).
    */
-  #undo(changes: readonly Change[], isCertain: boolean): void {
+  #undo(changes: readonly UndoRecord[], isCertain: boolean): void {
     for (const { key, previous } of changes.toReversed()) {
       if (previous !== undefined) this.#objects.set(key, previous);
       else if (isCertain) this.#objects.delete(key);

@@ -24,7 +24,7 @@ export interface ConnectionUse {
 }
 
 /** The per-connection PRAGMAs that affect which rows a statement reads or may write. */
-const SETTINGS: ReadonlySet<string> = new Set([
+const CONNECTION_PRAGMAS: ReadonlySet<string> = new Set([
   'foreign_keys',
   'ignore_check_constraints',
   'recursive_triggers',
@@ -35,7 +35,7 @@ const SETTINGS: ReadonlySet<string> = new Set([
 /** A quick filter: most SQL contains none of these words and needs no further analysis. */
 const MAY_USE_STATE = /\b(?:last_insert_rowid|changes|total_changes|temp|temporary)\b/i;
 
-const NONE: ConnectionUse = { hazard: undefined, created: [] };
+const NO_CONNECTION_USE: ConnectionUse = { hazard: undefined, created: [] };
 const RESERVE_HINT = 'reserve() for a dedicated connection';
 export const TEMPORARY_HINT: string = `use ${RESERVE_HINT}, or transaction()`;
 
@@ -43,34 +43,34 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
   const setting = statements.some(({ verb }) => verb === 'PRAGMA' || verb === 'EXPLAIN')
     ? changedSetting(sql)
     : undefined;
-  if (setting === undefined && !MAY_USE_STATE.test(sql)) return NONE;
+  if (setting === undefined && !MAY_USE_STATE.test(sql)) return NO_CONNECTION_USE;
   const uses = objectUses(sql);
   const created = uses.flatMap(use => use.created ?? []);
   if (setting !== undefined)
-    return { created, hazard: hazardOf('setting', `PRAGMA ${setting} changes`, `use ${RESERVE_HINT}`) };
+    return { created, hazard: createHazard('setting', `PRAGMA ${setting} changes`, `use ${RESERVE_HINT}`) };
   let hasInserted = false;
   let hasChanged = false;
-  let isUnused = false;
+  let endsWithTemporaryObject = false;
   for (const [i, { text }] of [...splitStatements(sql)].entries()) {
     const statement = statements[i]!;
     if (isTransactionControl(statement)) continue;
-    isUnused = uses[i]!.created !== undefined;
+    endsWithTemporaryObject = uses[i]!.created !== undefined;
     if (statement.verb === 'CREATE') continue; // in a trigger body, the counter functions do not depend on the connection's earlier writes
     const counter = calledCounter(text);
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
       const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE_HINT}`;
-      return { created, hazard: hazardOf('counters', `${counter}() reads the state of`, hint) };
+      return { created, hazard: createHazard('counters', `${counter}() reads the state of`, hint) };
     }
     hasChanged ||= statement.kind === 'change';
     hasInserted ||= statement.verb === 'INSERT' || statement.verb === 'REPLACE';
   }
-  if (!isUnused) return { ...NONE, created };
-  return { created, hazard: hazardOf('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
+  if (!endsWithTemporaryObject) return { ...NO_CONNECTION_USE, created };
+  return { created, hazard: createHazard('temporary', 'temporary objects belong to', TEMPORARY_HINT) };
 }
 
 /** The error for SQL that leaves a pooled connection in a transaction. With `hasRun`, the client has rolled it back. */
-export function leftOpen(
+export function transactionLeftOpenError(
   { sql, statements }: { readonly sql: string; readonly statements: readonly StatementText[] },
   hasRun: boolean,
 ): DqliteError {
@@ -91,15 +91,15 @@ const ENDING_KINDS: ReadonlySet<string> = new Set(['commit', 'rollback']);
 export const poolHazardError = ({ message, hint }: Pick<PoolHazard, 'message' | 'hint'>, sql: string): DqliteError =>
   new DqliteError('USAGE', message, { hint, sql });
 
-function hazardOf(state: PoolHazard['state'], what: string, hint: string): PoolHazard {
+function createHazard(state: PoolHazard['state'], what: string, hint: string): PoolHazard {
   return { state, message: `${what} a single connection, but calls share a connection pool`, hint };
 }
 
-/** Returns the first of `SETTINGS` that the SQL changes. Servers enable foreign keys, so enabling them is no change. */
+/** Returns the first of `CONNECTION_PRAGMAS` that the SQL changes. Servers enable foreign keys, so enabling them is no change. */
 function changedSetting(sql: string): string | undefined {
   for (const { text } of splitStatements(sql)) {
     const { name = '', value } = appliedPragma(text) ?? {};
-    if (SETTINGS.has(name) && value !== undefined && !(name === 'foreign_keys' && isOn(value))) return name;
+    if (CONNECTION_PRAGMAS.has(name) && value !== undefined && !(name === 'foreign_keys' && isOn(value))) return name;
   }
   return undefined;
 }

@@ -6,7 +6,7 @@ import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
 import { checkCallOptions, type Settings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
-import type { Bound, Plan, Plans } from './plan.ts';
+import type { BoundStatement, Plan, PlanCache } from './plan.ts';
 import { Query, rejectedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
@@ -31,7 +31,7 @@ export interface QueryTag extends SqlHelpers {
 export type Defaults = Pick<Settings, 'integers' | 'dates' | 'dateParameters' | 'blobs' | 'timeoutMs'>;
 
 export abstract class Executor {
-  readonly #plans: Plans;
+  readonly #plans: PlanCache;
   /** @internal */
   protected readonly defaults: Defaults;
 
@@ -59,7 +59,7 @@ export abstract class Executor {
   );
 
   /** @internal */
-  constructor(plans: Plans, defaults: Defaults) {
+  constructor(plans: PlanCache, defaults: Defaults) {
     this.#plans = plans;
     this.defaults = defaults;
   }
@@ -85,7 +85,7 @@ export abstract class Executor {
   ): Query<unknown> {
     try {
       const plan = this.#plans.of(sql);
-      return this.#query(plan, plan.order(parameters), options);
+      return this.#query(plan, plan.orderParameters(parameters), options);
     } catch (error) {
       return rejectedQuery(error);
     }
@@ -118,7 +118,7 @@ export abstract class Executor {
     options: CallOptions = {},
   ): Promise<ExecResult> {
     const plan = this.#plans.of(sql);
-    const values = plan.order(parameters);
+    const values = plan.orderParameters(parameters);
     checkParameters(values, this.defaults.dateParameters);
     checkCallOptions(options);
     this.checkPlan(plan);
@@ -173,21 +173,21 @@ export abstract class Executor {
   }
 
   /** @internal */
-  abstract collect(bound: Bound, options: QueryOptions): Promise<Collected>;
+  abstract collect(bound: BoundStatement, options: QueryOptions): Promise<Collected>;
 
   /** A write with RETURNING completes before the loop gets its first row. Other queries stream their rows. @internal */
-  iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown> {
-    if (bound.plan.first.returning || !bound.plan.givesRows) return this.#iterateCollected(bound, options);
+  iterate(bound: BoundStatement, options: QueryOptions): AsyncIterableIterator<unknown> {
+    if (bound.plan.first.returning || !bound.plan.returnsRows) return this.#iterateCollected(bound, options);
     return new RowIterator(() => this.openStream(bound, options));
   }
 
-  async *#iterateCollected(bound: Bound, options: QueryOptions): AsyncGenerator<unknown, void> {
+  async *#iterateCollected(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown, void> {
     const { rows } = await this.collect(bound, options);
     yield* rows;
   }
 
   /** @internal */
-  live({ plan }: Bound, _options: QueryOptions): AsyncGenerator<unknown[], void> {
+  live({ plan }: BoundStatement, _options: QueryOptions): AsyncGenerator<unknown[], void> {
     throw new DqliteError('USAGE', 'a live query cannot run in a transaction or on a reserved connection', {
       hint: 'create the query with the client',
       sql: plan.sql,
@@ -195,7 +195,7 @@ export abstract class Executor {
   }
 
   /** Starts a streaming query. @internal */
-  protected abstract openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream>;
+  protected abstract openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream>;
 
   /** Frees the plan's prepared statements on the server. @internal */
   protected abstract finalize(plan: Plan): void;
@@ -217,17 +217,17 @@ export abstract class Executor {
   }
 
   /** Checks the statements of a `batch`, and returns them with their parameters. @internal */
-  protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): Bound[] {
+  protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): BoundStatement[] {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
       const plan = this.#plans.of(sql);
-      const values = plan.order(parameters);
+      const values = plan.orderParameters(parameters);
       checkParameters(values, this.defaults.dateParameters);
       this.checkPlan(plan, true);
-      if (plan.statements.length > 1 || plan.givesRows) {
-        const problem = plan.givesRows ? 'returns rows' : 'contains several statements';
+      if (plan.statements.length > 1 || plan.returnsRows) {
+        const problem = plan.returnsRows ? 'returns rows' : 'contains several statements';
         throw new DqliteError('USAGE', `statement ${i + 1} of the batch ${problem}`, {
-          hint: plan.givesRows ? 'use transaction()' : 'pass each statement separately',
+          hint: plan.returnsRows ? 'use transaction()' : 'pass each statement separately',
           sql,
         });
       }

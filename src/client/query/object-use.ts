@@ -24,18 +24,20 @@ export interface ObjectUse {
   /** The table and view names that could resolve to a temporary object: unqualified names, and those in `temp`. */
   readonly tables: readonly string[];
   /** The table that INSERT, UPDATE or DELETE changes, in any schema. */
-  readonly written: string | undefined;
+  readonly writtenTable: string | undefined;
   /** The last token. In SAVEPOINT, RELEASE and ROLLBACK TO, this is the savepoint name. */
   readonly lastName: string;
 }
 
-const TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
+const OBJECT_TYPES: ReadonlySet<string> = new Set(['table', 'view', 'index', 'trigger']);
 /** Keywords that end a FROM clause. After one of them, a comma no longer separates tables. */
-const ENDS_FROM: ReadonlySet<string> = new Set('select values set where group order limit returning ;'.split(' '));
+const FROM_CLAUSE_TERMINATORS: ReadonlySet<string> = new Set(
+  'select values set where group order limit returning ;'.split(' '),
+);
 
 /** Returns the objects that each statement of the SQL uses. */
 export function objectUses(sql: string): ObjectUse[] {
-  return Array.from(splitStatements(sql), ({ text, start }) => useOf(statementWords(text), start));
+  return Array.from(splitStatements(sql), ({ text, start }) => analyzeStatement(statementWords(text), start));
 }
 
 /** Reads `name` or `schema.name`. `last` is the position of the name. */
@@ -46,7 +48,7 @@ function nameAt(words: readonly Word[], position: number): { schema: string | un
 }
 
 /** Returns the objects that one statement uses. `offset` is the position of the statement in the SQL. */
-function useOf(words: readonly Word[], offset: number): ObjectUse {
+function analyzeStatement(words: readonly Word[], offset: number): ObjectUse {
   const keyword = (position: number): string => words[position]?.keyword ?? '';
   const verb = keyword(0);
   const positions = tablePositions(words);
@@ -55,9 +57,9 @@ function useOf(words: readonly Word[], offset: number): ObjectUse {
   let created: ObjectUse['created'];
   let dropped: ObjectUse['dropped'];
   let renamedTo: string | undefined;
-  const typeAt = TYPES.has(keyword(1)) ? 1 : 2;
+  const typeAt = OBJECT_TYPES.has(keyword(1)) ? 1 : 2;
   const type = keyword(typeAt);
-  if (['create', 'drop', 'alter'].includes(verb) && TYPES.has(type) && words.length > typeAt + 1) {
+  if (['create', 'drop', 'alter'].includes(verb) && OBJECT_TYPES.has(type) && words.length > typeAt + 1) {
     const condition = keyword(typeAt + 1) === 'if' ? (verb === 'create' ? 3 : 2) : 0;
     const position = typeAt + 1 + condition;
     const { schema, name, last } = nameAt(words, position);
@@ -74,8 +76,15 @@ function useOf(words: readonly Word[], offset: number): ObjectUse {
     }
   }
   const tables = positions.map(position => nameAt(words, position)).filter(({ schema = 'temp' }) => schema === 'temp');
-  const written = target === undefined ? undefined : nameAt(words, target).name;
-  return { created, dropped, renamedTo, tables: tables.map(({ name }) => name), written, lastName: words.at(-1)!.name };
+  const writtenTable = target === undefined ? undefined : nameAt(words, target).name;
+  return {
+    created,
+    dropped,
+    renamedTo,
+    tables: tables.map(({ name }) => name),
+    writtenTable,
+    lastName: words.at(-1)!.name,
+  };
 }
 
 /** Returns the positions of the table names in a SELECT, INSERT, UPDATE or DELETE. */
@@ -92,7 +101,7 @@ function tablePositions(words: readonly Word[]): number[] {
       inFrom.push(isTableNext);
     } else if (keyword === ')') inFrom.pop();
     else if (keyword === ',') isTableNext = inFrom.at(-1) === true;
-    else if (ENDS_FROM.has(keyword)) inFrom.splice(-1, 1, false);
+    else if (FROM_CLAUSE_TERMINATORS.has(keyword)) inFrom.splice(-1, 1, false);
     else if (keyword === 'from' && words[i - 1]?.keyword !== 'distinct') {
       inFrom.splice(-1, 1, true);
       isTableNext = true;

@@ -44,7 +44,7 @@ export class Plan {
   /** Set if the SQL looks like a read but cannot run on the local replica. */
   needsLeader = false;
   /** Whether this is a read that was fast last time, and so may share a connection. */
-  isQuick = false;
+  isFastRead = false;
   /** Columns of the last result. */
   shape: RowShape | undefined = undefined;
 
@@ -69,7 +69,7 @@ export class Plan {
   }
 
   /** Whether the SQL takes effect atomically. */
-  get isSingle(): boolean {
+  get isAtomic(): boolean {
     return this.statements.length === 1 || this.#isOneTransaction;
   }
 
@@ -79,13 +79,13 @@ export class Plan {
   }
 
   /** Whether to send the SQL as a query. False for a multi-statement script that begins with a PRAGMA. */
-  get givesRows(): boolean {
+  get returnsRows(): boolean {
     const { first, statements } = this;
     return first.givesRows && (statements.length === 1 || first.kind !== 'pragma');
   }
 
   /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */
-  order(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
+  orderParameters(parameters: readonly Parameter[] | NamedParameters): readonly Parameter[] {
     if (Array.isArray(parameters)) {
       this.#checkCount(parameters.length);
       return parameters;
@@ -127,13 +127,13 @@ function altersConnection(statement: StatementText): boolean {
 }
 
 /** A plan with its parameter values. */
-export interface Bound {
+export interface BoundStatement {
   readonly plan: Plan;
   readonly parameters: readonly Parameter[];
   /** The call's trace, if there are subscribers. */
   readonly trace?: CallTrace | undefined;
   /** Whether the server must run BEGIN IMMEDIATE before the statement. */
-  readonly begins?: boolean;
+  readonly beginsTransaction?: boolean;
 }
 
 /** How many plans are cached. */
@@ -141,7 +141,7 @@ const MAX_PLANS = 500;
 /** Longer SQL strings are not cached, because they are rarely sent twice. */
 const MAX_CACHED_SQL_LENGTH = 10_000;
 
-export class Plans {
+export class PlanCache {
   readonly #bySql = new Map<string, Plan>();
   /** The plans of templates without fragments, which always produce the same SQL. */
   #byTemplate = new WeakMap<readonly string[], Plan>();
@@ -160,7 +160,7 @@ export class Plans {
   }
 
   /** Returns the plan and the parameters of a tagged template. Throws DqliteError USAGE. */
-  ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): Bound {
+  ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): BoundStatement {
     const cached = this.#byTemplate.get(strings);
     if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
     const bound = this.ofFragment(buildFragment(strings, values));
@@ -169,7 +169,7 @@ export class Plans {
   }
 
   /** Returns the plan of a fragment. Throws DqliteError USAGE if its placeholders do not match its values. */
-  ofFragment({ sql, parameters }: Fragment): Bound {
+  ofFragment({ sql, parameters }: Fragment): BoundStatement {
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
     if (expected !== parameters.length) {

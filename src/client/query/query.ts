@@ -5,26 +5,26 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
-import { Plan, type Bound } from './plan.ts';
+import { Plan, type BoundStatement } from './plan.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface Runner {
-  collect(bound: Bound, options: QueryOptions): Promise<Collected>;
-  iterate(bound: Bound, options: QueryOptions): AsyncIterableIterator<unknown>;
-  live(bound: Bound, options: QueryOptions): AsyncGenerator<unknown[], void>;
+  collect(bound: BoundStatement, options: QueryOptions): Promise<Collected>;
+  iterate(bound: BoundStatement, options: QueryOptions): AsyncIterableIterator<unknown>;
+  live(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown[], void>;
 }
 
 export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
   readonly [Symbol.toStringTag] = 'Query';
   readonly #runner: Runner;
-  readonly #bound: Bound;
+  readonly #bound: BoundStatement;
   readonly #options: QueryOptions;
   #rows: Promise<R[]> | undefined = undefined;
 
   /** @internal */
-  constructor(runner: Runner, bound: Bound, options: QueryOptions) {
+  constructor(runner: Runner, bound: BoundStatement, options: QueryOptions) {
     super(bound.plan.sql, bound.parameters);
     this.#runner = runner;
     this.#bound = bound;
@@ -79,7 +79,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
 
   /** Runs a statement and returns its change counts. Rejects with DqliteError USAGE if it would return rows. */
   async run(): Promise<ExecResult> {
-    if (this.#bound.plan.givesRows) {
+    if (this.#bound.plan.returnsRows) {
       throw new DqliteError('USAGE', 'run() is only for statements that return no rows', {
         hint: 'await the query directly, without run()',
         sql: this.sql,
@@ -104,7 +104,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 }
 
-const PLACEHOLDER: Bound = { plan: new Plan('BEGIN'), parameters: [] };
+const PLACEHOLDER: BoundStatement = { plan: new Plan('BEGIN'), parameters: [] };
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
 export function rejectedQuery<R>(error: unknown): Query<R> {

@@ -3,7 +3,7 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { Bound } from './plan.ts';
+import type { BoundStatement } from './plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';
@@ -23,7 +23,7 @@ export interface RowBatches {
  */
 export async function openBatches(
   session: LeaderSession,
-  bound: Bound,
+  bound: BoundStatement,
   format: RowFormat,
   cancellation: Cancellation,
 ): Promise<RowBatches> {
@@ -44,7 +44,7 @@ export async function openBatches(
     // Report a cancellation even if all rows have arrived, because the unread rows are discarded.
     if (cancellation.error !== undefined && stream.hasRows) throw cancellation.error;
   };
-  await stream.begun();
+  await stream.waitForFirstRows();
   if (stream.end !== undefined && !stream.hasRows) await finish();
   return { columns: stream.columns.map(({ name }) => name), batches: batches(stream, cancellation, finish) };
 }
@@ -59,7 +59,7 @@ async function* batches(
       const rows = cancellation.error === undefined ? takeBufferedRows(stream) : [];
       if (rows.length > 0) yield rows;
       else if (stream.end !== undefined) break;
-      else await stream.more();
+      else await stream.waitForRows();
     }
     await finish();
   } finally {

@@ -43,7 +43,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
         const value = opened.stream.take();
         if (value !== undefined) return Promise.resolve({ done: false, value });
       } catch (error) {
-        return this.#failed(error);
+        return this.#failDecoding(error);
       }
     }
     return this.#nextInOrder();
@@ -52,13 +52,13 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   /** Waits for earlier calls, then reads a row. Only the caller awaits this promise, so V8 includes it in async stack traces. */
   async #nextInOrder(): Promise<IteratorResult<unknown>> {
     const previous = this.#tail;
-    let leave!: () => void;
-    this.#tail = new Promise<void>(resolve => (leave = resolve));
+    let releaseTurn!: () => void;
+    this.#tail = new Promise<void>(resolve => (releaseTurn = resolve));
     await previous;
     try {
       return await this.#next();
     } finally {
-      leave();
+      releaseTurn();
     }
   }
 
@@ -79,11 +79,11 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
       try {
         value = stream.take();
       } catch (error) {
-        return this.#failed(error);
+        return this.#failDecoding(error);
       }
       if (value !== undefined) return { done: false, value };
       if (stream.end !== undefined) break;
-      await stream.more();
+      await stream.waitForRows();
     }
     this.#isDone = true;
     await opened.end();
@@ -91,7 +91,7 @@ export class RowIterator implements AsyncIterableIterator<unknown> {
   }
 
   /** Ends the stream because a row cannot be decoded. */
-  async #failed(error: unknown): Promise<never> {
+  async #failDecoding(error: unknown): Promise<never> {
     await this.#stop();
     if (error instanceof RangeError) throw error;
     throw new DqliteError('PROTOCOL', 'the server sent invalid rows', { cause: error });

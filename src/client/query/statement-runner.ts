@@ -10,7 +10,7 @@ import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { SingleCaller } from '../pool/single-caller.ts';
 import type { Channels } from '../tracing/events.ts';
-import type { Observer } from '../transactions/transaction.ts';
+import type { StatementObserver } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { expectKind } from '../transport/connection.ts';
@@ -18,15 +18,15 @@ import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import { leftOpen } from './connection-state.ts';
-import type { Bound } from './plan.ts';
+import { transactionLeftOpenError } from './connection-state.ts';
+import type { BoundStatement } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
 const FAST_READ_MS = 50;
 const FAST_READ_ROWS = 100;
 
-interface Deps {
+interface RunnerDependencies {
   readonly settings: Settings;
   readonly clock: Clock;
   readonly channels: Channels;
@@ -38,18 +38,18 @@ interface Deps {
 }
 
 export class StatementRunner {
-  readonly #deps: Deps;
+  readonly #deps: RunnerDependencies;
 
-  constructor(deps: Deps) {
+  constructor(deps: RunnerDependencies) {
     this.#deps = deps;
   }
 
-  #cancellationOf({ signal, timeoutMs }: CallOptions): Cancellation | undefined {
+  #createCancellation({ signal, timeoutMs }: CallOptions): Cancellation | undefined {
     return Cancellation.of(this.#deps.clock, signal, timeoutMs ?? this.#deps.settings.timeoutMs);
   }
 
-  async collect(bound: Bound, options: QueryOptions): Promise<Collected> {
-    const cancellation = this.#cancellationOf(options);
+  async collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
+    const cancellation = this.#createCancellation(options);
     const run = (session: PooledSession, pool: Pool): Promise<Collected> =>
       this.#execute(session, pool, bound, options, cancellation);
     try {
@@ -62,21 +62,22 @@ export class StatementRunner {
   async #execute(
     session: PooledSession,
     pool: Pool,
-    bound: Bound,
+    bound: BoundStatement,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
   ): Promise<Collected> {
     const { plan } = bound;
     const { clock, channels, singleCaller, replica, format } = this.#deps;
-    const isTimed = plan.isRead && session.sharers === 0;
+    const isTimed = plan.isRead && session.sharedCallCount === 0;
     const startMs = isTimed || channels.query.hasSubscribers ? clock.monotonicMs() : 0;
-    singleCaller?.admit(session, plan);
+    singleCaller?.checkStatement(session, plan);
     let collected: Collected;
     try {
       collected = await session.execute(bound, format(options), cancellation);
-      if (!session.isIdle && (await session.transactionStatus(cancellation)) !== 'idle') throw leftOpen(plan, true);
+      if (!session.isIdle && (await session.transactionStatus(cancellation)) !== 'idle')
+        throw transactionLeftOpenError(plan, true);
     } catch (error) {
-      if (!plan.isRead) replica?.written(session, false);
+      if (!plan.isRead) replica?.recordWrite(session, false);
       if (plan.statements.length === 1) this.#retryOnParkedConnection(error);
       if (!(error instanceof RetryElsewhere)) this.observe(session, plan, startMs, 0, error);
       // Release the write lock before the caller sees the error.
@@ -84,18 +85,18 @@ export class StatementRunner {
       throw error;
     }
     this.observe(session, plan, startMs, collected.rowCount, undefined);
-    if (!plan.isRead) replica?.written(session, true);
-    if (isTimed) plan.isQuick = collected.rowCount <= FAST_READ_ROWS && clock.monotonicMs() - startMs < FAST_READ_MS;
+    if (!plan.isRead) replica?.recordWrite(session, true);
+    if (isTimed) plan.isFastRead = collected.rowCount <= FAST_READ_ROWS && clock.monotonicMs() - startMs < FAST_READ_MS;
     pool.release(session);
     return collected;
   }
 
   /** Triggers a retry if the statement needs a temporary table that an earlier script or transaction created. */
   #retryOnParkedConnection(error: unknown): void {
-    if (this.#deps.replica === undefined && this.#deps.pool.restores(error)) throw new RetryElsewhere();
+    if (this.#deps.replica === undefined && this.#deps.pool.tryUnpark(error)) throw new RetryElsewhere();
   }
 
-  readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
+  readonly observe: StatementObserver = (session, { sql }, startMs, rowCount, error) => {
     const { query } = this.#deps.channels;
     if (!query.hasSubscribers) return;
     const durationMs = this.#deps.clock.monotonicMs() - startMs;
@@ -104,11 +105,11 @@ export class StatementRunner {
     query.publish({ database, server, sql, durationMs, rowCount, ...(error === undefined ? {} : { error }) });
   };
 
-  async openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
-    const cancellation = this.#cancellationOf(options);
+  async openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
+    const cancellation = this.#createCancellation(options);
     try {
       const open = (session: PooledSession, pool: Pool): Promise<OpenedStream> =>
-        this.#openOn(session, pool, bound, options, cancellation);
+        this.#openStreamOn(session, pool, bound, options, cancellation);
       return await this.#deps.retries.run(bound.plan, cancellation, open, undefined, options.after ?? undefined);
     } catch (error) {
       cancellation?.end();
@@ -116,21 +117,21 @@ export class StatementRunner {
     }
   }
 
-  async #openOn(
+  async #openStreamOn(
     session: PooledSession,
     pool: Pool,
-    bound: Bound,
+    bound: BoundStatement,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
   ): Promise<OpenedStream> {
     const { plan } = bound;
     const { clock } = this.#deps;
     const startMs = clock.monotonicMs();
-    this.#deps.singleCaller?.admit(session, plan);
+    this.#deps.singleCaller?.checkStatement(session, plan);
     const stream = await session.stream(bound, this.#deps.format(options), cancellation);
     const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
     // Throw errors that precede the first row here, so that `Retries` can retry the query.
-    await stream.begun();
+    await stream.waitForFirstRows();
     if (stream.end?.kind === 'failed' || stream.end?.kind === 'broken') {
       unwatch?.();
       const error = session.errorOf(plan, stream.end, cancellation);
@@ -155,7 +156,7 @@ export class StatementRunner {
 
   /** Sends the leader a request without side effects. */
   async askLeader<T>(request: (session: PooledSession) => Promise<T>, options: CallOptions): Promise<T> {
-    const cancellation = this.#cancellationOf(options);
+    const cancellation = this.#createCancellation(options);
     try {
       return await this.#deps.retries.run(BEGIN.plan, cancellation, async session => {
         const stop = (error: DqliteError): void => session.connection.close(withOutcome(error, { committed: false }));

@@ -4,7 +4,7 @@
  */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
-import type { Bound } from '../query/plan.ts';
+import type { BoundStatement } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type TraceSubject } from './trace.ts';
 
@@ -22,18 +22,21 @@ export class Traces {
   }
 
   /** Traces a statement or script. `run` receives the statement with the trace attached. */
-  query<T>(bound: Bound, run: (bound: Bound) => Promise<T>): Promise<T> {
+  query<T>(bound: BoundStatement, run: (bound: BoundStatement) => Promise<T>): Promise<T> {
     if (!this.#query.hasSubscribers) return run(bound);
-    return traced(this.#query, this.#begin(bound.plan), trace => run({ ...bound, trace }));
+    return traced(this.#query, this.#createTrace(bound.plan), trace => run({ ...bound, trace }));
   }
 
   /** Opens a stream. The trace ends when the stream does. */
-  stream(bound: Bound, open: (bound: Bound) => Promise<OpenedStream>): Promise<OpenedStream> {
+  stream(bound: BoundStatement, open: (bound: BoundStatement) => Promise<OpenedStream>): Promise<OpenedStream> {
     return this.#query.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
   }
 
-  async #tracedStream(bound: Bound, open: (bound: Bound) => Promise<OpenedStream>): Promise<OpenedStream> {
-    const trace = this.#begin(bound.plan);
+  async #tracedStream(
+    bound: BoundStatement,
+    open: (bound: BoundStatement) => Promise<OpenedStream>,
+  ): Promise<OpenedStream> {
+    const trace = this.#createTrace(bound.plan);
     let opening!: Promise<OpenedStream>;
     let succeed!: () => void;
     let fail!: (error: unknown) => void;
@@ -65,14 +68,14 @@ export class Traces {
   }
 
   transaction<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    return this.#transaction.hasSubscribers ? traced(this.#transaction, this.#begin('TRANSACTION'), run) : run();
+    return this.#transaction.hasSubscribers ? traced(this.#transaction, this.#createTrace('TRANSACTION'), run) : run();
   }
 
   connect<T>(run: (trace?: CallTrace) => Promise<T>): Promise<T> {
-    return this.#connect.hasSubscribers ? traced(this.#connect, this.#begin('CONNECT'), run) : run();
+    return this.#connect.hasSubscribers ? traced(this.#connect, this.#createTrace('CONNECT'), run) : run();
   }
 
-  #begin(subject: TraceSubject): CallTrace {
+  #createTrace(subject: TraceSubject): CallTrace {
     return new CallTrace(this.#database, this.#leader(), subject);
   }
 }

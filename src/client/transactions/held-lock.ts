@@ -1,6 +1,6 @@
 /** Wraps `Client.lock` for callers that release the lock explicitly instead of returning from a callback. */
 
-import { followLease } from '../coordination/index.ts';
+import { watchLease } from '../coordination/index.ts';
 import type { Client } from '../client.ts';
 
 export interface HeldLock {
@@ -18,7 +18,7 @@ export function holdLock(client: Client, name: string, onLease?: (leftMs: number
           end();
           return finished;
         };
-        if (onLease !== undefined) followLease(signal, onLease);
+        if (onLease !== undefined) watchLease(signal, onLease);
         resolve({ signal, release });
       });
     const finished = client.lock(name, work);

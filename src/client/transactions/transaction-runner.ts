@@ -18,7 +18,7 @@ const MODES: readonly TransactionOptions['mode'][] = ['immediate', 'lazy', 'conc
 export interface TransactionContext extends ClientContext {
   readonly retries: Retries;
   /** Called after each attempt, with its error if it failed. Must release the session, if there is one. */
-  ended(session: PooledSession | undefined, startMs: number, failure: unknown): void;
+  onAttemptEnd(session: PooledSession | undefined, startMs: number, failure: unknown): void;
 }
 
 type Attempt<T> =
@@ -51,7 +51,7 @@ export async function runTransaction<T>(
       const attempt = await runAttempt(new Transaction(owner, lazy ?? session, cancellation), lazy, work, cancellation);
       const last = lazy?.session ?? session;
       if (last !== session) trace?.sentTo(last.address);
-      owner.ended(
+      owner.onAttemptEnd(
         lazy?.state === 'failed' ? undefined : last,
         startMs,
         attempt.isCommitted ? undefined : attempt.failure,
@@ -79,7 +79,7 @@ async function runAttempt<T>(
     const result = await raceCancellation(work(transaction), cancellation, false);
     // Fix all rowids, because a statement that the function did not await may read its rowid after COMMIT is sent.
     if (transaction.isBusy) ids?.pinAll();
-    await transaction.settled();
+    await transaction.waitForStatements();
     transaction.close(undefined);
     await transaction.idle();
     // A lazy transaction without statements has nothing to commit.

@@ -10,7 +10,7 @@ import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor, type Defaults } from '../query/executor.ts';
-import type { Bound, Plan, Plans } from '../query/plan.ts';
+import type { BoundStatement, Plan, PlanCache } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { Collected } from '../transport/call.ts';
@@ -26,14 +26,20 @@ import { LazyBegin } from './lazy-begin.ts';
 const DRAIN_TIMEOUT_MS = 30_000;
 
 /** Called after each statement. */
-export type Observer = (session: PooledSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
+export type StatementObserver = (
+  session: PooledSession,
+  plan: Plan,
+  startMs: number,
+  rowCount: number,
+  error: unknown,
+) => void;
 
 /** The parts of a client that all its transactions share. */
 export interface ClientContext {
-  readonly plans: Plans;
+  readonly plans: PlanCache;
   readonly defaults: Defaults;
   readonly host: ClientHost;
-  readonly observe: Observer;
+  readonly observe: StatementObserver;
   readonly traces: Traces;
   readonly finalize: (plan: Plan) => void;
 }
@@ -60,17 +66,17 @@ class StatementQueue {
   }
 
   /** Registers the stream that currently occupies the connection. */
-  streaming(stream: RowStream): void {
+  beginStream(stream: RowStream): void {
     this.#stream = stream;
     if (this.#waiting > 0) stream.bufferRemainingRows();
   }
 
-  streamed(): void {
+  endStream(): void {
     this.#stream = undefined;
   }
 
   /** Stops the open stream, if any. Returns whether there was one. */
-  abandon(): boolean {
+  stopStream(): boolean {
     this.#stream?.stop();
     return this.#stream !== undefined;
   }
@@ -85,11 +91,11 @@ class StatementQueue {
 }
 
 /** Records that the callback has finished. The error is created lazily, because capturing a stack trace is slow. */
-interface Ended {
+interface CallbackEnded {
   readonly cause: unknown;
 }
 
-function errorOf(closed: DqliteError | Ended | undefined): DqliteError | undefined {
+function closeReasonError(closed: DqliteError | CallbackEnded | undefined): DqliteError | undefined {
   if (closed === undefined || closed instanceof DqliteError) return closed;
   return new DqliteError('CLOSED', 'the transaction has ended', { cause: closed.cause });
 }
@@ -104,7 +110,7 @@ function rolledBackError(error: DqliteError): DqliteError {
 
 export class Transaction extends Executor {
   readonly #client: ClientContext;
-  readonly #start: PooledSession | LazyBegin;
+  readonly #sessionSource: PooledSession | LazyBegin;
   /** Set if the first statement begins the transaction. */
   readonly #lazy: LazyBegin | undefined;
   readonly #queue: StatementQueue;
@@ -112,11 +118,11 @@ export class Transaction extends Executor {
   readonly #outer: Transaction | undefined;
   readonly #cancellation: Cancellation | undefined;
   /** Why the transaction rejects statements, or undefined while it is open. */
-  #closed: DqliteError | Ended | undefined = undefined;
+  #closeReason: DqliteError | CallbackEnded | undefined = undefined;
   /** The statements in progress. */
   #running = new Set<Promise<unknown>>();
   /** The open savepoint. Until it ends, statements must run on its transaction object. */
-  #inner: Promise<unknown> | undefined = undefined;
+  #openSavepoint: Promise<unknown> | undefined = undefined;
 
   /** For a savepoint, `outer` is the enclosing transaction. @internal */
   constructor(
@@ -127,7 +133,7 @@ export class Transaction extends Executor {
   ) {
     super(client.plans, client.defaults);
     this.#client = client;
-    this.#start = start;
+    this.#sessionSource = start;
     this.#lazy = start instanceof LazyBegin ? start : undefined;
     this.#cancellation = cancellation;
     this.#outer = outer;
@@ -142,7 +148,7 @@ export class Transaction extends Executor {
 
   /** @internal */
   get session(): PooledSession {
-    return this.#start instanceof LazyBegin ? this.#start.session : this.#start;
+    return this.#sessionSource instanceof LazyBegin ? this.#sessionSource.session : this.#sessionSource;
   }
 
   /** Whether a statement is still running. @internal */
@@ -151,26 +157,30 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  override collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+  override collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
     return this.#track(() => this.#client.traces.query(bound, traced => this.#collect(traced, options)));
   }
 
-  async #collect(bound: Bound, options: QueryOptions): Promise<Collected> {
+  async #collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
     this.#checkUsable();
     const { host } = this.#client;
-    const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    const callCancellation = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      return await this.#queue.run(() => this.#runNow(bound, options, own));
+      return await this.#queue.run(() => this.#runNow(bound, options, callCancellation));
     } finally {
-      own?.end();
+      callCancellation?.end();
     }
   }
 
   /** Runs a statement that has reached the front of the queue. */
-  async #runNow(bound: Bound, options: QueryOptions, own: Cancellation | undefined): Promise<Collected> {
+  async #runNow(
+    bound: BoundStatement,
+    options: QueryOptions,
+    callCancellation: Cancellation | undefined,
+  ): Promise<Collected> {
     this.#checkOpen(bound.plan);
     const { host, observe } = this.#client;
-    const cancellation = own ?? this.#cancellation;
+    const cancellation = callCancellation ?? this.#cancellation;
     const startMs = host.clock.monotonicMs();
     try {
       const format = this.format(options);
@@ -181,7 +191,7 @@ export class Transaction extends Executor {
       return collected;
     } catch (error) {
       observe(this.session, bound.plan, startMs, 0, error);
-      await this.examine(error);
+      await this.detectRollback(error);
       throw error;
     }
   }
@@ -192,13 +202,14 @@ export class Transaction extends Executor {
   }
 
   /** After a failure, checks whether SQLite has rolled back, in which case the next statement would autocommit. */
-  protected async examine(error: unknown): Promise<void> {
+  protected async detectRollback(error: unknown): Promise<void> {
     const state = this.#lazy?.state;
-    if (state === 'failed') this.#closed ??= error instanceof DqliteError ? rolledBackError(error) : { cause: error };
+    if (state === 'failed')
+      this.#closeReason ??= error instanceof DqliteError ? rolledBackError(error) : { cause: error };
     if (state === 'failed' || state === 'pending') return;
     if (!(error instanceof DqliteError) || error.sqliteCode === SQLITE_ERROR) return;
     if (this.session.isBroken) {
-      this.#closed ??= new DqliteError(
+      this.#closeReason ??= new DqliteError(
         error.code,
         `the transaction ended because its connection closed: ${error.message}`,
         {
@@ -207,19 +218,23 @@ export class Transaction extends Executor {
         },
       );
     } else if ((await this.session.transactionStatus(this.#cancellation)) !== 'open') {
-      this.#closed ??= rolledBackError(error);
+      this.#closeReason ??= rolledBackError(error);
     }
   }
 
   #checkUsable(): void {
-    if (this.#inner === undefined) return;
+    if (this.#openSavepoint === undefined) return;
     throw new DqliteError('USAGE', 'a nested transaction is open: use the transaction object passed to its callback');
   }
 
   /** The error for new statements if this transaction or an enclosing one has ended or was canceled. */
   get #closedError(): DqliteError | undefined {
     const outer = this.#outer;
-    return errorOf(this.#closed) ?? this.#cancellation?.error ?? (outer === undefined ? undefined : outer.#closedError);
+    return (
+      closeReasonError(this.#closeReason) ??
+      this.#cancellation?.error ??
+      (outer === undefined ? undefined : outer.#closedError)
+    );
   }
 
   #checkOpen(plan: Plan): void {
@@ -254,15 +269,15 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  protected override openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+  protected override openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
     return this.#client.traces.stream(bound, traced => this.#openStream(traced, options));
   }
 
-  async #openStream(bound: Bound, options: QueryOptions): Promise<OpenedStream> {
+  async #openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
     const { host, observe } = this.#client;
-    const own = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    const cancellation = own ?? this.#cancellation;
+    const callCancellation = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    const cancellation = callCancellation ?? this.#cancellation;
     return new Promise((resolve, reject) => {
       // Other statements wait until the stream ends.
       const finished = this.#queue.run(async () => {
@@ -273,25 +288,25 @@ export class Transaction extends Executor {
           if (this.#lazy?.state === 'pending') await this.#beginSeparately(this.#lazy, cancellation);
           const session = this.session;
           const stream = await session.stream(bound, this.format(options), cancellation);
-          this.#queue.streaming(stream);
+          this.#queue.beginStream(stream);
           const unwatch = cancellation === undefined ? undefined : session.watch(stream, cancellation);
           const end = (): Promise<void> => (stream.isStopped ? this.#waitForDrain(finished) : finished);
           resolve({ stream, end });
           const ended = await stream.ended;
           unwatch?.();
-          this.#queue.streamed();
+          this.#queue.endStream();
           if (ended.kind !== 'done') {
             const wasDropped = ended.kind === 'stopped' && cancellation?.error === undefined;
             error = wasDropped
               ? stream.overflow
               : (stream.overflow ?? session.errorOf(bound.plan, ended, cancellation));
-            await this.examine(wasDropped ? ABANDONED : error);
+            await this.detectRollback(wasDropped ? ABANDONED_STREAM_ERROR : error);
           } else {
             error = stream.overflow;
           }
           observe(session, bound.plan, startMs, stream.rowCount, error);
         } finally {
-          own?.end();
+          callCancellation?.end();
         }
         if (error !== undefined) throw error;
       });
@@ -305,7 +320,7 @@ export class Transaction extends Executor {
     try {
       await lazy.run(session => session.begin('immediate', cancellation), cancellation);
     } catch (error) {
-      await this.examine(error);
+      await this.detectRollback(error);
       throw error;
     }
   }
@@ -320,7 +335,7 @@ export class Transaction extends Executor {
   }
 
   /** Runs the statements one by one, and combines their results. @internal */
-  async collectAll(statements: readonly Bound[], options: CallOptions): Promise<ExecResult> {
+  async collectAll(statements: readonly BoundStatement[], options: CallOptions): Promise<ExecResult> {
     const results: ExecResult[] = [];
     for (const bound of statements) results.push(await this.collect(bound, options));
     return combineResults(results, this.defaults.integers);
@@ -336,31 +351,35 @@ export class Transaction extends Executor {
    * Concurrent calls run one at a time. Until they finish, run statements only on the function's argument.
    */
   async transaction<T>(work: (transaction: Transaction) => Promise<T>): Promise<T> {
-    while (this.#inner !== undefined) await this.#inner.catch(() => {});
-    const inner = new Transaction(this.#client, this.#start, this.#cancellation, this);
+    while (this.#openSavepoint !== undefined) await this.#openSavepoint.catch(() => {});
+    const inner = new Transaction(this.#client, this.#sessionSource, this.#cancellation, this);
     const name = `dqlite_node_${this.#depth + 1}`;
-    const nested = this.#nest(inner, name, work);
-    this.#inner = nested;
+    const nested = this.#runInSavepoint(inner, name, work);
+    this.#openSavepoint = nested;
     try {
       return await this.#track(() => nested);
     } finally {
-      this.#inner = undefined;
+      this.#openSavepoint = undefined;
     }
   }
 
-  async #nest<T>(inner: Transaction, name: string, work: (transaction: Transaction) => Promise<T>): Promise<T> {
+  async #runInSavepoint<T>(
+    inner: Transaction,
+    name: string,
+    work: (transaction: Transaction) => Promise<T>,
+  ): Promise<T> {
     const run = (sql: string): Promise<unknown> =>
       this.#queue.run(() => this.#runNow({ plan: this.#client.plans.of(sql), parameters: [] }, {}, undefined));
     await run(`SAVEPOINT ${name}`);
     let result: T;
     try {
       result = await work(inner);
-      await inner.settled();
+      await inner.waitForStatements();
     } catch (error) {
       inner.close(error);
-      if (inner.#queue.abandon()) await inner.#waitForDrain(inner.idle());
+      if (inner.#queue.stopStream()) await inner.#waitForDrain(inner.idle());
       else await inner.idle();
-      this.#closed ??= inner.abortCause;
+      this.#closeReason ??= inner.abortCause;
       if (this.#closedError === undefined) {
         await run(`ROLLBACK TO ${name}`);
         await run(`RELEASE ${name}`);
@@ -374,25 +393,25 @@ export class Transaction extends Executor {
 
   /** The error that ended the transaction, if the server or the connection caused it. @internal */
   get abortCause(): DqliteError | undefined {
-    return this.#closed instanceof DqliteError ? this.#closed : undefined;
+    return this.#closeReason instanceof DqliteError ? this.#closeReason : undefined;
   }
 
   /**
    * Stops an open stream and waits for statements that the caller did not await. Rejects if one of them fails, or if
    * the transaction has ended or was canceled. @internal
    */
-  async settled(): Promise<void> {
+  async waitForStatements(): Promise<void> {
     const settle = async (): Promise<void> => {
       while (this.#running.size > 0) await Promise.all(this.#running);
     };
-    await (this.#queue.abandon() ? this.#waitForDrain(settle()) : settle());
+    await (this.#queue.stopStream() ? this.#waitForDrain(settle()) : settle());
     const error = this.#closedError;
     if (error !== undefined) throw withOutcome(error, { committed: false });
   }
 
   /** Rejects all further statements. @internal */
   close(cause: unknown): void {
-    this.#closed ??= { cause };
+    this.#closeReason ??= { cause };
   }
 
   /** Waits up to `DRAIN_TIMEOUT_MS` for a stopped stream to end, then closes the connection. C dqlite sends all rows first. */
@@ -408,7 +427,7 @@ export class Transaction extends Executor {
   /** Rejects new statements and waits for running ones. Closes the connection if a stream does not stop promptly. */
   async leave(cause: unknown): Promise<void> {
     this.close(cause);
-    const timer = this.#queue.abandon() ? this.session.closeLater() : undefined;
+    const timer = this.#queue.stopStream() ? this.session.closeLater() : undefined;
     await this.idle();
     timer?.cancel();
   }
@@ -435,7 +454,7 @@ export class Transaction extends Executor {
 }
 
 /** Stands in for an error when the caller broke out of a loop, because the INTERRUPT may have rolled back the transaction. */
-const ABANDONED = new DqliteError('ABORTED', 'a row stream was not read to the end');
+const ABANDONED_STREAM_ERROR = new DqliteError('ABORTED', 'a row stream was not read to the end');
 
 export class Reserved extends Transaction implements AsyncDisposable {
   readonly #release: () => Promise<void>;
@@ -451,7 +470,7 @@ export class Reserved extends Transaction implements AsyncDisposable {
   protected override checkPlan(): void {}
 
   /** Does nothing, because the caller tracks whether a transaction is open. */
-  protected override async examine(): Promise<void> {}
+  protected override async detectRollback(): Promise<void> {}
 
   /** Waits for running statements, rolls back an open transaction, and returns the connection or closes it. */
   async release(): Promise<void> {

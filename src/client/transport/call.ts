@@ -10,7 +10,7 @@ import { decodeFailure, encodeRequest, responseType, type WireFailure, type Fram
 import type { Receiver, WireConnection } from './connection.ts';
 import type { Plan } from '../query/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
-import { lazyResult, withJson } from '../values/result.ts';
+import { lazyResult, withToJson } from '../values/result.ts';
 import type { Column, ExecResult, Integers } from '../types.ts';
 
 /** How a call ended. */
@@ -49,9 +49,9 @@ export abstract class Call implements Receiver {
   /** How the call ended. After an INTERRUPT, the connection must still receive the EMPTY that acknowledges it. */
   #end: CallEnd | undefined = undefined;
   /** The connection on which INTERRUPT was sent, if any. */
-  #interrupted: WireConnection | undefined = undefined;
+  #interruptedConnection: WireConnection | undefined = undefined;
   /** Whether rows were discarded after the INTERRUPT, which leaves the result incomplete. */
-  #hasDropped = false;
+  #hasDroppedRows = false;
   /** Called when the session can send the next statement. */
   onEnd: ((call: Call, end: CallEnd) => void) | undefined = undefined;
   #resolve!: (end: CallEnd) => void;
@@ -67,10 +67,10 @@ export abstract class Call implements Receiver {
   }
 
   /** Handles a message with rows, which `decoder` has begun to read. May throw RangeError. */
-  protected abstract rowsArrived(frame: Frame): void;
+  protected abstract onRows(frame: Frame): void;
 
   /** Called when the call ends. No more rows will arrive. */
-  protected finished(end: CallEnd): void {
+  protected onFinished(end: CallEnd): void {
     this.#resolve(end);
   }
 
@@ -91,10 +91,10 @@ export abstract class Call implements Receiver {
   /** The statement's change counts, as returned to the caller. */
   get result(): ExecResult {
     if (this.provisionalId !== undefined && this.#hasInserted) {
-      return withJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
+      return withToJson(lazyResult(this.rowsAffected, this.provisionalId), this.#integers);
     }
     const { rowsAffected, lastInsertId } = this;
-    return withJson({ rowsAffected, lastInsertId }, this.#integers);
+    return withToJson({ rowsAffected, lastInsertId }, this.#integers);
   }
 
   get columns(): readonly Column[] {
@@ -103,8 +103,8 @@ export abstract class Call implements Receiver {
 
   /** Pipelines an INTERRUPT after the statement. */
   interrupt(connection: WireConnection): void {
-    if (this.#interrupted || this.#end !== undefined) return;
-    this.#interrupted = connection;
+    if (this.#interruptedConnection || this.#end !== undefined) return;
+    this.#interruptedConnection = connection;
     encodeRequest(connection.writer, { kind: 'interrupt', database: 0 });
     connection.submit({
       // The EMPTY arrives after the statement's complete response.
@@ -121,7 +121,7 @@ export abstract class Call implements Receiver {
   abandon(): void {
     if (this.#end !== undefined) return;
     this.#end = BYPASSED;
-    this.finished(BYPASSED);
+    this.onFinished(BYPASSED);
   }
 
   message(frame: Frame): boolean {
@@ -131,12 +131,12 @@ export abstract class Call implements Receiver {
         this.decoder.begin(frame);
         const { isLast } = this.decoder;
         if (this.#end === undefined) {
-          if (this.#interrupted && this.dropsWhenInterrupted) this.#hasDropped = true;
+          if (this.#interruptedConnection && this.dropsWhenInterrupted) this.#hasDroppedRows = true;
           else this.#handleRows(frame);
         }
         if (!isLast) return false;
         this.plan.shape = this.decoder.shape;
-        this.#handleResponse(this.#end ?? (this.#hasDropped ? ROWS_DROPPED : DONE));
+        this.#handleResponse(this.#end ?? (this.#hasDroppedRows ? ROWS_DROPPED : DONE));
         return true;
       }
       case responseType.result: {
@@ -158,9 +158,9 @@ export abstract class Call implements Receiver {
         this.#handleResponse({ kind: 'failed', failure: decodeFailure(body, frame.schema) });
         return true;
       case responseType.empty:
-        if (!this.#interrupted) break;
+        if (!this.#interruptedConnection) break;
         // One EMPTY answers both the statement and the INTERRUPT.
-        this.#interrupted.removeLastReceiver();
+        this.#interruptedConnection.removeLastReceiver();
         this.#finish(STOPPED);
         return true;
     }
@@ -168,13 +168,13 @@ export abstract class Call implements Receiver {
   }
 
   broken(error: DqliteError): void {
-    if (this.#interrupted) this.#end ??= { kind: 'broken', error };
+    if (this.#interruptedConnection) this.#end ??= { kind: 'broken', error };
     else this.#finish({ kind: 'broken', error });
   }
 
   #handleRows(frame: Frame): void {
     try {
-      this.rowsArrived(frame);
+      this.onRows(frame);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       // Read and drop the rest of the response, so that the connection can be used again.
@@ -183,7 +183,7 @@ export abstract class Call implements Receiver {
   }
 
   #handleResponse(end: CallEnd): void {
-    if (this.#interrupted) this.#end = end;
+    if (this.#interruptedConnection) this.#end = end;
     else this.#finish(end);
   }
 
@@ -192,7 +192,7 @@ export abstract class Call implements Receiver {
     const onEnd = this.onEnd;
     this.onEnd = undefined;
     onEnd?.(this, end);
-    this.finished(end);
+    this.onFinished(end);
   }
 }
 
@@ -200,7 +200,7 @@ export abstract class Call implements Receiver {
 export class Collected extends Call {
   readonly rows: unknown[] = [];
 
-  protected override rowsArrived(): void {
+  protected override onRows(): void {
     const { decoder, rows } = this;
     for (let row = decoder.row(); row !== undefined; row = decoder.row()) rows.push(row);
     this.rowCount = rows.length;

@@ -8,7 +8,7 @@ export class Cancellation {
   readonly #signal: AbortSignal | undefined;
   readonly #timer: Timer | undefined;
   #error: DqliteError | undefined = undefined;
-  #action: ((error: DqliteError) => void) | undefined = undefined;
+  #cancelListener: ((error: DqliteError) => void) | undefined = undefined;
   #handler: ((error: DqliteError) => void) | undefined = undefined;
 
   /** Returns undefined if the call has neither a signal nor a deadline (`timeoutMs` 0). */
@@ -47,7 +47,7 @@ export class Cancellation {
   /** Registers a second callback, which is independent of `handler`. */
   onCancel(action: (error: DqliteError) => void): void {
     if (this.#error !== undefined) action(this.#error);
-    else this.#action = action;
+    else this.#cancelListener = action;
   }
 
   /** Cancels the timer and removes the abort listener. */
@@ -63,7 +63,7 @@ export class Cancellation {
     if (this.#error !== undefined) return;
     this.#error = error;
     this.#handler?.(error);
-    this.#action?.(error);
+    this.#cancelListener?.(error);
   }
 }
 

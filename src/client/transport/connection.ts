@@ -195,7 +195,7 @@ export class WireConnection implements ConnectionHandlers {
   }
 
   /** Sends the contents of `writer` without expecting a response. */
-  tell(): void {
+  sendOneWay(): void {
     if (this.#error === undefined) this.#flush();
     else this.writer.clear();
   }
@@ -296,8 +296,12 @@ export async function hasFeature(connection: WireConnection, wanted: number): Pr
 }
 
 /** Like `hasFeature`, but also requests optional features and records the server's cluster id. */
-export async function grants(connection: WireConnection, wanted: number, extras = 0): Promise<boolean> {
-  const features = wanted | extras | feature.clusterId;
+export async function negotiateFeature(
+  connection: WireConnection,
+  wanted: number,
+  optionalFeatures = 0,
+): Promise<boolean> {
+  const features = wanted | optionalFeatures | feature.clusterId;
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features });
   if (welcome.kind !== 'welcome') return false;
   connection.clusterId = welcome.cluster;
@@ -305,4 +309,5 @@ export async function grants(connection: WireConnection, wanted: number, extras 
 }
 
 /** Resolves with whether the server has change feeds. */
-export const hasFeeds = (connection: WireConnection): Promise<boolean> => grants(connection, feature.watch);
+export const supportsChangeFeeds = (connection: WireConnection): Promise<boolean> =>
+  negotiateFeature(connection, feature.watch);

@@ -33,7 +33,7 @@ export interface SentStatement {
   /** Whether the statement is read-only. */
   readonly isRead: boolean;
   /** Whether the SQL is atomic. If not, part of the script may have taken effect before the error. */
-  readonly isSingle: boolean;
+  readonly isAtomic: boolean;
   /** Whether the statement runs in a transaction, so that a later COMMIT decides whether it takes effect. */
   readonly inTransaction: boolean;
   /** Whether this server's FAILURE responses indicate when a failed statement's changes were kept. */
@@ -127,7 +127,7 @@ const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
 export function committedAfter(sent: SentStatement, failure: WireFailure | undefined): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
-  if (failure === undefined || !sent.isSingle) return 'unknown';
+  if (failure === undefined || !sent.isAtomic) return 'unknown';
   const code = errorCode(failure);
   if (code === 'NOT_LEADER') return false;
   if (failure.keptRows === true) return 'unknown';
@@ -210,6 +210,6 @@ export function withOutcome(
 }
 
 /** Returns the error for a statement that was not sent. */
-export function notSent(error: DqliteError, { sql, isRead }: Pick<SentStatement, 'sql' | 'isRead'>): DqliteError {
+export function notSentError(error: DqliteError, { sql, isRead }: Pick<SentStatement, 'sql' | 'isRead'>): DqliteError {
   return withOutcome(error, { sql, committed: isRead ? undefined : false });
 }

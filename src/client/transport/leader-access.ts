@@ -9,9 +9,9 @@ import { LeaderFinder } from './leader.ts';
 import { checkServers } from '../options.ts';
 import { LeaderSession } from './session.ts';
 
-const CONNECT_MS = 5000;
+const CONNECT_TIMEOUT_MS = 5000;
 /** How long to wait for a leader. A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
-const WAIT = { acquireTimeoutMs: 10_000, failsIfAllUnreachable: true };
+const LEADER_WAIT = { acquireTimeoutMs: 10_000, failsIfAllUnreachable: true };
 
 export class LeaderAccess {
   readonly cluster: Cluster;
@@ -36,8 +36,12 @@ export class LeaderAccess {
     checkServers(servers);
     this.#host = host;
     this.#doubleQuotedStrings = doubleQuotedStrings;
-    this.#finder = new LeaderFinder(host, servers, CONNECT_MS, clientChannels(), clusterId);
-    this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: CONNECT_MS, ...WAIT, ...settings });
+    this.#finder = new LeaderFinder(host, servers, CONNECT_TIMEOUT_MS, clientChannels(), clusterId);
+    this.cluster = new Cluster(host, this.#finder, {
+      connectTimeoutMs: CONNECT_TIMEOUT_MS,
+      ...LEADER_WAIT,
+      ...settings,
+    });
   }
 
   /** The id of the leader's cluster, if its servers report one. */
@@ -52,24 +56,29 @@ export class LeaderAccess {
    */
   openSession(database: string, signal?: AbortSignal, epoch?: string): Promise<LeaderSession> {
     const isCancelled = (): boolean => signal?.aborted === true;
-    return this.#finder.retry(WAIT, () => this.#open(database, epoch), isCancelled);
+    return this.#finder.retry(LEADER_WAIT, () => this.#open(database, epoch), isCancelled);
   }
 
   /** Resolves with a new connection to the leader, for requests without a session. Waits and rejects like `openSession`. */
   connect(): Promise<WireConnection> {
-    return this.#finder.retry(WAIT, () => this.#finder.connect());
+    return this.#finder.retry(LEADER_WAIT, () => this.#finder.connect());
   }
 
   /** Like `connect`, but connections that are open at the same time share a socket. */
   openChannel(): Promise<WireConnection> {
-    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, CONNECT_MS));
-    return this.#finder.retry(WAIT, () => sockets.connect());
+    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, CONNECT_TIMEOUT_MS));
+    return this.#finder.retry(LEADER_WAIT, () => sockets.connect());
   }
 
   async #open(database: string, epoch: string | undefined): Promise<LeaderSession> {
     const connection = await this.#finder.connect();
     const doubleQuotedStrings = this.#doubleQuotedStrings;
-    const options = { host: this.#host, connectTimeoutMs: CONNECT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
+    const options = {
+      host: this.#host,
+      connectTimeoutMs: CONNECT_TIMEOUT_MS,
+      cancelGraceMs: Infinity,
+      doubleQuotedStrings,
+    };
     try {
       return await LeaderSession.open(connection, database, { ...options, epoch, create: this.create });
     } catch (error) {

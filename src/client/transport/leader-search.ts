@@ -26,7 +26,7 @@ const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
  * The maximum number of redirects to follow. One is enough after an election. The limit ends the search if a server
  * keeps reporting new addresses.
  */
-const MAX_NAMED = 10;
+const MAX_REDIRECTS = 10;
 /** Member lists are followed until the search has this many addresses. */
 const MAX_SERVERS = 50;
 
@@ -45,7 +45,7 @@ export function searchLeader(
   return new Promise((resolve, reject) => {
     const replies = new Map<string, LeaderReply | Error | undefined>();
     const pending = new Set<string>();
-    let named = 0;
+    let redirects = 0;
     let isDone = false;
 
     /** Polls one server. If the address came from a member list, `listedBy` is that cluster's id, which the server must match. */
@@ -64,7 +64,7 @@ export function searchLeader(
             isDone = true;
             return resolve(connection);
           }
-          if (leader !== '' && !replies.has(leader) && ++named <= MAX_NAMED) void poll(leader);
+          if (leader !== '' && !replies.has(leader) && ++redirects <= MAX_REDIRECTS) void poll(leader);
           for (const member of members)
             if (!isDone && !replies.has(member) && replies.size < MAX_SERVERS) void poll(member, clusterId);
         }
@@ -100,7 +100,7 @@ function checkClusterId(reply: LeaderReply, expected: string | undefined): Leade
 }
 
 function noLeaderError(replies: Replies): DqliteError {
-  const list = [...replies].map(([address, reply]) => describe(address, reply)).join('; ');
+  const list = [...replies].map(([address, reply]) => describeReply(address, reply)).join('; ');
   for (const [address, reply] of replies) {
     if (reply === undefined || reply instanceof Error || !(replies.get(reply.leader) instanceof Error)) continue;
     const { leader } = reply;
@@ -111,10 +111,10 @@ function noLeaderError(replies: Replies): DqliteError {
       committed: false,
     });
   }
-  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: hintOf(replies), committed: false });
+  return new DqliteError('NO_LEADER', `no leader found: ${list}`, { hint: noLeaderHint(replies), committed: false });
 }
 
-function hintOf(replies: Replies): string {
+function noLeaderHint(replies: Replies): string {
   const reached = [...replies].filter(([, reply]) => reply !== undefined && !(reply instanceof Error));
   // Ignore connection errors if other servers responded.
   const withHint = [...replies.values()].find(
@@ -127,7 +127,7 @@ function hintOf(replies: Replies): string {
   return `a new cluster must be bootstrapped: start all of its nodes, then run dqlite-node bootstrap -s ${reached[0]![0]}`;
 }
 
-function describe(address: string, reply: LeaderReply | Error | undefined): string {
+function describeReply(address: string, reply: LeaderReply | Error | undefined): string {
   if (reply === undefined) return `${address} did not respond`;
   if (reply instanceof Error) return `${address}: ${messageOf(reply)}`;
   if (reply.isNew === true) return `${address} does not belong to a cluster yet`;

@@ -45,11 +45,11 @@ export interface Finder {
   /** Whether the server is still usable, given the leader that it reports. */
   isStillLeader(connection: WireConnection, leader: string): boolean;
   /** Returns the time of the last failed attempt to connect to a server, or -Infinity. */
-  unreachableMs(address: string): number;
+  lastUnreachableMs(address: string): number;
   /** Must be called when a server has lost leadership or is down. */
   forget(connection: WireConnection): void;
   /** Asks the leader for the cluster's members, unless the last such request was less than `maxAgeMs` ago. */
-  learn(connection: WireConnection, maxAgeMs: number): void;
+  refreshMembers(connection: WireConnection, maxAgeMs: number): void;
 }
 
 interface Leader {
@@ -72,7 +72,7 @@ export class LeaderFinder implements Finder {
   /** The id of the cluster that the client has been using. Leaders of other clusters are rejected. */
   #clusterId: string | undefined = undefined;
   /** The leader that was found last, even after `forget`. */
-  #previous: Leader | undefined = undefined;
+  #previousLeader: Leader | undefined = undefined;
   #search: Promise<WireConnection> | undefined = undefined;
   /** Whether any server responded to the last search, in which case an election may be in progress. */
   #hasResponse = false;
@@ -121,7 +121,7 @@ export class LeaderFinder implements Finder {
    * Refreshes the member list, so that the client can find a server even if all configured ones are down. Does nothing
    * if the list is less than `maxAgeMs` old. The caller can keep using the connection in the meantime.
    */
-  learn(connection: WireConnection, maxAgeMs = 0): void {
+  refreshMembers(connection: WireConnection, maxAgeMs = 0): void {
     const nowMs = this.#host.clock.monotonicMs();
     if (nowMs - this.#membersRequestedMs < maxAgeMs || !this.isLeader(connection)) return;
     this.#membersRequestedMs = nowMs;
@@ -139,7 +139,7 @@ export class LeaderFinder implements Finder {
     const leader = this.#leader;
     let pending: Promise<LeaderReply> | undefined;
     if (leader !== undefined) {
-      const request = this.#ask(leader.address);
+      const request = this.#askForLeader(leader.address);
       // After an error, the search that follows asks this server again and reports its response.
       const reply = await within(this.#host.clock, HEAD_START_MS, request, false).catch(() => null);
       if (reply === undefined) pending = request;
@@ -156,7 +156,7 @@ export class LeaderFinder implements Finder {
       discardResponse(pending);
       pending = undefined;
       const found = await this.#search;
-      const reply = await this.#ask(found.address).catch(() => undefined);
+      const reply = await this.#askForLeader(found.address).catch(() => undefined);
       if (reply?.connection !== undefined) return reply.connection;
       this.forget(found);
     }
@@ -164,7 +164,7 @@ export class LeaderFinder implements Finder {
       return await this.search(address => {
         // Reuse the pending request to the last known leader instead of asking it again.
         const request = address === leader?.address ? pending : undefined;
-        if (request === undefined) return this.#ask(address);
+        if (request === undefined) return this.#askForLeader(address);
         pending = undefined;
         return request;
       });
@@ -195,7 +195,7 @@ export class LeaderFinder implements Finder {
   }
 
   /** Asks all servers for the leader, and resolves with a connection to it. Rejects like `connect`. */
-  async search(ask = (address: string): Promise<LeaderReply> => this.#ask(address)): Promise<WireConnection> {
+  async search(ask = (address: string): Promise<LeaderReply> => this.#askForLeader(address)): Promise<WireConnection> {
     this.#hasResponse = false;
     const { clock, serversAt } = this.#host;
     const search = searchLeader(clock, new Set([...this.servers, ...this.#knownMembers]), ask, serversAt);
@@ -211,7 +211,7 @@ export class LeaderFinder implements Finder {
     }
   }
 
-  unreachableMs(address: string): number {
+  lastUnreachableMs(address: string): number {
     return this.#unreachableMs.get(address) ?? -Infinity;
   }
 
@@ -225,11 +225,11 @@ export class LeaderFinder implements Finder {
   }
 
   /** Connects to a server and asks for the leader. The connection stays open only if this server is the leader. */
-  async #ask(address: string): Promise<LeaderReply> {
+  async #askForLeader(address: string): Promise<LeaderReply> {
     const connection = await this.#dial(address);
     const timer = connection.closeAfter(this.#host.clock, this.#timeoutMs);
     try {
-      const [named, clusterId] = await Promise.all([leaderNamedBy(connection), clusterOf(connection)]);
+      const [named, clusterId] = await Promise.all([requestLeaderAddress(connection), fetchClusterId(connection)]);
       connection.clusterId = clusterId;
       this.checkCluster(connection);
       let leader = named;
@@ -237,7 +237,7 @@ export class LeaderFinder implements Finder {
       let isLeader = leader === address;
       if (!isLeader && leader !== '' && (await probeLeadership(connection))) {
         // Ask again: if this server was only just elected, its first response named the previous leader.
-        leader = await leaderNamedBy(connection);
+        leader = await requestLeaderAddress(connection);
         isLeader = leader !== '';
       }
       if (isLeader) {
@@ -245,9 +245,9 @@ export class LeaderFinder implements Finder {
         return { leader, clusterId, connection };
       }
       // Without a leader's address, ask for the members: standbys and spares never name a leader, as in C dqlite.
-      const members = leader === '' ? await listedMembers(connection) : undefined;
+      const members = leader === '' ? await tryRequestMembers(connection) : undefined;
       connection.close();
-      return { leader, clusterId, isNew: members?.length === 0, members: members && seedsOf(connection, members) };
+      return { leader, clusterId, isNew: members?.length === 0, members: members && membersToAsk(connection, members) };
     } catch (error) {
       connection.close();
       throw error;
@@ -279,17 +279,17 @@ export class LeaderFinder implements Finder {
   #setLeader(connection: WireConnection): void {
     const { address, memberAddress } = connection;
     this.#clusterId ??= connection.clusterId;
-    const previous = this.#previous;
-    this.#leader = this.#previous = { address, memberAddress };
+    const previous = this.#previousLeader;
+    this.#leader = this.#previousLeader = { address, memberAddress };
     if (previous !== undefined && previous.memberAddress !== memberAddress && this.#channels.failover.hasSubscribers) {
       this.#channels.failover.publish({ from: previous.address, to: address });
     }
-    this.learn(connection);
+    this.refreshMembers(connection);
   }
 }
 
 /** Returns the server's cluster id, if it reports one, and records whether the server can multiplex. */
-export async function clusterOf(connection: WireConnection): Promise<string | undefined> {
+export async function fetchClusterId(connection: WireConnection): Promise<string | undefined> {
   const reply = await connection.call({
     kind: 'client',
     id: EXTENSION_ID,
@@ -302,7 +302,7 @@ export async function clusterOf(connection: WireConnection): Promise<string | un
 }
 
 /** Returns the leader's address in the cluster, or an empty string if the server knows of no leader. */
-export async function leaderNamedBy(connection: WireConnection): Promise<string> {
+export async function requestLeaderAddress(connection: WireConnection): Promise<string> {
   const reply = await connection.call({ kind: 'leader' });
   return reply.kind === 'server' ? reply.address : '';
 }
@@ -320,14 +320,14 @@ export async function requestMembers(connection: WireConnection): Promise<Server
  * Returns the members to ask next, voters first. Returns none for a voter without a cluster id, which will name the leader
  * itself: its members could not be distinguished from another cluster's servers at the same addresses.
  */
-function seedsOf({ address: own, clusterId }: WireConnection, members: readonly Server[]): string[] {
+function membersToAsk({ address: own, clusterId }: WireConnection, members: readonly Server[]): string[] {
   const self = members.find(({ address }) => isSameAddress(address, own));
   if (clusterId === undefined && (self ? [self] : members).every(({ role }) => role === 'voter')) return [];
   return members.toSorted((a, b) => ROLES.indexOf(a.role) - ROLES.indexOf(b.role)).map(({ address }) => address);
 }
 
 /** Returns a server's member list, which is empty while it waits to join a cluster. Undefined if it rejects the request. */
-async function listedMembers(connection: WireConnection): Promise<Server[] | undefined> {
+async function tryRequestMembers(connection: WireConnection): Promise<Server[] | undefined> {
   try {
     return await requestMembers(connection);
   } catch (error) {

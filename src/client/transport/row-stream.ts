@@ -39,7 +39,7 @@ export class RowStream extends Call {
     return this.#reader.shape;
   }
 
-  protected override rowsArrived(message: Frame): void {
+  protected override onRows(message: Frame): void {
     this.#messages.push(message);
     this.#bufferedBytes += message.body.length;
     if (this.#isBuffering) {
@@ -55,11 +55,11 @@ export class RowStream extends Call {
     return true;
   }
 
-  protected override finished(end: CallEnd): void {
+  protected override onFinished(end: CallEnd): void {
     this.#end = end;
     this.#connection.resume();
     this.#wake?.();
-    super.finished(end);
+    super.onFinished(end);
   }
 
   #failOverflow(): void {
@@ -68,11 +68,11 @@ export class RowStream extends Call {
       `cannot run another statement in this transaction: an open query has more than ${MAX_BUFFERED_BYTES} bytes of unread rows`,
       { hint: 'read all rows first, or fetch them in smaller batches' },
     );
-    this.#drop();
+    this.#dropBufferedRows();
     this.interrupt(this.#connection);
   }
 
-  #drop(): void {
+  #dropBufferedRows(): void {
     this.#messages.drain();
     this.#bufferedBytes = 0;
     this.#hasMessage = false;
@@ -115,15 +115,15 @@ export class RowStream extends Call {
   }
 
   /** Resolves when `take` has more rows, or the stream has ended. */
-  more(): Promise<void> {
+  waitForRows(): Promise<void> {
     return new Promise(resolve => {
       this.#wake = resolve;
     });
   }
 
   /** Resolves when the first rows have arrived, or the stream has ended without any. */
-  async begun(): Promise<void> {
-    if (!this.hasRows && this.#end === undefined) await this.more();
+  async waitForFirstRows(): Promise<void> {
+    if (!this.hasRows && this.#end === undefined) await this.waitForRows();
   }
 
   /** Whether a received message may have unread rows. After the last row, it stays true until the next `take`. */
@@ -138,7 +138,7 @@ export class RowStream extends Call {
   /** Stops the stream because the caller broke out of the loop. */
   stop(): void {
     this.#isStopped = true;
-    this.#drop();
+    this.#dropBufferedRows();
     this.interrupt(this.#connection);
   }
 

@@ -20,7 +20,7 @@ import {
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { Plan, impliedStatus, type Bound } from '../query/plan.ts';
+import { Plan, impliedStatus, type BoundStatement } from '../query/plan.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';
@@ -28,7 +28,14 @@ import type { RowFormat } from '../values/row-decoder.ts';
 import { Collected, type Call, type CallEnd } from './call.ts';
 import type { Cancellation } from './cancellation.ts';
 import { expectKind, type WireConnection } from './connection.ts';
-import { committedAfter, failureError, notSent, RetryElsewhere, withOutcome, type SentStatement } from './failure.ts';
+import {
+  committedAfter,
+  failureError,
+  notSentError,
+  RetryElsewhere,
+  withOutcome,
+  type SentStatement,
+} from './failure.ts';
 import { notifyIfFenced, sendEpoch, type Fencing } from './fencing.ts';
 import { RowStream } from './row-stream.ts';
 
@@ -36,7 +43,13 @@ import { RowStream } from './row-stream.ts';
 const MAX_PREPARED = 100;
 
 /** The format for values as they are stored, without any conversion. */
-export const STORED: RowFormat = { asArrays: true, integers: 'bigint', dates: false, blobs: 'bytes', booleans: false };
+export const STORED_FORMAT: RowFormat = {
+  asArrays: true,
+  integers: 'bigint',
+  dates: false,
+  blobs: 'bytes',
+  booleans: false,
+};
 
 /** A script that is sent with the values 7 and 8. It succeeds only on dqlite 1.18.2 or later, which binds each statement separately. */
 const MODERN_PROBE = 'SELECT 1 WHERE ? IS NOT 7; SELECT 1 WHERE ? IS NOT 8';
@@ -172,7 +185,7 @@ export class LeaderSession {
   }
 
   /** The statement whose response comes next. */
-  get oldest(): Call | undefined {
+  get oldestCall(): Call | undefined {
     return this.#running.peek();
   }
 
@@ -193,14 +206,14 @@ export class LeaderSession {
    * Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
    * represent in the requested format.
    */
-  async execute(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  async execute(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
     if (this.#needsPreparation(bound)) {
       const collected = await this.#prepareToSend(bound, format, cancellation);
       if (collected !== undefined) return collected;
     }
     let call = new Collected(plan, format);
-    let end = await this.#run(call, bound, plan.givesRows, cancellation);
+    let end = await this.#run(call, bound, plan.returnsRows, cancellation);
     if (plan.first.verb === 'PRAGMA' && isRejectedAsQuery(end)) {
       call = new Collected(plan, format);
       end = await this.#run(call, bound, false, cancellation);
@@ -210,13 +223,13 @@ export class LeaderSession {
   }
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
-  async stream(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+  async stream(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.first.verb !== 'PRAGMA') return stream;
     // Some PRAGMAs return no rows, and the SQL alone does not reveal which.
     const unwatch = cancellation === undefined ? undefined : this.watch(stream, cancellation);
-    await stream.begun();
+    await stream.waitForFirstRows();
     unwatch?.();
     return stream.end !== undefined && isRejectedAsQuery(stream.end) ? this.#startStream(bound, format, false) : stream;
   }
@@ -231,7 +244,7 @@ export class LeaderSession {
     }
   }
 
-  #startStream(bound: Bound, format: RowFormat, wantsRows: boolean): RowStream {
+  #startStream(bound: BoundStatement, format: RowFormat, wantsRows: boolean): RowStream {
     const stream = new RowStream(bound.plan, format, this.connection);
     this.#start(stream, bound, wantsRows);
     return stream;
@@ -258,7 +271,7 @@ export class LeaderSession {
     const sent: SentStatement = {
       sql: plan.sql,
       isRead: plan.isRead,
-      isSingle: plan.isSingle,
+      isAtomic: plan.isAtomic,
       // A COMMIT whose response was lost may have taken effect.
       inTransaction: this.#inTransaction && plan.first.kind !== 'commit',
       reportsKeptRows: this.supports(feature.keptRows),
@@ -304,8 +317,8 @@ export class LeaderSession {
 
   // --- Single requests ------------------------------------------------------------------------------------------
 
-  #run(call: Collected, bound: Bound, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
-    if (cancellation?.error !== undefined) throw notSent(cancellation.error, bound.plan);
+  #run(call: Collected, bound: BoundStatement, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+    if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
     return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
   }
@@ -333,10 +346,10 @@ export class LeaderSession {
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
-  #start(call: Call, { plan, parameters, trace, begins }: Bound, wantsRows: boolean): void {
+  #start(call: Call, { plan, parameters, trace, beginsTransaction }: BoundStatement, wantsRows: boolean): void {
     const { connection } = this;
     trace?.sentTo(connection.address);
-    if (connection.error !== undefined) throw notSent(connection.error, plan);
+    if (connection.error !== undefined) throw notSentError(connection.error, plan);
     if (!this.supports(feature.storedValues)) rejectNul(parameters, plan);
     const { writer } = connection;
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;
@@ -353,7 +366,7 @@ export class LeaderSession {
     }
     writeParameters(writer, parameters, schema, this.#options.dateParameters ?? 'sqlite');
     endMessage(writer, start);
-    if (begins === true) setTransactionStatus(writer, 'open', start);
+    if (beginsTransaction === true) setTransactionStatus(writer, 'open', start);
     this.#running.push(call);
     call.onEnd = this.#onCallEnd;
     connection.submit(call);
@@ -377,7 +390,7 @@ export class LeaderSession {
 
   // --- Statements that need several requests --------------------------------------------------------------------
 
-  #needsPreparation({ plan, parameters }: Bound): boolean {
+  #needsPreparation({ plan, parameters }: BoundStatement): boolean {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
@@ -389,16 +402,20 @@ export class LeaderSession {
    * Prepares the statement if necessary, and checks that the server supports it. If an old server needs a transaction
    * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
    */
-  async #prepareToSend(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected | undefined> {
+  async #prepareToSend(
+    bound: BoundStatement,
+    format: RowFormat,
+    cancellation?: Cancellation,
+  ): Promise<Collected | undefined> {
     const { plan, parameters } = bound;
-    if (cancellation?.error !== undefined) throw notSent(cancellation.error, plan);
+    if (cancellation?.error !== undefined) throw notSentError(cancellation.error, plan);
     let timer: Timer | undefined;
     if (cancellation !== undefined) cancellation.handler = () => (timer ??= this.closeLater());
     try {
       if (plan.prepared && !this.#prepared.has(plan)) {
         // If the statement begins a transaction, ignore a failed PREPARE and send the SQL: the schema may change before
         // the lock is taken.
-        await (bound.begins === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
+        await (bound.beginsTransaction === true ? this.#prepare(plan).catch(() => {}) : this.#prepare(plan));
       }
       const hasManyParameters = parameters.length > MAX_SCHEMA_0_PARAMETERS;
       const isReturning = plan.first.returning && !this.#inTransaction;
@@ -418,7 +435,7 @@ export class LeaderSession {
       // The statement has not been sent yet.
       const cause = cancellation?.error ?? error;
       if (!(cause instanceof DqliteError)) throw cause;
-      throw notSent(cause, plan);
+      throw notSentError(cause, plan);
     } finally {
       timer?.cancel();
       if (cancellation !== undefined) cancellation.handler = undefined;
@@ -430,8 +447,12 @@ export class LeaderSession {
    * Runs a write with RETURNING in a transaction. Without BEGIN and COMMIT, old servers lose the write, and crash at
    * the next one (wire spec section 3.6).
    */
-  async #runReturningInTransaction(bound: Bound, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
-    await this.execute(BEGIN_IMMEDIATE, STORED, cancellation);
+  async #runReturningInTransaction(
+    bound: BoundStatement,
+    format: RowFormat,
+    cancellation?: Cancellation,
+  ): Promise<Collected> {
+    await this.execute(BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     this.#inTransaction = true;
     let collected: Collected;
     try {
@@ -490,21 +511,25 @@ export class LeaderSession {
    */
   async begin(mode: Mode, cancellation: Cancellation | undefined): Promise<void> {
     if (mode === 'concurrent' && this.supports(feature.provisionalIds)) {
-      this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED, cancellation);
+      this.#beginResponse = this.execute(BEGIN_CONCURRENT, STORED_FORMAT, cancellation);
       this.#beginResponse.catch(() => {});
       this.#provisionalIds = new ProvisionalIds();
     } else {
-      await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED, cancellation);
+      await this.execute(mode === 'deferred' ? BEGIN : BEGIN_IMMEDIATE, STORED_FORMAT, cancellation);
     }
     this.#inTransaction = true;
   }
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
-  async beginWith(bound: Bound, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
-    const begins = this.supports(feature.lazyBegin);
-    if (begins) this.#inTransaction = true;
+  async beginWith(
+    bound: BoundStatement,
+    format: RowFormat,
+    cancellation: Cancellation | undefined,
+  ): Promise<Collected> {
+    const beginsTransaction = this.supports(feature.lazyBegin);
+    if (beginsTransaction) this.#inTransaction = true;
     else await this.begin('immediate', cancellation);
-    return this.execute({ ...bound, begins }, format, cancellation);
+    return this.execute({ ...bound, beginsTransaction }, format, cancellation);
   }
 
   /** Returns BEGIN's error if it caused the server to reject the statement, and otherwise `error`. */
@@ -525,7 +550,7 @@ export class LeaderSession {
     this.#provisionalIds = undefined;
     const commit = ids === undefined ? COMMIT : { plan: COMMIT.plan, parameters: ids.commit() };
     try {
-      const { newRowids } = await this.execute(commit, STORED, cancellation);
+      const { newRowids } = await this.execute(commit, STORED_FORMAT, cancellation);
       ids?.settle(newRowids);
     } catch (error) {
       const isRolledBack = error instanceof DqliteError && error.committed === false;
@@ -546,7 +571,7 @@ export class LeaderSession {
   async #sendRollback(): Promise<void> {
     const timer = this.closeLater();
     try {
-      await this.execute(ROLLBACK, STORED);
+      await this.execute(ROLLBACK, STORED_FORMAT);
     } catch (error) {
       const hasNoTransaction = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
       if (!hasNoTransaction) this.close();
@@ -581,7 +606,7 @@ export class LeaderSession {
   /** Asks a server that has not reported the status, by sending BEGIN: SQLite rejects it inside a transaction. */
   async #probeTransaction(cancellation: Cancellation | undefined): Promise<TransactionStatus> {
     try {
-      await this.execute(BEGIN, STORED, cancellation);
+      await this.execute(BEGIN, STORED_FORMAT, cancellation);
     } catch (error) {
       const isOpen = error instanceof DqliteError && error.sqliteCode === SQLITE_ERROR;
       return isOpen ? (this.#status = 'open') : 'aborted';
@@ -591,20 +616,20 @@ export class LeaderSession {
   }
 }
 
-export function plainSql(sql: string): Bound {
+export function plainSql(sql: string): BoundStatement {
   return { plan: new Plan(sql), parameters: [] };
 }
 
-export const BEGIN: Bound = plainSql('BEGIN');
-export const BEGIN_IMMEDIATE: Bound = plainSql('BEGIN IMMEDIATE');
-const BEGIN_CONCURRENT: Bound = plainSql('BEGIN CONCURRENT');
-export const COMMIT: Bound = plainSql('COMMIT');
-export const ROLLBACK: Bound = plainSql('ROLLBACK');
+export const BEGIN: BoundStatement = plainSql('BEGIN');
+export const BEGIN_IMMEDIATE: BoundStatement = plainSql('BEGIN IMMEDIATE');
+const BEGIN_CONCURRENT: BoundStatement = plainSql('BEGIN CONCURRENT');
+export const COMMIT: BoundStatement = plainSql('COMMIT');
+export const ROLLBACK: BoundStatement = plainSql('ROLLBACK');
 
 function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
-  return tookEffect || sent.isSingle ? tookEffect : 'unknown';
+  return tookEffect || sent.isAtomic ? tookEffect : 'unknown';
 }
 
 const NO_TIMER = { cancel(): void {} };

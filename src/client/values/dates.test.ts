@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { checkParameters } from './parameters.ts';
-import { isDateType, parseDate, sqliteText, timeOfNumber } from './dates.ts';
+import { isDateType, parseDate, formatSqliteDate, numberToEpochMs } from './dates.ts';
 
 test("a Date round-trips through SQLite's date format", () => {
-  assert.equal(sqliteText(new Date('2026-05-05T12:00:00Z')), '2026-05-05 12:00:00');
-  assert.equal(sqliteText(new Date('2026-05-05T12:00:00.050Z')), '2026-05-05 12:00:00.050');
+  assert.equal(formatSqliteDate(new Date('2026-05-05T12:00:00Z')), '2026-05-05 12:00:00');
+  assert.equal(formatSqliteDate(new Date('2026-05-05T12:00:00.050Z')), '2026-05-05 12:00:00.050');
   const [min, max] = [new Date('0000-01-01T00:00:00Z'), new Date('9999-12-31T23:59:59.999Z')];
   const date = fc.date({ min, max, noInvalidDate: true });
-  fc.assert(fc.property(date, one => parseDate(sqliteText(one)) === one.getTime()));
-  const isSorted = (a: Date, b: Date): boolean => sqliteText(a) < sqliteText(b) === a < b;
+  fc.assert(fc.property(date, one => parseDate(formatSqliteDate(one)) === one.getTime()));
+  const isSorted = (a: Date, b: Date): boolean => formatSqliteDate(a) < formatSqliteDate(b) === a < b;
   fc.assert(fc.property(date, date, isSorted));
 });
 
@@ -61,10 +61,10 @@ test('infers the unit of a numeric date from its magnitude', () => {
   ];
   for (const [stored, date] of cases) {
     const expected = Date.parse(date.includes('T') ? `${date}Z` : date);
-    assert.equal(Math.trunc(timeOfNumber(stored)), expected, `${stored} is ${date}`);
+    assert.equal(Math.trunc(numberToEpochMs(stored)), expected, `${stored} is ${date}`);
   }
-  assert.equal(timeOfNumber(20_241_399), 20_241_399_000, 'there is no month 13');
-  assert.ok(Number.isNaN(timeOfNumber(NaN)));
+  assert.equal(numberToEpochMs(20_241_399), 20_241_399_000, 'there is no month 13');
+  assert.ok(Number.isNaN(numberToEpochMs(NaN)));
 });
 
 test('rejects a Date whose text SQLite would sort before all other dates', () => {

@@ -12,7 +12,7 @@ export function isDateType(type: string | undefined): boolean {
  * Formats a date like SQLite: `2026-05-05 12:00:00`, with `.sss` only if the milliseconds are not 0. The result
  * compares correctly with values from CURRENT_TIMESTAMP and `datetime()`.
  */
-export function sqliteText(date: Date): string {
+export function formatSqliteDate(date: Date): string {
   return date
     .toISOString()
     .replace('T', ' ')
@@ -62,7 +62,7 @@ const HALF_HOUR_MS = 1_800_000;
  * milliseconds (`Date.now()`) or smaller units, the digits of the date, or fractional days (`julianday()`). The
  * magnitude identifies the format, because any other interpretation gives an implausible year.
  */
-export function timeOfNumber(value: number): number {
+export function numberToEpochMs(value: number): number {
   if (!Number.isInteger(value) && value >= FIRST_JULIAN_DAY && value < LAST_JULIAN_DAY) {
     return Math.round((value - JULIAN_DAY_OF_1970) * DAY_MS);
   }

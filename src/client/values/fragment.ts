@@ -64,7 +64,7 @@ function placeholderFor(value: TemplateValue, parameters: Parameter[], position:
   return '?';
 }
 
-function quoted(name: string): string {
+function quoteIdentifier(name: string): string {
   if (name === '' || name.includes('\0')) {
     throw new DqliteError('USAGE', `${JSON.stringify(name)} is not a valid SQL identifier`);
   }
@@ -73,7 +73,7 @@ function quoted(name: string): string {
 }
 
 const helpers: SqlHelpers = {
-  identifier: (...parts) => new Fragment(parts.map(quoted).join('.'), []),
+  identifier: (...parts) => new Fragment(parts.map(quoteIdentifier).join('.'), []),
   list(values) {
     const parameters: Parameter[] = [];
     const texts = values.map((value, i) =>

@@ -5,7 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
 import { valueType, writeBlob } from '../../protocol/wire/index.ts';
 import type { DateParameters, NamedParameters, Parameter } from '../types.ts';
-import { isDate, sqliteText } from './dates.ts';
+import { isDate, formatSqliteDate } from './dates.ts';
 import { Real } from './real.ts';
 
 /** The parameter limit of schema 0, which encodes the count in one byte. */
@@ -30,14 +30,17 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   }
   const names = new Set<string>();
   const ordered: Parameter[] = [];
-  for (const marked of parameterNames) {
-    const name = marked.slice(1);
+  for (const prefixedName of parameterNames) {
+    const name = prefixedName.slice(1);
     if (!Object.hasOwn(values, name)) {
-      throw new DqliteError('USAGE', `the parameter ${marked} has no value`, { hint: `pass { ${name}: ... }`, sql });
+      throw new DqliteError('USAGE', `the parameter ${prefixedName} has no value`, {
+        hint: `pass { ${name}: ... }`,
+        sql,
+      });
     }
     const value = values[name]!;
     const problem = valueError(value);
-    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${marked} ${problem}`, { sql });
+    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${prefixedName} ${problem}`, { sql });
     names.add(name);
     ordered.push(value);
   }
@@ -117,7 +120,7 @@ export function writeParameters(
   if (schema === 0) writer.uint8(count);
   else writer.uint32(count);
   const types = writer.offset;
-  for (let i = 0; i < count; i++) writer.uint8(typeOf(parameters[i]!));
+  for (let i = 0; i < count; i++) writer.uint8(wireTypeOf(parameters[i]!));
   writer.padFrom(start);
   for (let i = 0; i < count; i++) writeValue(writer, parameters[i]!, writer.bytes[types + i]!, dates);
 }
@@ -134,7 +137,7 @@ export function rejectNul(parameters: readonly Parameter[], { sql }: { readonly 
   });
 }
 
-function typeOf(value: Parameter): number {
+function wireTypeOf(value: Parameter): number {
   switch (typeof value) {
     case 'number':
       return isInteger(value) ? valueType.integer : valueType.float;
@@ -176,17 +179,17 @@ function writeValue(writer: Writer, value: Parameter, type: number, dates: DateP
     case 'object':
       if (value === null) writer.safeUint64(0);
       else if (value instanceof Uint8Array) writeBlob(writer, value);
-      else if (isDate(value)) writeText(writer, dates === 'iso' ? value.toISOString() : sqliteText(value));
+      else if (isDate(value)) writeText(writer, dates === 'iso' ? value.toISOString() : formatSqliteDate(value));
       else writer.double(value.value);
   }
 }
 
 /** Up to this string length, a loop is faster than calling the encoder. */
-const SHORT_TEXT = 32;
+const SHORT_TEXT_LENGTH = 32;
 
 function writeText(writer: Writer, text: string): void {
   const { length } = text;
-  if (length > SHORT_TEXT) return writer.textBytes(encodeUtf8(text));
+  if (length > SHORT_TEXT_LENGTH) return writer.textBytes(encodeUtf8(text));
   writer.reserve(length + 8);
   const { bytes, offset } = writer;
   for (let i = 0; i < length; i++) {

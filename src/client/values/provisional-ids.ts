@@ -12,7 +12,7 @@ export class ProvisionalIds {
   /** The rowid of each RESULT in the transaction. */
   readonly #ids: bigint[] = [];
   /** The number of leading rowids that must not change. */
-  #seen = 0;
+  #pinnedCount = 0;
   #state: 'open' | 'committing' | 'unknown' | 'final' = 'open';
   /** Whether the application has read a new rowid, in which case a retry without the lock would probably conflict again. */
   wasRead = false;
@@ -25,25 +25,25 @@ export class ProvisionalIds {
 
   /** Treats all rowids as read, including future ones. */
   pinAll(): void {
-    this.#seen = Infinity;
+    this.#pinnedCount = Infinity;
   }
 
   /** Returns the parameters of COMMIT (wire spec section 3.2.1). */
   commit(): [count: number, seen: number] {
     this.#state = 'committing';
-    return [this.#ids.length, Math.min(this.#seen, this.#ids.length)];
+    return [this.#ids.length, Math.min(this.#pinnedCount, this.#ids.length)];
   }
 
   /** Must be called when the transaction has ended. `assigned` holds the rowids from the COMMIT response. */
   settle(assigned: readonly bigint[] | 'unknown'): void {
     this.#state = assigned === 'unknown' ? 'unknown' : 'final';
-    if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#seen + i] = id;
+    if (assigned !== 'unknown') for (const [i, id] of assigned.entries()) this.#ids[this.#pinnedCount + i] = id;
   }
 
   #read(position: number): bigint {
-    if (position >= this.#seen && this.#state !== 'final') {
+    if (position >= this.#pinnedCount && this.#state !== 'final') {
       if (this.#state !== 'open') throw unassignedError(this.#state === 'unknown');
-      this.#seen = position + 1;
+      this.#pinnedCount = position + 1;
       this.wasRead = true;
     }
     return this.#ids[position]!;

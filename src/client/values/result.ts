@@ -19,7 +19,7 @@ const AS_PLAIN: PropertyDescriptor = {
 };
 
 /** Adds a `toJSON` method that formats `lastInsertId` according to `integers`, like integers in rows. */
-export function withJson<T extends ExecResult>(result: T, integers: Integers): T {
+export function withToJson<T extends ExecResult>(result: T, integers: Integers): T {
   return Object.defineProperty(result, 'toJSON', integers === 'string' ? AS_TEXT : AS_NUMBER);
 }
 
@@ -39,6 +39,6 @@ export function lazyResult(rowsAffected: number, read: () => bigint): ExecResult
 
 /** Combines the results of several statements: the last one's row count, and the last inserted rowid. */
 export function combineResults(results: readonly ExecResult[], integers: Integers): ExecResult {
-  const lastInsertId = results.findLast(one => one.lastInsertId !== 0n)?.lastInsertId ?? 0n;
-  return withJson({ rowsAffected: results.at(-1)?.rowsAffected ?? 0, lastInsertId }, integers);
+  const lastInsertId = results.findLast(result => result.lastInsertId !== 0n)?.lastInsertId ?? 0n;
+  return withToJson({ rowsAffected: results.at(-1)?.rowsAffected ?? 0, lastInsertId }, integers);
 }

@@ -14,7 +14,7 @@ import {
   type DeclaredKind,
   type Frame,
 } from '../../protocol/wire/index.ts';
-import { isDateType, parseDate, timeOfNumber } from './dates.ts';
+import { isDateType, parseDate, numberToEpochMs } from './dates.ts';
 import type { Blobs, Column, Integers, Value } from '../types.ts';
 
 /** The caller's options for rows, with the defaults filled in. */
@@ -49,7 +49,7 @@ export interface RowShape {
 const MAX_SAFE_HIGH = 0x1fffff;
 const TWO_32 = 4294967296;
 /** Up to this string length, a loop finds the terminator faster than `indexOf`. */
-const SHORT_TEXT = 64;
+const SHORT_TEXT_LENGTH = 64;
 
 /** A pseudo-type for a FLOAT in a date column. It never appears on the wire. */
 const FLOAT_DATE = 16;
@@ -110,15 +110,15 @@ export class RowDecoder {
       const row: Value[] = [];
       for (let i = 0; i < count; i++) {
         const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
-        row.push(this.#value(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i));
+        row.push(this.#readValue(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i));
       }
       return row;
     }
     const row: Record<string, Value> = {};
     for (let i = 0; i < count; i++) {
       const type = (bytes[header + (i >> 1)]! >> ((i & 1) << 2)) & 15;
-      const value = this.#value(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i);
-      if (hasProto) define(row, names[i]!, value);
+      const value = this.#readValue(kinds === undefined ? type : this.#declaredType(type, kinds[i]!), i);
+      if (hasProto) defineColumn(row, names[i]!, value);
       else row[names[i]!] = value;
     }
     return row;
@@ -133,23 +133,23 @@ export class RowDecoder {
     return type === valueType.text ? valueType.iso8601 : type;
   }
 
-  #value(type: number, column: number): Value {
+  #readValue(type: number, column: number): Value {
     const start = this.#position;
     const bytes = this.#bytes;
     switch (type) {
       case valueType.integer:
         this.#consume(start, WORD_SIZE);
-        return this.#integer(start, column);
+        return this.#readInteger(start, column);
       case valueType.float:
         this.#consume(start, WORD_SIZE);
         return bytes.readDoubleLE(start);
       case valueType.text:
-        return this.#text(start);
+        return this.#readText(start);
       case valueType.countedText: {
         const { from, length } = this.#readLengthPrefixed(start);
         const text = bytes.toString('utf8', from, from + length);
         const isDate = this.#format.dates && this.#shape!.kinds?.[column] === declaredKind.date;
-        return isDate ? this.#date(NaN, column, JSON.stringify(text)) : text;
+        return isDate ? this.#toDate(NaN, column, JSON.stringify(text)) : text;
       }
       case valueType.blob: {
         const { from, length } = this.#readLengthPrefixed(start);
@@ -162,23 +162,23 @@ export class RowDecoder {
         return null;
       case valueType.boolean:
         this.#consume(start, WORD_SIZE);
-        if (!this.#format.booleans) return this.#integer(start, column);
+        if (!this.#format.booleans) return this.#readInteger(start, column);
         return bytes.readUInt32LE(start) !== 0 || bytes.readUInt32LE(start + 4) !== 0;
       case valueType.unixtime: {
         this.#consume(start, WORD_SIZE);
-        if (!this.#format.dates) return this.#integer(start, column);
+        if (!this.#format.dates) return this.#readInteger(start, column);
         const value = bytes.readBigInt64LE(start);
-        return this.#date(timeOfNumber(Number(value)), column, String(value));
+        return this.#toDate(numberToEpochMs(Number(value)), column, String(value));
       }
       case FLOAT_DATE: {
         this.#consume(start, WORD_SIZE);
         const value = bytes.readDoubleLE(start);
-        return this.#date(timeOfNumber(value), column, String(value));
+        return this.#toDate(numberToEpochMs(value), column, String(value));
       }
       case valueType.iso8601: {
-        const text = this.#text(start);
+        const text = this.#readText(start);
         if (text === '') return null;
-        return this.#format.dates ? this.#date(parseDate(text), column, JSON.stringify(text)) : text;
+        return this.#format.dates ? this.#toDate(parseDate(text), column, JSON.stringify(text)) : text;
       }
       default:
         throw new DecodeError(`unknown value type ${type}`, start);
@@ -200,14 +200,14 @@ export class RowDecoder {
     this.#position = start + size;
   }
 
-  #integer(start: number, column: number): number | bigint | string {
+  #readInteger(start: number, column: number): number | bigint | string {
     const { integers } = this.#format;
-    if (integers === 'number') return this.#number(start, column);
+    if (integers === 'number') return this.#readNumber(start, column);
     const value = this.#bytes.readBigInt64LE(start);
     return integers === 'bigint' ? value : String(value);
   }
 
-  #number(start: number, column: number): number {
+  #readNumber(start: number, column: number): number {
     const bytes = this.#bytes;
     const high = bytes.readInt32LE(start + 4);
     const low = bytes.readUInt32LE(start);
@@ -221,16 +221,16 @@ export class RowDecoder {
     return high * TWO_32 + low;
   }
 
-  #date(ms: number, column: number, stored: string): Date {
+  #toDate(ms: number, column: number, stored: string): Date {
     const date = new Date(ms);
     if (!Number.isNaN(date.getTime())) return date;
     const name = this.#shape!.names[column];
     throw new RangeError(`column "${name}" holds ${stored}, which is not a date: use { dates: 'stored' }`);
   }
 
-  #text(start: number): string {
+  #readText(start: number): string {
     const bytes = this.#bytes;
-    const limit = Math.min(start + SHORT_TEXT, this.#end);
+    const limit = Math.min(start + SHORT_TEXT_LENGTH, this.#end);
     let stop = start;
     while (stop < limit && bytes[stop] !== 0) stop++;
     if (stop === limit) {
@@ -279,6 +279,6 @@ function readShape(bytes: Buffer, end: number, schema: number): RowShape {
   };
 }
 
-function define(row: Record<string, Value>, name: string, value: Value): void {
+function defineColumn(row: Record<string, Value>, name: string, value: Value): void {
   Object.defineProperty(row, name, { value, enumerable: true, configurable: true, writable: true });
 }

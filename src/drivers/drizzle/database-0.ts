@@ -5,10 +5,10 @@ import type { BatchItem, BatchResponse } from 'drizzle-orm/batch';
 import type { SQLiteTransaction } from 'drizzle-orm/sqlite-core';
 import type { ExecResult } from '../../client/index.ts';
 import type { DbClient, TransactionConfig } from './executor.ts';
-import { exportsOf, type Drizzle0 } from './installed.ts';
+import { drizzleExports, type Drizzle0 } from './installed.ts';
 import { Drizzle0Session } from './session-0.ts';
 
-const drizzle = exportsOf<Drizzle0>(0);
+const drizzle = drizzleExports<Drizzle0>(0);
 const BaseSQLiteDatabase: Drizzle0['BaseSQLiteDatabase'] = drizzle.BaseSQLiteDatabase;
 
 type Schema = Record<string, unknown>;

@@ -1,11 +1,11 @@
 /** The database for Drizzle 1.0: Drizzle's proxy driver, with the client's transactions in place of BEGIN and COMMIT. */
 
 import type { Logger, Query } from 'drizzle-orm';
-import { queryOf, transact, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
-import { exportsOf } from './installed.ts';
+import { createQuery, runInTransaction, type DbClient, type RowForm, type TransactionConfig } from './executor.ts';
+import { drizzleExports } from './installed.ts';
 import type { LivePlan } from './live.ts';
 
-type Base = new (...parts: unknown[]) => object;
+type BaseConstructor = new (...parts: unknown[]) => object;
 type Normalize = (value: never) => unknown;
 
 interface Prepared {
@@ -19,10 +19,10 @@ interface Prepared {
 /** The exports of Drizzle 1.0 that this file uses. */
 interface Drizzle1 {
   readonly DefaultLogger: new () => Logger;
-  readonly SQLiteDialect: Base;
+  readonly SQLiteDialect: BaseConstructor;
   readonly SQLiteRemoteSession: new (...parts: unknown[]) => { prepareQuery(...parts: unknown[]): Prepared };
-  readonly SQLiteAsyncTransaction: Base;
-  readonly SqliteRemoteDatabase: Base;
+  readonly SQLiteAsyncTransaction: BaseConstructor;
+  readonly SqliteRemoteDatabase: BaseConstructor;
   readonly jitCompatCheck: (wanted: boolean | undefined) => boolean;
   readonly refineSqliteCodecs: (codecs: Record<string, { normalize: Normalize }>) => unknown;
   readonly booleanFromInteger: Normalize;
@@ -31,8 +31,8 @@ interface Drizzle1 {
   readonly bufferFromBinary: Normalize;
 }
 
-const drizzle = exportsOf<Drizzle1>(1);
-const SqliteRemoteDatabase: Base = drizzle.SqliteRemoteDatabase;
+const drizzle = drizzleExports<Drizzle1>(1);
+const SqliteRemoteDatabase: BaseConstructor = drizzle.SqliteRemoteDatabase;
 
 interface Config {
   readonly relations?: object;
@@ -42,7 +42,7 @@ interface Config {
 }
 
 /** The settings that all sessions of a database share. */
-interface Shared {
+interface SessionSettings {
   readonly dialect: object;
   readonly relations: object;
   readonly options: object;
@@ -81,13 +81,13 @@ interface BatchQuery {
 }
 
 async function runQuery(executor: DbClient, { sql, params, method, rowMode = 'object' }: BatchQuery): Promise<unknown> {
-  const result = await queryOf(executor, sql, params, rowMode).result();
+  const result = await createQuery(executor, sql, params, rowMode).result();
   if (method === 'run') return result;
   return method === 'get' ? result.rows[0] : result.rows;
 }
 
 /** Returns the functions through which the proxy driver runs statements. */
-function callbacksOf(executor: DbClient): object {
+function proxyCallbacks(executor: DbClient): object {
   const callback =
     (method: Method) =>
     (sql: string, params: unknown[], rowMode: RowForm = 'object'): Promise<unknown> =>
@@ -101,7 +101,7 @@ function callbacksOf(executor: DbClient): object {
   return { all: callback('all'), get: callback('get'), run: callback('run'), batch };
 }
 
-function planOf(executor: DbClient, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
+function createLivePlan(executor: DbClient, { query, mode, executeMethod, logger, mapper }: Prepared): LivePlan {
   const map = (rows: unknown[]): unknown => {
     const mapped = mapper === undefined ? rows : mapper(rows);
     return executeMethod === 'get' ? mapped[0] : mapped;
@@ -111,22 +111,22 @@ function planOf(executor: DbClient, { query, mode, executeMethod, logger, mapper
 
 class Drizzle1Session extends drizzle.SQLiteRemoteSession {
   readonly #executor: DbClient;
-  readonly #shared: Shared;
+  readonly #shared: SessionSettings;
 
-  constructor(executor: DbClient, shared: Shared) {
-    super(callbacksOf(executor), shared.dialect, shared.relations, shared.options);
+  constructor(executor: DbClient, shared: SessionSettings) {
+    super(proxyCallbacks(executor), shared.dialect, shared.relations, shared.options);
     this.#executor = executor;
     this.#shared = shared;
   }
 
   override prepareQuery(...parts: unknown[]): Prepared {
     const prepared = super.prepareQuery(...parts);
-    return Object.assign(prepared, { livePlan: () => planOf(this.#executor, prepared) });
+    return Object.assign(prepared, { livePlan: () => createLivePlan(this.#executor, prepared) });
   }
 
   transaction<T>(work: (transaction: object) => Promise<T>, config?: TransactionConfig): Promise<T> {
     const { dialect, relations } = this.#shared;
-    return transact(
+    return runInTransaction(
       this.#executor,
       transaction =>
         work(

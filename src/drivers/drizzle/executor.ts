@@ -14,16 +14,16 @@ export type RowForm = 'object' | 'array';
 /** Drizzle's transaction options, plus the client's `retries` and `mode`. `mode` takes precedence over `behavior`. */
 export type TransactionConfig = SQLiteTransactionConfig & Pick<TransactionOptions, 'mode' | 'retries'>;
 
-const STORED = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
+const STORED_VALUE_OPTIONS = { integers: 'number', dates: 'stored', blobs: 'bytes' } as const;
 
-export function queryOf(executor: DbClient, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
+export function createQuery(executor: DbClient, sql: string, parameters: unknown[], form: RowForm): Query<unknown> {
   return form === 'array'
-    ? executor.query(sql, parameters as Parameter[], { ...STORED, rows: 'array' })
-    : executor.query(sql, parameters as Parameter[], STORED);
+    ? executor.query(sql, parameters as Parameter[], { ...STORED_VALUE_OPTIONS, rows: 'array' })
+    : executor.query(sql, parameters as Parameter[], STORED_VALUE_OPTIONS);
 }
 
 /** Runs `work` in a transaction, or in a savepoint if `executor` is already a transaction. */
-export async function transact<T>(
+export async function runInTransaction<T>(
   executor: DbClient,
   work: (transaction: Transaction) => Promise<T>,
   { behavior, mode = behavior === 'exclusive' ? 'immediate' : behavior, retries }: TransactionConfig = {},

@@ -30,6 +30,6 @@ function Unsupported(): never {
 }
 
 /** Returns the exports of one major version. With any other version installed, each of them throws when it is used. */
-export function exportsOf<Exports extends object>(major: 0 | 1): Exports {
+export function drizzleExports<Exports extends object>(major: 0 | 1): Exports {
   return (major === MAJOR ? EXPORTS : new Proxy({}, { get: () => Unsupported })) as Exports;
 }

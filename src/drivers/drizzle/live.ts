@@ -3,7 +3,7 @@
 import { fillPlaceholders, type Logger, type Query } from 'drizzle-orm';
 import { DqliteError } from '../../client/index.ts';
 import { mapLive, type LiveOptions } from '../live.ts';
-import { queryOf, type DbClient, type RowForm } from './executor.ts';
+import { createQuery, type DbClient, type RowForm } from './executor.ts';
 
 export interface DrizzleLiveOptions extends LiveOptions {
   /** The values of the query's placeholders. */
@@ -19,9 +19,9 @@ export interface LivePlan {
 }
 
 /** The members that `live` looks for on a query. In Drizzle 0.x, a `$count` has no prepared query, so its session builds the plan. */
-interface Candidate {
+interface QueryInternals {
   readonly livePlan?: () => LivePlan;
-  readonly _prepare?: () => Candidate;
+  readonly _prepare?: () => QueryInternals;
   readonly session?: { readonly countPlan?: (query: object) => LivePlan | undefined };
 }
 
@@ -37,14 +37,14 @@ export function live<T>(
   { signal, placeholders = {} }: DrizzleLiveOptions = {},
 ): AsyncGenerator<T, void> {
   return mapLive(async () => {
-    const { executor, query: built, form, logger, map } = planOf(query as Candidate | undefined);
+    const { executor, query: built, form, logger, map } = findLivePlan(query as QueryInternals | undefined);
     const parameters = fillPlaceholders(built.params, placeholders);
     logger?.logQuery(built.sql, parameters);
-    return { rows: queryOf(executor, built.sql, parameters, form).live({ signal }), map: rows => map(rows) as T };
+    return { rows: createQuery(executor, built.sql, parameters, form).live({ signal }), map: rows => map(rows) as T };
   });
 }
 
-function planOf(query: Candidate | undefined): LivePlan {
+function findLivePlan(query: QueryInternals | undefined): LivePlan {
   const plan =
     query?._prepare === undefined
       ? (query?.livePlan?.() ?? query?.session?.countPlan?.(query))

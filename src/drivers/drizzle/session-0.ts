@@ -5,36 +5,36 @@ import type { BatchItem } from 'drizzle-orm/batch';
 import type * as core from 'drizzle-orm/sqlite-core';
 import type { PreparedQueryConfig } from 'drizzle-orm/sqlite-proxy';
 import type { ExecResult } from '../../client/index.ts';
-import { queryOf, transact, type TransactionConfig, type DbClient, type RowForm } from './executor.ts';
-import { exportsOf, type Drizzle0 } from './installed.ts';
+import { createQuery, runInTransaction, type TransactionConfig, type DbClient, type RowForm } from './executor.ts';
+import { drizzleExports, type Drizzle0 } from './installed.ts';
 import type { LivePlan } from './live.ts';
 
-const drizzle = exportsOf<Drizzle0>(0);
+const drizzle = drizzleExports<Drizzle0>(0);
 const SQLiteSession: Drizzle0['SQLiteSession'] = drizzle.SQLiteSession;
 const SQLiteTransaction: Drizzle0['SQLiteTransaction'] = drizzle.SQLiteTransaction;
 const RemotePreparedQuery: Drizzle0['RemotePreparedQuery'] = drizzle.RemotePreparedQuery;
 
 /** The settings that all sessions of a database share. */
-export interface Shared<S extends TablesRelationalConfig> {
+export interface SessionSettings<S extends TablesRelationalConfig> {
   readonly dialect: core.SQLiteAsyncDialect;
   readonly schema: RelationalSchemaConfig<S> | undefined;
   readonly logger: Logger | undefined;
   readonly cache: DrizzleConfig['cache'];
 }
 
-type Full = Record<string, unknown>;
+type FullSchema = Record<string, unknown>;
 type Method = 'run' | 'all' | 'values' | 'get';
 
-export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> extends SQLiteSession<
+export class Drizzle0Session<F extends FullSchema, S extends TablesRelationalConfig> extends SQLiteSession<
   'async',
   ExecResult,
   F,
   S
 > {
   readonly #executor: DbClient;
-  readonly #shared: Shared<S>;
+  readonly #shared: SessionSettings<S>;
 
-  constructor(executor: DbClient, shared: Shared<S>) {
+  constructor(executor: DbClient, shared: SessionSettings<S>) {
     super(shared.dialect);
     this.#executor = executor;
     this.#shared = shared;
@@ -44,11 +44,11 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
     ...[query, fields, method, isArrayMode, mapper, metadata, cacheConfig]: Parameters<
       core.SQLiteSession<'async', ExecResult, F, S>['prepareQuery']
     >
-  ): Prepared {
+  ): PreparedQuery {
     const { logger = new drizzle.NoopLogger(), cache } = this.#shared;
     // A query without fields is raw SQL, whose rows are returned as objects.
     const rows = fields === undefined && mapper === undefined ? 'object' : 'array';
-    return new Prepared(this.#executor, rows, [
+    return new PreparedQuery(this.#executor, rows, [
       query,
       logger,
       cache!, // Drizzle takes undefined for no cache
@@ -69,14 +69,14 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
   }
 
   batch(queries: readonly BatchItem<'sqlite'>[]): Promise<unknown[]> {
-    const prepared = queries.map(query => (query as unknown as { _prepare(): Prepared })._prepare());
+    const prepared = queries.map(query => (query as unknown as { _prepare(): PreparedQuery })._prepare());
     return this.#executor.transaction(async transaction => {
       const results: unknown[] = [];
-      for (const one of prepared) {
-        const query = one.getQuery();
+      for (const statement of prepared) {
+        const query = statement.getQuery();
         // Default to object rows, because raw SQL (`db.all(sql...)`) is not a `PreparedQuery` and has no row form.
-        const result = await runQuery(transaction, one.rows ?? 'object', query, query.method);
-        results.push(one.mapResult(result, true));
+        const result = await runQuery(transaction, statement.rows ?? 'object', query, query.method);
+        results.push(statement.mapResult(result, true));
       }
       return results;
     });
@@ -100,7 +100,7 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
     config?: TransactionConfig,
   ): Promise<T> {
     const { dialect, schema } = this.#shared;
-    return transact(
+    return runInTransaction(
       this.#executor,
       transaction =>
         work(new DqliteTransaction('async', dialect, new Drizzle0Session<F, S>(transaction, this.#shared), schema)),
@@ -109,22 +109,23 @@ export class Drizzle0Session<F extends Full, S extends TablesRelationalConfig> e
   }
 }
 
-class DqliteTransaction<F extends Full, S extends TablesRelationalConfig> extends SQLiteTransaction<
+class DqliteTransaction<F extends FullSchema, S extends TablesRelationalConfig> extends SQLiteTransaction<
   'async',
   ExecResult,
   F,
   S
 > {}
 
-type Rest = ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, ...infer R] ? R : never;
+type PreparedQueryArguments =
+  ConstructorParameters<typeof RemotePreparedQuery> extends [unknown, ...infer R] ? R : never;
 
 /** Drizzle's prepared query for proxy drivers, backed by the client. */
-class Prepared extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
+class PreparedQuery extends RemotePreparedQuery<PreparedQueryConfig & { type: 'async' }> {
   readonly rows: RowForm;
   readonly #executor: DbClient;
   readonly #logger: Logger;
 
-  constructor(executor: DbClient, rows: RowForm, rest: Rest) {
+  constructor(executor: DbClient, rows: RowForm, rest: PreparedQueryArguments) {
     super((sql, parameters, method) => runQuery(executor, rows, { sql, params: parameters }, method), ...rest);
     this.rows = rows;
     this.#executor = executor;
@@ -144,6 +145,6 @@ interface QueryRows {
 }
 
 async function runQuery(executor: DbClient, form: RowForm, { sql, params }: Query, method: Method): Promise<QueryRows> {
-  const result = await queryOf(executor, sql, params, method === 'values' ? 'array' : form).result();
+  const result = await createQuery(executor, sql, params, method === 'values' ? 'array' : form).result();
   return method === 'get' ? { rows: result.rows[0] as unknown[] } : result;
 }

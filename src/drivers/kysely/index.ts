@@ -21,7 +21,7 @@ import {
 } from 'kysely';
 import { isTransactionControl } from '../../base/sql/statements.ts';
 import { DqliteError, type Client, type Parameter, type Reserved, type Transaction } from '../../client/index.ts';
-import { Plans, holdLock, type HeldLock, type Plan } from '../../client/internal.ts';
+import { PlanCache, holdLock, type HeldLock, type Plan } from '../../client/internal.ts';
 import { Scopes, transactionModeOf, type TransactionMode } from '../scopes.ts';
 import { interceptors } from './live.ts';
 
@@ -70,7 +70,7 @@ export class DqliteDialect implements Dialect {
 class DqliteDriver implements Driver {
   readonly #client: Client;
   readonly #mode: TransactionMode;
-  readonly #plans = new Plans();
+  readonly #plans = new PlanCache();
 
   constructor(client: Client, mode: TransactionMode) {
     this.#client = client;
@@ -126,19 +126,19 @@ class KyselyConnection implements DatabaseConnection {
   lock: HeldLock | undefined = undefined;
   readonly scopes = new Scopes();
   readonly #client: Client;
-  readonly #plans: Plans;
+  readonly #plans: PlanCache;
   #reserved: Reserved | undefined = undefined;
   /** Whether the transaction may only read. */
   #isReadOnly = false;
   /** Whether the latest transaction is optimistic. */
   #isOptimistic = false;
   /** Set if an error has ended the latest transaction on the reserved connection. */
-  #rolledBack: DqliteError | undefined = undefined;
+  #rollbackError: DqliteError | undefined = undefined;
   #isUsed = false;
   /** Set while the connection has run exactly one statement, outside Kysely's transactions. */
   #onlyPlan: Plan | undefined = undefined;
 
-  constructor(client: Client, plans: Plans) {
+  constructor(client: Client, plans: PlanCache) {
     this.#client = client;
     this.#plans = plans;
   }
@@ -164,7 +164,7 @@ class KyselyConnection implements DatabaseConnection {
         },
       };
     } catch (error) {
-      if (error instanceof DqliteError) await this.#examine(error);
+      if (error instanceof DqliteError) await this.#detectRollback(error);
       const isStopped = error instanceof DqliteError && error.code === 'ABORTED' && error.committed !== 'unknown';
       throw isStopped ? (signal?.reason ?? error) : error;
     }
@@ -180,18 +180,18 @@ class KyselyConnection implements DatabaseConnection {
         rows = [];
       }
     } catch (error) {
-      if (error instanceof DqliteError) await this.#examine(error);
+      if (error instanceof DqliteError) await this.#detectRollback(error);
       throw error;
     }
     if (rows.length > 0) yield { rows };
   }
 
   /** Records whether SQLite has rolled back after an error, because the transaction's later statements would then autocommit. */
-  async #examine(cause: DqliteError): Promise<void> {
+  async #detectRollback(cause: DqliteError): Promise<void> {
     if (this.#reserved === undefined || this.scopes.current === undefined) return;
     if ((await this.#reserved.transactionStatus()) !== 'idle') return;
     const message = `the transaction was rolled back: ${cause.message}`;
-    this.#rolledBack ??= new DqliteError('SQLITE', message, { cause, committed: false });
+    this.#rollbackError ??= new DqliteError('SQLITE', message, { cause, committed: false });
   }
 
   async #executorFor(sql: string): Promise<Client | Transaction> {
@@ -200,8 +200,8 @@ class KyselyConnection implements DatabaseConnection {
     this.#onlyPlan = this.#isUsed || transaction !== undefined ? undefined : this.#plans.of(sql);
     this.#isUsed = true;
     if (transaction !== undefined) {
-      if (this.#rolledBack !== undefined) throw this.#rolledBack;
-      if (this.#isReadOnly) checkRead(this.#plans.of(sql));
+      if (this.#rollbackError !== undefined) throw this.#rollbackError;
+      if (this.#isReadOnly) checkReadOnly(this.#plans.of(sql));
       return transaction;
     }
     if (this.#reserved === undefined && needsDedicatedConnection(this.#plans.of(sql))) {
@@ -211,18 +211,18 @@ class KyselyConnection implements DatabaseConnection {
   }
 
   async begin(isReadOnly: boolean, preferred: TransactionMode): Promise<void> {
-    const own = this.#reserved;
+    const reserved = this.#reserved;
     this.#isReadOnly = isReadOnly;
-    this.#rolledBack = undefined;
+    this.#rollbackError = undefined;
     // Kysely's migrator does not retry a transaction, and a reserved connection needs an explicit BEGIN.
-    const isPlain = own === undefined && this.lock === undefined;
+    const isPlain = reserved === undefined && this.lock === undefined;
     const mode = isReadOnly ? 'deferred' : isPlain ? preferred : 'immediate';
     this.#isOptimistic = mode === 'concurrent';
-    if (own !== undefined) {
+    if (reserved !== undefined) {
       // Run the transaction on the reserved connection, to keep its settings: migrations turn foreign keys off before
       // BEGIN.
-      await own.exec(`BEGIN ${mode}`);
-      const end = async (verb: string): Promise<void> => void (await own.exec(verb));
+      await reserved.exec(`BEGIN ${mode}`);
+      const end = async (verb: string): Promise<void> => void (await reserved.exec(verb));
       // Ignore errors, because SQLite may have rolled back already.
       const rollBack = (): Promise<void> => end('ROLLBACK').catch(() => {});
       const commit = async (): Promise<void> => {
@@ -233,7 +233,7 @@ class KyselyConnection implements DatabaseConnection {
           throw error;
         }
       };
-      this.scopes.begun(own, commit, rollBack);
+      this.scopes.begun(reserved, commit, rollBack);
       return;
     }
     await this.scopes.begin(work => this.#client.transaction(work, { mode }));
@@ -242,7 +242,7 @@ class KyselyConnection implements DatabaseConnection {
   async commit(): Promise<void> {
     this.lock?.signal.throwIfAborted();
     // Fail if SQLite has rolled back. A later savepoint may have begun a new transaction, whose COMMIT would succeed.
-    if (this.#rolledBack !== undefined) throw this.#rolledBack;
+    if (this.#rollbackError !== undefined) throw this.#rollbackError;
     await this.scopes.commit();
   }
 
@@ -281,7 +281,7 @@ function needsDedicatedConnection({ altersConnection, statements }: Plan): boole
 }
 
 /** Throws DqliteError USAGE if a statement may change something. */
-function checkRead({ sql, statements }: Plan): void {
+function checkReadOnly({ sql, statements }: Plan): void {
   const other = statements.find(({ isRead }) => !isRead);
   if (other === undefined) return;
   throw new DqliteError('USAGE', `${other.verb} cannot run in a transaction whose access mode is "read only"`, {

@@ -11,7 +11,7 @@ export function invalidIsolationLevel(level: string): Error {
 /** Converts a client error for Prisma. An error without a Prisma code is returned unchanged, and reaches the application as is. */
 export function prismaError(error: unknown, inTransaction: boolean): unknown {
   if (!(error instanceof DqliteError)) return error;
-  const kind = kindOf(error, inTransaction);
+  const kind = mapError(error, inTransaction);
   if (kind === undefined) return error;
   const { message, hint } = error;
   const payload: PrismaError = {
@@ -37,10 +37,10 @@ export function commitError(error: unknown): unknown {
   return code === undefined ? converted : Object.assign(converted, { code });
 }
 
-function kindOf(error: DqliteError, inTransaction: boolean): MappedError | undefined {
+function mapError(error: DqliteError, inTransaction: boolean): MappedError | undefined {
   switch (error.code) {
     case 'SQLITE':
-      return kindOfSqlite(error);
+      return mapSqliteError(error);
     case 'CONNECTION':
     case 'NOT_LEADER':
     case 'LEADERSHIP_LOST':
@@ -56,15 +56,15 @@ function kindOf(error: DqliteError, inTransaction: boolean): MappedError | undef
   }
 }
 
-function kindOfSqlite({ message, sqliteCode = 1, sqliteName }: DqliteError): MappedError {
+function mapSqliteError({ message, sqliteCode = 1, sqliteName }: DqliteError): MappedError {
   const [, subject = ''] = /constraint failed: (.*)/.exec(message) ?? [];
   switch (sqliteName) {
     case 'SQLITE_CONSTRAINT_UNIQUE':
     case 'SQLITE_CONSTRAINT_PRIMARYKEY':
     case 'SQLITE_CONSTRAINT_ROWID':
-      return { kind: 'UniqueConstraintViolation', ...uniqueKey(subject) };
+      return { kind: 'UniqueConstraintViolation', ...parseUniqueConstraint(subject) };
     case 'SQLITE_CONSTRAINT_NOTNULL':
-      return { kind: 'NullConstraintViolation', constraint: { fields: fieldsOf(subject) } };
+      return { kind: 'NullConstraintViolation', constraint: { fields: parseFieldNames(subject) } };
     case 'SQLITE_BUSY_SNAPSHOT':
     case 'SQLITE_ABORT_ROLLBACK':
       return { kind: 'TransactionWriteConflict' };
@@ -83,12 +83,14 @@ function kindOfSqlite({ message, sqliteCode = 1, sqliteName }: DqliteError): Map
 }
 
 /** Parses the subject of a UNIQUE violation: `User.email, User.team`, or `index 'name'` for an index on expressions. */
-function uniqueKey(subject: string): Pick<MappedError & { kind: 'UniqueConstraintViolation' }, 'constraint' | 'table'> {
+function parseUniqueConstraint(
+  subject: string,
+): Pick<MappedError & { kind: 'UniqueConstraintViolation' }, 'constraint' | 'table'> {
   const index = /^index '(.*)'$/.exec(subject)?.[1];
   if (index !== undefined) return { constraint: { index } };
-  return { constraint: { fields: fieldsOf(subject) }, table: subject.slice(0, subject.indexOf('.')) };
+  return { constraint: { fields: parseFieldNames(subject) }, table: subject.slice(0, subject.indexOf('.')) };
 }
 
-function fieldsOf(subject: string): string[] {
+function parseFieldNames(subject: string): string[] {
   return subject.split(', ').map(column => column.slice(column.lastIndexOf('.') + 1));
 }

@@ -15,7 +15,7 @@ import type {
 import type { Client, QueryResult, TransactionOptions, Value } from '../../client/index.ts';
 import { Scopes, transactionModeOf } from '../scopes.ts';
 import { commitError, invalidIsolationLevel, prismaError } from './errors.ts';
-import { columnTypesOf, parameterOf, valueFor, type TimestampFormat } from './values.ts';
+import { columnTypesOf, toParameter, toPrismaValue, type TimestampFormat } from './values.ts';
 
 const NAME = 'dqlite-node';
 
@@ -54,13 +54,13 @@ export class PrismaDqlite implements SqlDriverAdapterFactory {
   }
 
   async connect(): Promise<SqlDriverAdapter> {
-    const client = await guarded(false, this.#open);
+    const client = await withPrismaErrors(false, this.#open);
     return new Adapter(client, this.#timestampFormat, this.#mode);
   }
 }
 
 /** Runs `work`, and converts the client's errors to Prisma's. */
-async function guarded<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
+async function withPrismaErrors<T>(inTransaction: boolean, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
@@ -86,7 +86,7 @@ abstract class Queryable implements SqlQueryable {
     return {
       columnNames: columns.map(({ name }) => name),
       columnTypes,
-      rows: rows.map(row => row.map((value, i) => valueFor(columnTypes[i]!, value))),
+      rows: rows.map(row => row.map((value, i) => toPrismaValue(columnTypes[i]!, value))),
     };
   }
 
@@ -95,8 +95,8 @@ abstract class Queryable implements SqlQueryable {
   }
 
   #run({ sql, args, argTypes }: SqlQuery): Promise<QueryResult<Value[]>> {
-    return guarded(this.inTransaction, () => {
-      const parameters = args.map((arg, i) => parameterOf(arg, argTypes[i]?.scalarType, this.timestampFormat));
+    return withPrismaErrors(this.inTransaction, () => {
+      const parameters = args.map((arg, i) => toParameter(arg, argTypes[i]?.scalarType, this.timestampFormat));
       const options = { rows: 'array', integers: 'bigint', dates: 'stored', blobs: 'bytes' } as const;
       return this.executor.query(sql, parameters, options).result();
     });
@@ -115,14 +115,14 @@ class Adapter extends Queryable implements SqlDriverAdapter {
   }
 
   async executeScript(script: string): Promise<void> {
-    await guarded(false, () => this.executor.exec(script));
+    await withPrismaErrors(false, () => this.executor.exec(script));
   }
 
   /** Takes the write lock at BEGIN by default, because Prisma does not retry the application's callback. */
   async startTransaction(isolationLevel?: IsolationLevel): Promise<PrismaTransaction> {
     if (isolationLevel !== undefined && isolationLevel !== 'SERIALIZABLE') throw invalidIsolationLevel(isolationLevel);
     const scopes = new Scopes();
-    await guarded(false, () => scopes.begin(work => this.executor.transaction(work, { mode: this.#mode })));
+    await withPrismaErrors(false, () => scopes.begin(work => this.executor.transaction(work, { mode: this.#mode })));
     return new AdapterTransaction(scopes, this.timestampFormat);
   }
 
@@ -157,14 +157,14 @@ class AdapterTransaction extends Queryable implements PrismaTransaction {
   }
 
   createSavepoint(name: string): Promise<void> {
-    return guarded(true, () => this.#scopes.savepoint(name));
+    return withPrismaErrors(true, () => this.#scopes.savepoint(name));
   }
 
   rollbackToSavepoint(name: string): Promise<void> {
-    return guarded(true, () => this.#scopes.rollBackTo(name));
+    return withPrismaErrors(true, () => this.#scopes.rollBackTo(name));
   }
 
   releaseSavepoint(name: string): Promise<void> {
-    return guarded(true, () => this.#scopes.releaseSavepoint(name));
+    return withPrismaErrors(true, () => this.#scopes.releaseSavepoint(name));
   }
 }

@@ -7,7 +7,7 @@ import { isDate } from '../../client/internal.ts';
 export type TimestampFormat = 'iso8601' | 'unixepoch-ms';
 
 /** Converts a Prisma argument to a SQLite parameter. */
-export function parameterOf(arg: unknown, type: ArgScalarType | undefined, format: TimestampFormat): Parameter {
+export function toParameter(arg: unknown, type: ArgScalarType | undefined, format: TimestampFormat): Parameter {
   if (isDate(arg) || (type === 'datetime' && typeof arg === 'string')) {
     const date = new Date(arg);
     return format === 'iso8601' ? date.toISOString().replace('Z', '+00:00') : date.getTime();
@@ -69,7 +69,7 @@ function typeOfValue(value: Value | undefined): ColumnType {
 }
 
 /** Converts a value to the form that Prisma expects for its column type. */
-export function valueFor(type: ColumnType, value: Value): unknown {
+export function toPrismaValue(type: ColumnType, value: Value): unknown {
   if (typeof value !== 'bigint' && typeof value !== 'number') return value;
   const number = Number(value);
   if (type === ColumnTypeEnum.DateTime) return new Date(number).toISOString();

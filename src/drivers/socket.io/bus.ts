@@ -9,14 +9,14 @@ import { isTransient } from '../../client/coordination/index.ts';
 import { DqliteError, type Client, type Subscription } from '../../client/index.ts';
 
 /** A batch takes no more packets once it has this many characters. */
-const BATCH_LENGTH = 256 * 1024;
+const MAX_BATCH_LENGTH = 256 * 1024;
 /** Limits the packets that wait while the cluster is unavailable, in characters. */
 const MAX_QUEUED_LENGTH = 16 * 1024 * 1024;
 /** How many senders are remembered. Every restart of an instance adds one. */
 const MAX_SENDERS = 10_000;
 const RETRY_MS = 100;
 /** How long closing waits for queued packets. */
-const CLOSE_MS = 5000;
+const CLOSE_TIMEOUT_MS = 5000;
 
 export interface Packet {
   readonly namespace: string;
@@ -31,7 +31,7 @@ interface Batch {
   readonly packets: readonly string[];
 }
 
-interface Queued {
+interface QueuedPacket {
   readonly text: string;
   readonly resolve: () => void;
   readonly reject: (error: unknown) => void;
@@ -42,7 +42,7 @@ type Receiver = (packet: Packet) => void;
 const isRetryable = (error: unknown): boolean =>
   error instanceof DqliteError && (isTransient(error) || error.code === 'NO_LEADER' || error.code === 'TIMEOUT');
 
-export class Bus {
+export class PacketBus {
   readonly #db: Client;
   readonly #channel: string;
   readonly #onError: (error: Error) => void;
@@ -52,11 +52,11 @@ export class Bus {
   /** The last sequence number received from each sender, least recent first. */
   readonly #sequences = new Map<string, number>();
   #sequence = 0;
-  #queue: Queued[] = [];
+  #queue: QueuedPacket[] = [];
   #queuedLength = 0;
   #sending: Promise<void> | undefined = undefined;
   /** Aborted when the last receiver has left. */
-  #open = new AbortController();
+  #lifetime = new AbortController();
   /** Resolves when listening has begun or failed. Sending waits for it, so that no response is missed. */
   #listening: Promise<void> | undefined = undefined;
 
@@ -69,13 +69,13 @@ export class Bus {
   /** Adds a receiver, and starts listening if it is the first. Throws DqliteError USAGE if the channel is invalid, or CLOSED. */
   attach(namespace: string, receiver: Receiver): void {
     if (this.#listening === undefined) {
-      this.#open = new AbortController();
-      const { signal } = this.#open;
+      this.#lifetime = new AbortController();
+      const { signal } = this.#lifetime;
       const subscription = this.#db.listen<Batch>(this.#channel, { signal });
-      this.#listening = new Promise(begun => {
-        void this.#listen(subscription, signal, begun)
+      this.#listening = new Promise(onListening => {
+        void this.#listen(subscription, signal, onListening)
           .catch((error: Error) => signal.aborted || this.#onError(error))
-          .then(() => begun());
+          .then(() => onListening());
       });
     }
     this.#receivers.set(namespace, (this.#receivers.get(namespace) ?? new Set()).add(receiver));
@@ -86,9 +86,9 @@ export class Bus {
     receivers.delete(receiver);
     if (receivers.size === 0) this.#receivers.delete(namespace);
     if (this.#receivers.size > 0) return;
-    const open = this.#open;
+    const open = this.#lifetime;
     this.#listening = undefined;
-    const timer = realClock.setTimer(CLOSE_MS, () => open.abort(), true);
+    const timer = realClock.setTimer(CLOSE_TIMEOUT_MS, () => open.abort(), true);
     await this.#sending;
     timer.cancel();
     open.abort();
@@ -110,7 +110,7 @@ export class Bus {
       });
     } catch (error) {
       // Report the error here, because Socket.IO reports a failed packet only in its debug log.
-      if (!this.#open.signal.aborted) this.#onError(error as Error);
+      if (!this.#lifetime.signal.aborted) this.#onError(error as Error);
       throw error;
     }
   }
@@ -120,7 +120,7 @@ export class Bus {
     while (this.#queue.length > 0) {
       let length = 0;
       // Send an oversized packet in a batch of its own, so that other packets do not fail with it.
-      const end = this.#queue.findIndex(({ text }, i) => (length += text.length) > BATCH_LENGTH && i > 0);
+      const end = this.#queue.findIndex(({ text }, i) => (length += text.length) > MAX_BATCH_LENGTH && i > 0);
       const batch = this.#queue.splice(0, end === -1 ? Infinity : end);
       try {
         await this.#commit({ sender: this.#id, sequence: ++this.#sequence, packets: batch.map(({ text }) => text) });
@@ -134,7 +134,7 @@ export class Bus {
   }
 
   async #commit(batch: Batch): Promise<void> {
-    const { signal } = this.#open;
+    const { signal } = this.#lifetime;
     for (;;) {
       try {
         return await this.#db.notify(this.#channel, batch, { signal });
@@ -146,11 +146,11 @@ export class Bus {
     }
   }
 
-  async #listen(first: Subscription<Batch>, signal: AbortSignal, begun: () => void): Promise<void> {
+  async #listen(first: Subscription<Batch>, signal: AbortSignal, onListening: () => void): Promise<void> {
     for (let subscription = first; ;) {
       try {
         await subscription.ready;
-        begun();
+        onListening();
         for await (const { missed, message } of subscription) {
           if (missed) this.#onError(new Error('this instance fell behind and may have missed Socket.IO packets'));
           else this.#receive(message);

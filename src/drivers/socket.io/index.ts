@@ -12,7 +12,7 @@ import {
   type ClusterResponse,
 } from 'socket.io-adapter';
 import type { Client } from '../../client/index.ts';
-import { Bus, type Packet } from './bus.ts';
+import { PacketBus, type Packet } from './bus.ts';
 
 export interface AdapterOptions extends ClusterAdapterOptions {
   /** The channel of the notifications. Default `socket.io`. Applications that share a database need different ones. */
@@ -24,7 +24,7 @@ export interface AdapterOptions extends ClusterAdapterOptions {
 /** Returns the `adapter` option of a Socket.IO server. Close the server before the client. */
 export function createAdapter(db: Client, options: AdapterOptions = {}): (namespace: unknown) => Adapter {
   const { channel = 'socket.io', onError = error => process.emitWarning(error), ...heartbeat } = options;
-  const bus = new Bus(db, channel, onError);
+  const bus = new PacketBus(db, channel, onError);
   // Socket.IO calls this with `new`, which an arrow function does not allow.
   return function (namespace) {
     return new DqliteAdapter(namespace, bus, heartbeat);
@@ -32,14 +32,14 @@ export function createAdapter(db: Client, options: AdapterOptions = {}): (namesp
 }
 
 class DqliteAdapter extends ClusterAdapterWithHeartbeat {
-  readonly #bus: Bus;
+  readonly #bus: PacketBus;
   #isStarted = false;
   #isClosed = false;
 
-  constructor(namespace: unknown, bus: Bus, options: ClusterAdapterOptions) {
+  constructor(namespace: unknown, bus: PacketBus, options: ClusterAdapterOptions) {
     super(namespace, options);
     this.#bus = bus;
-    bus.attach(this.nsp.name as string, this.#received);
+    bus.attach(this.nsp.name as string, this.#onPacket);
     this.init();
   }
 
@@ -53,10 +53,10 @@ class DqliteAdapter extends ClusterAdapterWithHeartbeat {
     if (this.#isClosed) return;
     this.#isClosed = true;
     super.close();
-    await this.#bus.detach(this.nsp.name as string, this.#received);
+    await this.#bus.detach(this.nsp.name as string, this.#onPacket);
   }
 
-  readonly #received = ({ to, body }: Packet): void => {
+  readonly #onPacket = ({ to, body }: Packet): void => {
     if (to === undefined) this.onMessage(body as ClusterMessage, NO_OFFSET);
     else if (to === this.uid) this.onResponse(body as ClusterResponse);
   };

@@ -40,8 +40,8 @@ export async function discardData(
       await cluster.removeMember(host, servers, {
         id,
         address,
-        hasAsked: idFile.note(LEAVING) !== undefined,
-        asking: member => idFile.write({ id: member, address }, { [LEAVING]: 'yes' }),
+        wasRemovalRequested: idFile.note(LEAVING) !== undefined,
+        recordRemovalRequest: member => idFile.write({ id: member, address }, { [LEAVING]: 'yes' }),
       });
     } catch (error) {
       const message = `${damage.message}. The other members did not remove this node: ${messageOf(error)}`;

@@ -46,8 +46,8 @@ export async function moveIfNeeded(
   // The configuration may not list this node: a spare has no log, and a new member's log may end before it was added.
   const listed = findServer(configuration, former.id)?.address ?? former.address;
   if (listed !== former.address || !hasQuorumWithout(configuration, former)) return;
-  const { runsAt } = await import('../../client/cluster/index.ts');
-  if (await runsAt(host, former.address, former.id)) {
+  const { isNodeRunningAt } = await import('../../client/cluster/index.ts');
+  if (await isNodeRunningAt(host, former.address, former.id)) {
     throw new DqliteError(
       'CONFIGURATION',
       `${directory} is a copy: the original node, ${former.id}, is running at ${former.address}`,

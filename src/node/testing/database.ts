@@ -103,7 +103,7 @@ export function checkClientOptions(options: object): void {
 }
 
 function clientOf(database: string, options: TestClientOptions): Client {
-  const host = { ...clientHost(() => machine), sameThread: ADDRESS };
+  const host = { ...clientHost(() => machine), sameThreadAddress: ADDRESS };
   return Client.create({ ...options, servers: [ADDRESS], database }, host);
 }
 

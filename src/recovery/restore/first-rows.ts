@@ -1,7 +1,14 @@
 /** Reads the first rows of a query as JSON, for display. */
 
 import type { Value } from '../../client/index.ts';
-import { Cancellation, LeaderAccess, openBatches, Plan, STORED, type ClientHost } from '../../client/internal.ts';
+import {
+  Cancellation,
+  LeaderAccess,
+  openBatches,
+  Plan,
+  STORED_FORMAT,
+  type ClientHost,
+} from '../../client/internal.ts';
 
 const MAX_ROWS = 1000;
 const MAX_MS = 60_000;
@@ -27,7 +34,7 @@ export async function firstRows(
     const { columns, batches } = await openBatches(
       session,
       { plan: new Plan(sql), parameters: [] },
-      STORED,
+      STORED_FORMAT,
       cancellation,
     );
     const rows: unknown[][] = [];

@@ -3,7 +3,7 @@
 import type { File, Host, Timer } from '../../base/host/index.ts';
 import type { EachOptions } from '../../client/index.ts';
 import {
-  absentDatabase,
+  checkDatabaseExists,
   Dump,
   eachDatabase,
   LeaderAccess,
@@ -38,7 +38,7 @@ export async function exportDatabase(options: ExportOptions): Promise<number> {
   await checkOutput({ files: host.files, path, force });
   const access = new LeaderAccess(host, servers);
   const noDatabase = async (): Promise<DqliteError> =>
-    (await absentDatabase(access.cluster, database)) ??
+    (await checkDatabaseExists(access.cluster, database)) ??
     new DqliteError('CONFIGURATION', `the cluster has no database "${database}"`, {
       hint: 'database names are case-sensitive',
     });

@@ -1,6 +1,13 @@
 /** A session with the leader, for imports and undo. */
 
-import { acceptsFiles, LeaderAccess, Plan, Plans, STORED, type LeaderSession } from '../../client/internal.ts';
+import {
+  acceptsFiles,
+  LeaderAccess,
+  Plan,
+  PlanCache,
+  STORED_FORMAT,
+  type LeaderSession,
+} from '../../client/internal.ts';
 import type { Value, Parameter } from '../../client/index.ts';
 import type { Host } from '../../base/host/index.ts';
 import { encodeUtf8, Reader } from '../../base/lib/bytes.ts';
@@ -40,7 +47,7 @@ export async function connectServer({ host, servers, database, epoch }: Database
 /** All methods reject with DqliteError. */
 export class TransferConnection {
   readonly #session: LeaderSession;
-  readonly #plans = new Plans();
+  readonly #plans = new PlanCache();
 
   constructor(session: LeaderSession) {
     this.#session = session;
@@ -49,11 +56,11 @@ export class TransferConnection {
   /** Runs a statement that returns no rows. Text parameters must not contain a NUL. */
   async exec(sql: string, parameters: readonly Parameter[] = []): Promise<void> {
     const plan = parameters.length === 0 ? new Plan(sql, { keepsComments: true }) : this.#plans.of(sql);
-    await this.#session.execute({ plan, parameters }, STORED);
+    await this.#session.execute({ plan, parameters }, STORED_FORMAT);
   }
 
   async rows(sql: string): Promise<Value[][]> {
-    const { rows } = await this.#session.execute({ plan: this.#plans.of(sql), parameters: [] }, STORED);
+    const { rows } = await this.#session.execute({ plan: this.#plans.of(sql), parameters: [] }, STORED_FORMAT);
     return rows as Value[][];
   }
 

@@ -11,9 +11,9 @@ import { sleep } from '../../../src/base/host/index.ts';
 type ServerEntry = Extract<WireResponse, { kind: 'servers' }>['servers'][number];
 
 const self = {
-  ...{ id: 3n, address: 's3:9001', clusterId: undefined, former: undefined, isLed: false },
-  admitted: (): Promise<void> => assert.fail(),
-  found: (): Promise<void> => assert.fail(),
+  ...{ id: 3n, address: 's3:9001', clusterId: undefined, formerMembership: undefined, isVoterWithLeader: false },
+  onAdmitted: (): Promise<void> => assert.fail(),
+  bootstrap: (): Promise<void> => assert.fail(),
 };
 
 interface Warning {

@@ -5,7 +5,7 @@ import { cpSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer } from '../../../src/client/index.ts';
-import { askWitness } from '../../../src/client/cluster/index.ts';
+import { sendWitnessSync } from '../../../src/client/cluster/index.ts';
 import { clientFile, createSecret, hostOfClient, nodeHost, readSecret } from '../../../src/base/host/index.ts';
 import { Node } from '../../../src/node/index.ts';
 import { FakeS3, s3Error } from '../../support/archive/fake-s3.ts';
@@ -153,7 +153,7 @@ test('only administrators can configure the witness, and only members can exchan
   const setWitness = administer({ servers: cluster.servers, secret: client }).setWitness(temporaryDirectory(t));
   await assert.rejects(setWitness, /admin/);
   const sync = (secret: string): Promise<string | undefined> =>
-    askWitness(hostOfClient(nodeHost(), { secret }), cluster.servers[0]!, '{}');
+    sendWitnessSync(hostOfClient(nodeHost(), { secret }), cluster.servers[0]!, '{}');
   assert.equal(await sync(client), undefined);
   assert.match((await sync(secret))!, /invalid WITNESSSYNC request/);
 });

@@ -86,13 +86,13 @@ export class MirrorStream {
   /** Asks the node to send an update as soon as it has applied this log index. */
   requestIndex(index: number): void {
     this.#connection.writer.uint64(BigInt(index));
-    this.#connection.tell();
+    this.#connection.sendOneWay();
   }
 
   /** Asks the node to include consecutive pages in its next update. Only a partial mirror may call this. */
   fetch(page: number, count: number): void {
     this.#connection.writer.uint64((BigInt(FETCH_FLAG + count) << 32n) | BigInt(page));
-    this.#connection.tell();
+    this.#connection.sendOneWay();
   }
 
   close(): void {

@@ -4,7 +4,7 @@
  */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
-import { STORED, expectKind, Collected, Plan, type LeaderSession } from '../../../client/internal.ts';
+import { STORED_FORMAT, expectKind, Collected, Plan, type LeaderSession } from '../../../client/internal.ts';
 import { FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 export interface Tag {
@@ -50,9 +50,9 @@ export async function requestOutcome(
   const plan = new Plan(sql);
   const messages = new FrameParser(response.length);
   messages.push(response);
-  const withCounters = new Collected(plan, STORED);
+  const withCounters = new Collected(plan, STORED_FORMAT);
   withCounters.message(messages.next()!);
-  const collected = messages.bufferedBytes === 0 ? withCounters : new Collected(plan, STORED);
+  const collected = messages.bufferedBytes === 0 ? withCounters : new Collected(plan, STORED_FORMAT);
   for (let frame = messages.next(); frame !== undefined; frame = messages.next()) collected.message(frame);
   const end = await collected.ended;
   const error = end.kind === 'done' ? undefined : session.errorOf(plan, end, undefined);

@@ -10,7 +10,7 @@ import {
   BEGIN_IMMEDIATE,
   COMMIT,
   ROLLBACK,
-  STORED,
+  STORED_FORMAT,
   expectKind,
   withOutcome,
   type LeaderSession,
@@ -74,14 +74,14 @@ export async function beginShipped(
   member: bigint | undefined,
 ): Promise<ShippedStart | undefined> {
   if (!session.supports(feature.changes) || member === undefined) {
-    await session.execute(BEGIN_IMMEDIATE, STORED);
+    await session.execute(BEGIN_IMMEDIATE, STORED_FORMAT);
     return undefined;
   }
-  const locked = session.execute(BEGIN_IMMEDIATE, STORED);
+  const locked = session.execute(BEGIN_IMMEDIATE, STORED_FORMAT);
   try {
     const [, { rows }, index] = await awaitAll([
       locked,
-      session.execute(COUNTERS_QUERY, STORED),
+      session.execute(COUNTERS_QUERY, STORED_FORMAT),
       readIndex(session, member),
     ]);
     if (index === undefined) return undefined;
@@ -89,7 +89,7 @@ export async function beginShipped(
     return { counters: { lastInsertId, changes: Number(changes), totalChanges: Number(totalChanges) }, index };
   } catch (error) {
     // Release the lock if BEGIN succeeded and a later request failed.
-    await locked.then(() => session.execute(ROLLBACK, STORED)).catch(() => {});
+    await locked.then(() => session.execute(ROLLBACK, STORED_FORMAT)).catch(() => {});
     throw error;
   }
 }
@@ -100,7 +100,7 @@ export async function abortShipped(
   counters: Omit<ShippedPages, 'size' | 'pages'>,
 ): Promise<void> {
   const sent = sendPages(session, { ...counters, size: 0, pages: new Uint8Array() }, undefined);
-  await awaitAll([sent, session.execute(ROLLBACK, STORED)]);
+  await awaitAll([sent, session.execute(ROLLBACK, STORED_FORMAT)]);
 }
 
 /**
@@ -120,7 +120,7 @@ export async function commitShipped(session: LeaderSession, shipped: ShippedPage
     throw withOutcome(error as DqliteError, { committed: false });
   }
   const sent = send(from, totalChanges);
-  const committed = session.execute(COMMIT, STORED);
+  const committed = session.execute(COMMIT, STORED_FORMAT);
   const [rejection, outcome] = await Promise.allSettled([sent, committed]);
   // Only the response to COMMIT determines the outcome.
   if (outcome.status === 'fulfilled') return;
@@ -138,7 +138,7 @@ export async function recommitShipped(session: LeaderSession, shipped: ShippedPa
   try {
     if (!session.supports(feature.changesBase))
       throw new DqliteError('UNSUPPORTED', 'the new leader cannot validate shipped pages');
-    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED), session.execute(COUNTERS_QUERY, STORED)]);
+    await awaitAll([session.execute(BEGIN_IMMEDIATE, STORED_FORMAT), session.execute(COUNTERS_QUERY, STORED_FORMAT)]);
   } catch (error) {
     throw withOutcome(error as DqliteError, { committed: false });
   }

@@ -5,7 +5,7 @@
 
 import type { IncomingMessage } from 'node:http';
 import { SqlError } from '../../../core/engine/index.ts';
-import { KEEP_SECONDS, missingPermission, ONCE } from '../../../client/coordination/index.ts';
+import { KEEP_SECONDS, missingPermissionError, ONCE_SQL } from '../../../client/coordination/index.ts';
 import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
@@ -53,9 +53,9 @@ export async function once(sql: PlainSql, request: KeyedRequest, output: JsonOut
 }
 
 async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: JsonOutput): Promise<void> {
-  const [taken] = await withTable(sql, () => rowsOf(sql, ONCE.take, key, KEEP_SECONDS, 0));
+  const [taken] = await withTable(sql, () => rowsOf(sql, ONCE_SQL.take, key, KEEP_SECONDS, 0));
   if (taken === undefined) {
-    const [stored, request] = (await rowsOf(sql, ONCE.readRequest, key))[0]!;
+    const [stored, request] = (await rowsOf(sql, ONCE_SQL.readRequest, key))[0]!;
     // The fingerprint is NULL if the key was stored by the client's `once` or by a node of version 0.3.0.
     if (request !== null && request !== (await fingerprint())) {
       const message =
@@ -66,10 +66,10 @@ async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { 
     return;
   }
   const start = writer.offset;
-  await rowsOf(sql, ONCE.forget);
+  await rowsOf(sql, ONCE_SQL.forget);
   await run();
-  await rowsOf(sql, ONCE.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
-  await rowsOf(sql, ONCE.keepRequest, key, await fingerprint());
+  await rowsOf(sql, ONCE_SQL.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
+  await rowsOf(sql, ONCE_SQL.keepRequest, key, await fingerprint());
 }
 
 async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
@@ -83,13 +83,13 @@ async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
-    if (!(error instanceof SqlError) || !error.message.includes(`no such table: ${ONCE.table}`)) throw error;
+    if (!(error instanceof SqlError) || !error.message.includes(`no such table: ${ONCE_SQL.table}`)) throw error;
   }
   try {
-    await sql.execute({ sql: ONCE.definition }, { writer: new Writer(), flush() {} });
+    await sql.execute({ sql: ONCE_SQL.definition }, { writer: new Writer(), flush() {} });
   } catch (error) {
     if (!(error instanceof SqlError) || error.code !== SQLITE_PERM) throw error;
-    const { message, hint } = missingPermission(ONCE.table, ONCE.definition);
+    const { message, hint } = missingPermissionError(ONCE_SQL.table, ONCE_SQL.definition);
     throw new Failure('SQLITE_PERM', `${message}: ${hint}`, 403);
   }
   return work();

@@ -29,7 +29,7 @@ export interface FollowerState extends Server {
   readonly isSilent: boolean | undefined;
 }
 
-export interface RoleKeeperOptions {
+export interface RoleManagerOptions {
   readonly host: ClientHost;
   readonly logger: Logger;
   readonly node: LeaderNode;
@@ -44,21 +44,21 @@ const HANDOVER_TIMEOUT_MS = 5000;
 /** The minimum number of checks within `replaceAfterMs`. */
 const MIN_CHECKS = 4;
 
-export class RoleKeeper {
-  readonly #options: RoleKeeperOptions;
-  readonly #checkMs: number;
+export class RoleManager {
+  readonly #options: RoleManagerOptions;
+  readonly #checkIntervalMs: number;
   /** How long each member has been silent, as seen by this leader. */
   readonly #silentMs = new Map<bigint, number>();
   #lastCheckMs: number;
   #timer: Timer | undefined = undefined;
   #isClosed = false;
 
-  constructor(options: RoleKeeperOptions) {
+  constructor(options: RoleManagerOptions) {
     this.#options = options;
     const { replaceAfterMs = REPLACE_AFTER_MS } = options.roles;
-    this.#checkMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS));
+    this.#checkIntervalMs = Math.min(MAX_CHECK_INTERVAL_MS, Math.ceil(replaceAfterMs / MIN_CHECKS));
     this.#lastCheckMs = options.host.clock.monotonicMs();
-    this.#wait();
+    this.#scheduleCheck();
   }
 
   close(): void {
@@ -90,23 +90,26 @@ export class RoleKeeper {
     }
   }
 
-  #wait(): void {
+  #scheduleCheck(): void {
     if (this.#isClosed) return;
-    this.#timer = this.#options.host.clock.setTimer(this.#checkMs, () => void this.#check().then(() => this.#wait()));
+    this.#timer = this.#options.host.clock.setTimer(
+      this.#checkIntervalMs,
+      () => void this.#check().then(() => this.#scheduleCheck()),
+    );
   }
 
   /** Makes changes until none is needed or one is rejected. */
   async #check(): Promise<void> {
     const { node, roles, logger } = this.#options;
     for (;;) {
-      const members = await this.#members();
+      const members = await this.#probeMembers();
       // Another node may have become the leader meanwhile.
       if (this.#isClosed || node.members === undefined) return;
       const change = nextRoleChange(members, node.id, roles);
       if (change === undefined) return;
       const { id, role, reason } = change;
       const error = await node.change(id, role);
-      const member = members.find(one => one.id === id)!.address;
+      const member = members.find(candidate => candidate.id === id)!.address;
       if (error !== undefined) {
         logger.debug(
           { member, role, reason, error },
@@ -120,12 +123,12 @@ export class RoleKeeper {
   }
 
   /** Asks all members for their state. */
-  async #members(): Promise<readonly (RoleMember & { readonly address: string })[]> {
+  async #probeMembers(): Promise<readonly (RoleMember & { readonly address: string })[]> {
     const { host, node, roles } = this.#options;
     const { replaceAfterMs = REPLACE_AFTER_MS, removeAfterMs = Infinity } = roles;
     const nowMs = host.clock.monotonicMs();
     // If this process was paused, it cannot tell whether the others were silent during the pause.
-    const elapsedMs = Math.min(nowMs - this.#lastCheckMs, 2 * this.#checkMs);
+    const elapsedMs = Math.min(nowMs - this.#lastCheckMs, 2 * this.#checkIntervalMs);
     this.#lastCheckMs = nowMs;
     const members = node.members ?? [];
     for (const id of this.#silentMs.keys()) if (!members.some(member => member.id === id)) this.#silentMs.delete(id);
@@ -141,7 +144,7 @@ export class RoleKeeper {
           address,
           isUp,
           isOffline: silentMs >= replaceAfterMs,
-          isLost: silentMs >= removeAfterMs,
+          shouldRemove: silentMs >= removeAfterMs,
         };
       }),
     );
