@@ -1,7 +1,4 @@
-/**
- * The public API of a client for one database. Statements run in `query/statement-runner.ts`, and transactions in
- * `transactions/transaction-runner.ts`.
- */
+/** The public API of a client for one database. `StatementRunner` runs its statements, and `runTransaction` its transactions. */
 
 import { DqliteError } from '../base/lib/errors.ts';
 import { Cluster } from './admin/cluster.ts';
@@ -62,10 +59,7 @@ import type { Fragment } from './values/fragment.ts';
 import { combineResults, withToJson } from './values/result.ts';
 
 const DEFAULT_CLOSE_MS = 10_000;
-/**
- * Pool settings for distributed locks. `lockTimeoutMs` is unset, so that a lease renewal keeps its place in the write
- * queue.
- */
+/** Pool settings for distributed locks. `lockTimeoutMs` is unset, so that a lease renewal keeps its place in the write queue. */
 const LOCK_POOL_SETTINGS = { minConnections: 0, maxConnections: 8, lockTimeoutMs: undefined };
 
 /** The resources that the clients of a `Databases` object share. @internal */
@@ -108,10 +102,7 @@ export class Client extends Executor implements AsyncDisposable {
   #liveQueries: ClientLiveQueries | undefined = undefined;
   #messageFeed: MessageFeed | undefined = undefined;
   #locks: Locks | undefined = undefined;
-  /**
-   * Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease
-   * renewal.
-   */
+  /** Internal clients for distributed locks. They have separate pools, so that application queries cannot delay a lease renewal. */
   readonly #lockClients: Client[] = [];
   #isClosing = false;
 
@@ -468,10 +459,7 @@ export class Client extends Executor implements AsyncDisposable {
     this.#replica?.pool.finalize(plan);
   }
 
-  /**
-   * Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if the application makes only
-   * one call at a time.
-   */
+  /** Throws DqliteError USAGE for a statement that cannot work on pooled connections, even if calls never overlap. */
   #checkPoolSafety(plan: Plan): void {
     const { hazard } = plan.connectionUse;
     // With a shared connection limit, a setting can be lost even on a pool of one: another database can evict the

@@ -66,10 +66,7 @@ export interface RowOptions {
 export interface CallOptions {
   /** Cancels the call, including on the server. The call rejects with DqliteError ABORTED unless it has finished. */
   readonly signal?: AbortSignal | undefined;
-  /**
-   * Timeout for the whole call, including the wait for a connection. On expiry, the call rejects with DqliteError
-   * TIMEOUT. 0 means no timeout.
-   */
+  /** Timeout for the whole call, including the wait for a connection. The call then rejects with DqliteError TIMEOUT. 0 means none. */
   readonly timeoutMs?: number | undefined;
 }
 
@@ -84,10 +81,7 @@ export interface QueryOptions extends RowOptions, CallOptions {
 
 export interface Column {
   readonly name: string;
-  /**
-   * The column's type as written in the table definition. Undefined for expressions, untyped columns and results from C
-   * dqlite.
-   */
+  /** The column's type as written in the table definition. Undefined for expressions, untyped columns and results from C dqlite. */
   readonly declaredType: string | undefined;
 }
 
@@ -156,8 +150,8 @@ export interface ConnectOptions extends PoolOptions, Protection {
    */
   readonly busyTimeoutMs?: number | undefined;
   /**
-   * How long the server lets a write wait for the lock. 0 means no wait. The default is the server's setting. Older
-   * servers and C dqlite ignore this option.
+   * How long the server lets a write wait for the lock (0: no wait). Default: the server's setting. Older servers and C dqlite
+   * ignore it.
    */
   readonly lockTimeoutMs?: number | undefined;
   /** How long a canceled call waits for the server to stop before its connection is closed. Default 1 s. */

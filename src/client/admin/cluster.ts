@@ -218,10 +218,7 @@ export class Cluster {
     return parseList(json, 'databases', (all: DatabaseSummary[]) => all.toSorted((a, b) => (a.name < b.name ? -1 : 1)));
   }
 
-  /**
-   * Returns totals for each normalized statement, in the databases that this client may read. Each node counts the
-   * statements that it has run since it started.
-   */
+  /** Returns totals per normalized statement, in the databases this client may read. Each node counts what it has run since it started. */
   async statementStatistics(options: StatisticsOptions = {}): Promise<StatisticsReport> {
     const { database, id, sort, limit, explain } = options;
     const filter = { database, id, sort, limit, explain };
@@ -289,10 +286,7 @@ export class Cluster {
     return this.#requestPermissions({ kind: 'grant', client, name, database, right }, options);
   }
 
-  /**
-   * Revokes a client's permission for a database, or all its permissions if no database is given. Open transactions
-   * that need the permission are rolled back.
-   */
+  /** Revokes a client's permission for a database, or all of them if none is given. Rolls back the open transactions that need it. */
   async revoke(
     { client, database }: { readonly client: string; readonly database?: string | undefined },
     options?: CallOptions,

@@ -1,7 +1,4 @@
-/**
- * Streams the response to DUMP (wire spec sections 3.12 and 4.5). It is a single message that contains a whole
- * database, so it may not fit in memory.
- */
+/** Streams the response to DUMP (wire spec sections 3.12 and 4.5), a single message with a whole database, which may not fit in memory. */
 
 import { DecodeError, decodeUtf8, encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { ByteQueue } from '../../base/lib/byte-queue.ts';

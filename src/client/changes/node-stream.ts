@@ -1,7 +1,4 @@
-/**
- * A request whose responses stream from any node that has a replica. When the node fails, falls silent or loses its
- * leader, the stream sends the request to the next one.
- */
+/** Streams a request's responses from any node with a replica. Moves to the next node if one fails, falls silent or loses its leader. */
 
 import type { Timer } from '../../base/host/types.ts';
 import { delayOf } from '../../base/lib/backoff.ts';
@@ -106,10 +103,7 @@ export class NodeStream {
     }
   }
 
-  /**
-   * Rejects the last response, because another node may have a better one. Returns false, and changes nothing, once
-   * every node has been tried since the last `accept`.
-   */
+  /** Drops the last response to ask another node. Does nothing and returns false if all nodes were tried since the last `accept`. */
   tryAnotherNode(): boolean {
     if (this.#alternativeSearch === 'exhausted') return false;
     if (this.#alternativeSearch === 'unused')

@@ -11,10 +11,7 @@ import type { RoleMember } from './roles.ts';
 const CONNECT_TIMEOUT_MS = 5000;
 const DESCRIBE_TIMEOUT_MS = 2000;
 
-/**
- * Connects to an address, calls `work` with the connection, and closes it. Rejects with DqliteError if that takes
- * longer than `timeoutMs`.
- */
+/** Calls `work` with a new connection to `address`, then closes it. Rejects with DqliteError if that takes longer than `timeoutMs`. */
 export async function dial<Result>(
   { net, clock }: ClientHost,
   address: string,

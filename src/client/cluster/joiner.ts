@@ -52,10 +52,7 @@ export interface JoinerOptions {
   readonly archive?: BootstrapArchive | undefined;
 }
 
-/**
- * The delay between attempts is random, from `MIN_RETRY_DELAY_MS` to `MAX_RETRY_DELAY_MS`, so that nodes that start together do not
- * keep colliding.
- */
+/** The bounds of the delay between attempts. It is random, so that nodes that start together do not keep colliding. */
 const MIN_RETRY_DELAY_MS = 100;
 const MAX_RETRY_DELAY_MS = 500;
 /** The timeout for a membership change. The next attempt checks the member list to see whether it took effect. */
@@ -107,10 +104,7 @@ export class Joiner {
     });
   }
 
-  /**
-   * Resolves when the node is a member and has its role. Retries indefinitely. Rejects with DqliteError if the node's
-   * id belongs to another server, or if the signal aborts.
-   */
+  /** Retries until the node is a member with its role. Rejects with DqliteError if another server has its id, or if `signal` aborts. */
   async run(signal: AbortSignal): Promise<void> {
     const { host, logger, servers, node } = this.#options;
     if (node.isNew) logger.info({ id: String(node.id), servers: servers.join(',') }, 'asking to become a member');

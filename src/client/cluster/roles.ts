@@ -43,10 +43,7 @@ export interface RoleChange {
   readonly reason: string;
 }
 
-/**
- * Returns the next change, or undefined if there is nothing to do. `members` must be in the order in which they were added.
- * `leader` is never demoted.
- */
+/** Returns the next role change, if any. `members` must be in the order in which they were added. `leader` is never demoted. */
 export function nextRoleChange(
   members: readonly RoleMember[],
   leader: bigint | undefined,
@@ -62,10 +59,7 @@ export function nextRoleChange(
   );
 }
 
-/**
- * Returns the next change that a new member needs: for itself, or for a member that must become a voter before it. The
- * leader makes all other changes.
- */
+/** Returns the next change that a new member needs, for itself or for a member that must become a voter first. The leader does the rest. */
 export function roleChangeFor(self: bigint, members: readonly RoleMember[]): RoleChange | undefined {
   const others = members.filter(({ id, role }) => id === self || role !== 'spare');
   return promoteMissingVoter(members, {}) ?? standbyChange(others, {});
@@ -123,10 +117,7 @@ function demoteSurplusVoter(
   return { id: surplus.id, role: isStandby ? 'standby' : 'spare', reason: 'there are too many voters' };
 }
 
-/**
- * If one failure domain has two voters and another has none, promotes a member of the latter. `demoteSurplusVoter` then
- * demotes one of the two.
- */
+/** If one failure domain has two voters and another has none, promotes a member of the latter. `demoteSurplusVoter` runs next. */
 function promoteInUncoveredDomain(members: readonly RoleMember[], leader: bigint | undefined): RoleChange | undefined {
   const voters = withRole(members, 'voter');
   const isCrowded = voters.some(

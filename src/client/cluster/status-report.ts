@@ -10,10 +10,7 @@ export interface ClusterStatus {
   readonly isHealthy: boolean;
   /** One sentence for each problem. */
   readonly problems: readonly string[];
-  /**
-   * The problems that a rolling restart must wait for. Archive and permission problems are omitted, because they do not
-   * make a restart less safe.
-   */
+  /** The problems that a rolling restart must wait for. Archive and permission problems do not endanger a restart, and are omitted. */
   readonly restartBlockers: readonly string[];
   /** One sentence for each finding that endangers no data. Warnings do not make the cluster unhealthy. */
   readonly warnings: readonly string[];
@@ -61,9 +58,7 @@ export interface WitnessStatus {
 export interface PermissionsStatus {
   /** Whether permissions are enforced. If not, every client has full access. */
   readonly isOn: boolean;
-  /**
-   * Reasons why permissions would not protect the databases, one sentence each. Unreachable members are not checked.
-   */
+  /** Reasons why permissions would not protect the databases, one sentence each. Unreachable members are not checked. */
   readonly obstacles: readonly string[];
 }
 

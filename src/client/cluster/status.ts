@@ -8,9 +8,7 @@ import { survey, reportOf, type SurveyReply } from './survey.ts';
 
 const PROTECTED_WRITES = { canWrite: true, mayFail: 1, summary: 'one more node may fail' };
 
-/**
- * Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down.
- */
+/** Queries the servers of a cluster. `own` is the caller's report, if it is a node. Does not reject if servers are down. */
 export async function clusterStatus(
   host: ClientHost,
   servers: readonly string[],

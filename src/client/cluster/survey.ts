@@ -1,7 +1,4 @@
-/**
- * Queries all servers of a cluster in parallel. Each dqlite-node server sends a report. C dqlite reports only the
- * leader and the members.
- */
+/** Queries all servers of a cluster in parallel. A dqlite-node server sends a report. C dqlite names only the leader and the members. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { readReport, type NodeReport } from '../../protocol/report.ts';
@@ -33,10 +30,7 @@ const RESPONSE_TIMEOUT_MS = 2000;
 /** The maximum number of servers to query, in case one keeps reporting new ones. */
 const MAX_SERVERS = 100;
 
-/**
- * Queries `servers`, and every server that their replies mention. If the caller is a node, `own` is its report, and `servers`
- * count as discovered rather than listed.
- */
+/** Queries `servers` and every server that they mention. With `own`, the calling node's report, `servers` count as discovered too. */
 export async function survey(
   host: ClientHost,
   servers: readonly string[],

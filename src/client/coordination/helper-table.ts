@@ -10,10 +10,7 @@ const MAX_ATTEMPTS = 10;
 export const isTransient = ({ code, sqliteCode = 0 }: DqliteError): boolean =>
   ['CONNECTION', 'LEADERSHIP_LOST', 'NOT_LEADER'].includes(code) || (sqliteCode & 0xff) === SQLITE_BUSY;
 
-/**
- * Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be
- * idempotent.
- */
+/** Runs `work`, which uses `table`. If the table does not exist, creates it and retries. `definition` must be idempotent. */
 export async function withTable<T>(
   db: Pick<Statements, 'exec'>,
   table: string,

@@ -79,10 +79,7 @@ const wasDeleted = (database: string, error: unknown): boolean =>
   error.message.includes(missingText(database)) &&
   !database.includes('\uFFFD');
 
-/**
- * Resolves with the results in the order of `names`, without the databases that were deleted meanwhile. Rejects with
- * DatabasesError, or with an error of `onProgress`.
- */
+/** Resolves with the results in the order of `names`, skipping deleted databases. Rejects with DatabasesError or `onProgress`'s error. */
 export async function eachDatabase<T>(
   names: readonly string[],
   { concurrency = DEFAULT_CONCURRENCY, signal, onProgress }: Omit<EachOptions<T>, 'match'>,

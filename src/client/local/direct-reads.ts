@@ -14,10 +14,7 @@ import type { Settings } from '../options.ts';
 
 /** Runs SQLite on the node's pages (`core/engine/runners/in-process-reader.ts`). */
 export interface LocalReader {
-  /**
-   * Runs a statement. Returns the messages that the node would send, which are valid until the next call; undefined if the
-   * node must run the statement.
-   */
+  /** Runs a statement. Returns the response messages, valid until the next call, or undefined if the node must run the statement. */
   query(sql: Uint8Array, strictNames: boolean, parameters: ParameterTuple): Uint8Array | undefined;
   close(): void;
 }

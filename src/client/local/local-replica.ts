@@ -121,10 +121,7 @@ export class LocalReplica {
     return ageMs < Infinity && ageMs <= this.#node.maxStalenessMs && this.#upToDateMs >= this.#lastWriteMs;
   }
 
-  /**
-   * Resolves with whether the replica is fresh enough and has reached the read token `after`. Waits up to `TOKEN_WAIT_MS`
-   * for it to catch up.
-   */
+  /** Waits up to `TOKEN_WAIT_MS` for the replica to reach the read token `after`. Resolves with whether it can serve the read. */
   async waitForToken(after: string, cancellation: Cancellation | undefined): Promise<boolean> {
     const token = parseToken(after);
     if (token === undefined || !this.isFresh || this.#hasReached(token)) return this.isFresh;

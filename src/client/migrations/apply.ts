@@ -215,10 +215,7 @@ async function runWithQuoteFallback(
   }
 }
 
-/**
- * Runs a transaction that starts by claiming the migration, and returns false if the claim fails. The claim makes it
- * safe to retry after a leader change or a lock timeout.
- */
+/** Runs a transaction that first claims the migration, which makes retries safe. Returns false if the claim fails. */
 export async function commitWithRetries(
   { db, host, call }: MigrationContext,
   keys: ForeignKeys,

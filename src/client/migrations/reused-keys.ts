@@ -175,10 +175,7 @@ const formerRowsTableSql = ({ table, columns, content }: ParentKey, n: number, c
     ${joinColumns(content, ', ', (name, i) => `${name} AS c${i}`)} FROM ${quoteName(table)} WHERE ${condition};
   CREATE INDEX ${STATE_TABLE}_${n}_key ON ${STATE_TABLE}_${n} (${joinColumns(columns, ', ', (_, i) => `k${i}`)});`;
 
-/**
- * Returns triggers that save the first row to lose each key and compare new rows with it. They use no child table, which may be
- * dropped.
- */
+/** Returns triggers that compare new rows with the first row that lost each key. They use no child table, since it may be dropped. */
 function trackingTriggersSql(key: ParentKey, n: number): string {
   const { table, columns, content } = key;
   const [parent, former] = [quoteName(table), `${STATE_TABLE}_${n}`];

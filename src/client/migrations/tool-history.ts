@@ -70,10 +70,7 @@ type KeyExtractors = readonly [
 const toSeconds = (ms: string | number | undefined): string => String(Math.floor(Number(ms) / 1000));
 const fileHash = ({ bytes }: Migration): string => hexDigest('sha256', bytes);
 
-/**
- * The ways to match Drizzle's rows, best first. `drizzle-kit up` renames migrations and truncates their timestamps to seconds.
- * Only Drizzle 1.0 records names.
- */
+/** Ways to match Drizzle's rows. Only 1.0 records names, and `drizzle-kit up` renames migrations and truncates timestamps to seconds. */
 const DRIZZLE_KEYS: readonly KeyExtractors[] = [
   [({ name }) => name, ({ name }) => name],
   [

@@ -1,7 +1,4 @@
-/**
- * Limits the connections of many pools together. At the limit, a new connection replaces an idle one of the least
- * recently used pool. If none is idle, the pools take turns.
- */
+/** A connection limit for many pools. A new connection evicts an idle one of the least recently used pool, or waits for its turn. */
 
 export interface LimitedPool {
   /** The number of the pool's connections, including those being opened. */

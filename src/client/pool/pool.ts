@@ -1,6 +1,6 @@
 /**
- * A client's connection pool. It opens connections on demand up to a limit, lends them to calls, checks idle ones, and
- * closes those whose server is no longer the leader.
+ * A client's connection pool. It opens connections on demand, lends them to calls, checks idle ones, and drops those to a former
+ * leader.
  */
 
 import { sleep, within } from '../../base/host/index.ts';
@@ -120,10 +120,7 @@ export class Pool implements LimitedPool {
     return this.#idle.pop();
   }
 
-  /**
-   * Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already
-   * waiting for a connection.
-   */
+  /** Takes a connection that fast reads may share. Returns undefined if there is none, or if other calls are already waiting. */
   takeShared(): PooledSession | undefined {
     if (this.#waiters.length > 0) return undefined;
     const shared = this.#sharing.join(({ isBroken, connection }) => !isBroken && this.#finder.isLeader(connection));
@@ -222,10 +219,7 @@ export class Pool implements LimitedPool {
     this.#offer(session);
   }
 
-  /**
-   * Takes a connection with temporary tables out of the pool, but keeps it open in case a later call needs the tables.
-   * Only the latest such connection is kept.
-   */
+  /** Sets aside a connection with temporary tables, in case a later call needs them. Only the latest such connection stays open. */
   #park(session: PooledSession): void {
     if (this.#phase !== 'open') return this.discard(session);
     this.#parked?.close();
@@ -278,10 +272,7 @@ export class Pool implements LimitedPool {
     return session !== undefined;
   }
 
-  /**
-   * Returns whether the connection has temporary tables that later calls use. The pool never closes such a connection
-   * for being idle, and lends it out first.
-   */
+  /** Whether the connection has temporary tables that later calls use. The pool lends it out first, and never closes it as idle. */
   #holdsTemporaryObjects(session: PooledSession | undefined): boolean {
     return session !== undefined && this.#settings.singleCaller?.isHome(session) === true;
   }
@@ -487,10 +478,7 @@ export class Pool implements LimitedPool {
     );
   }
 
-  /**
-   * Checks that the server of an idle connection is still the leader. If a call takes the connection in the meantime,
-   * its request is pipelined behind this check.
-   */
+  /** Checks that an idle connection's server is still the leader. A call that takes the connection is pipelined behind the check. */
   async #checkLeadership(session: PooledSession): Promise<void> {
     const { connection } = session;
     const { host, connectTimeoutMs, checkIntervalMs } = this.#settings;

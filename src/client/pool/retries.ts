@@ -1,6 +1,4 @@
-/**
- * Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked.
- */
+/** Retries calls that had no effect: the server was not the leader, the connection broke, or the database was locked. */
 
 import { sleep } from '../../base/host/index.ts';
 import type { Clock } from '../../base/host/types.ts';
@@ -18,15 +16,9 @@ import type { PooledSession } from './pooled-session.ts';
 
 /** The backoff between retries. `pause` adds jitter. */
 const BACKOFF = { firstMs: 2, maxMs: 200 };
-/**
- * A "not leader" response that takes longer than this suggests that the statement itself caused the server to lose
- * leadership. A follower responds immediately.
- */
+/** A follower responds immediately, so a "not leader" response slower than this suggests that the statement caused a failover. */
 const SLOW_REJECTION_MS = 250;
-/**
- * Stop retrying after this many servers have failed while running the statement, because the statement may be the
- * cause.
- */
+/** Stop retrying after this many servers have failed while running the statement, because the statement may be the cause. */
 const MAX_LOST_SERVERS = 2;
 
 /** The time that a call may still spend waiting for a connection to the leader, across all its attempts. */

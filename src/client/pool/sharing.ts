@@ -1,7 +1,4 @@
-/**
- * Lets fast reads from several callers share a connection. The server responds in order, so a slow call delays the
- * calls behind it. Those are retried on another connection.
- */
+/** Lets fast reads share a connection. The server responds in order, so calls stuck behind a slow one are retried on another connection. */
 
 import type { Clock } from '../../base/host/types.ts';
 import type { PooledSession } from './pooled-session.ts';

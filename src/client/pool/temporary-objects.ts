@@ -63,10 +63,7 @@ export class TemporaryObjects {
     this.#hasOneConnection = maxConnections === 1;
   }
 
-  /**
-   * The home connection, which holds the temporary objects. Objects that were created on any other connection count as
-   * lost.
-   */
+  /** The home connection, which holds the temporary objects. Objects that were created on any other connection count as lost. */
   get home(): TempOwner | undefined {
     if (this.#home?.isBroken === true) this.#home = undefined;
     return this.#home;
@@ -202,9 +199,7 @@ export class TemporaryObjects {
     return changes;
   }
 
-  /**
-   * Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects.
-   */
+  /** Tracks the connection's transaction and savepoints, because a rollback also undoes changes to temporary objects. */
   #onStatementDone(
     connection: TempOwner,
     { kind }: StatementText,
@@ -234,10 +229,7 @@ export class TemporaryObjects {
     this.#transactions.delete(connection);
   }
 
-  /**
-   * Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation
-   * (`isCertain`).
-   */
+  /** Reverts tracked changes. Forgets a created object only if SQLite has certainly rolled back its creation (`isCertain`). */
   #undo(changes: readonly UndoRecord[], isCertain: boolean): void {
     for (const { key, previous } of changes.toReversed()) {
       if (previous !== undefined) this.#objects.set(key, previous);

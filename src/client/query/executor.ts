@@ -148,10 +148,7 @@ export abstract class Executor {
     return statement;
   }
 
-  /**
-   * Runs statements as one transaction, in a single request if the server supports that. Returns the result of the last
-   * statement.
-   */
+  /** Runs statements as one transaction, in a single request if the server supports that. Returns the result of the last statement. */
   abstract batch(
     statements: readonly (string | BatchStatement | Fragment)[],
     options?: CallOptions,

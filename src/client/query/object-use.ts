@@ -1,7 +1,4 @@
-/**
- * Finds the schema objects that a statement creates, drops or refers to. Only names that could resolve to a temporary
- * object matter.
- */
+/** Finds the schema objects that a statement creates, drops or refers to. Only names that could resolve to a temporary object matter. */
 
 import { splitStatements, statementWords, type Word } from '../../base/sql/words.ts';
 

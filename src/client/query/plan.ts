@@ -14,10 +14,7 @@ import { connectionUse, type ConnectionUse } from './connection-state.ts';
 export interface PlanOptions {
   readonly prepared?: boolean;
   readonly isAtomic?: boolean;
-  /**
-   * Whether to send comments after the last statement. SQLite stores them with the table or view that the statement
-   * creates.
-   */
+  /** Whether to send comments after the last statement. SQLite stores them with the table or view that the statement creates. */
   readonly keepsComments?: boolean;
 }
 
@@ -30,10 +27,7 @@ export class Plan {
   readonly #isOneTransaction: boolean;
   /** Whether each connection prepares the statement, instead of sending its text each time. */
   readonly prepared: boolean;
-  /**
-   * Whether a statement may change connection state: settings, temporary tables or attached databases. True for
-   * everything except reads, row changes and transaction control.
-   */
+  /** Whether a statement may change connection state, such as settings. False only for reads, row changes and transaction control. */
   readonly altersConnection: boolean;
   readonly connectionUse: ConnectionUse;
   /** Whether a statement may insert, update or delete rows. */

@@ -1,6 +1,4 @@
-/**
- * A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive.
- */
+/** A query is sent when it is awaited or iterated. `await` returns all rows, `for await` returns rows as they arrive. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
@@ -39,10 +37,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
     return new Query(this.#runner, this.#bound, { ...this.#options, ...options });
   }
 
-  /**
-   * Resolves with all rows. The query is sent only once, even if it is awaited several times. Rejects with DqliteError,
-   * or RangeError (see `Value`).
-   */
+  /** Resolves with all rows. Awaiting again does not resend the query. Rejects with DqliteError, or RangeError (see `Value`). */
   // Query is deliberately a thenable, because `await` sends it.
   // oxlint-disable-next-line unicorn/no-thenable
   then<A = R[], B = never>(

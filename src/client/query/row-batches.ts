@@ -17,10 +17,7 @@ export interface RowBatches {
   readonly batches: AsyncGenerator<unknown[]>;
 }
 
-/**
- * Starts a query and resolves when its first rows arrive, by which time most errors are known. Calls `cancellation.end`
- * when the query ends.
- */
+/** Starts a query and resolves with its first rows, by which time most errors are known. Calls `cancellation.end` when the query ends. */
 export async function openBatches(
   session: LeaderSession,
   bound: BoundStatement,

@@ -1,7 +1,4 @@
-/**
- * Traces calls through `tracingChannel` of Node's `diagnostics_channel`. The channels are `dqlite-node:query`,
- * `dqlite-node:transaction` and `dqlite-node:connect`.
- */
+/** Traces calls on Node's tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
 import type { BoundStatement } from '../query/plan.ts';

@@ -67,10 +67,7 @@ export class Cancellation {
   }
 }
 
-/**
- * Settles like the work, or rejects with the cancellation's error, whichever comes first. The work itself continues.
- * `committed` is copied to that error.
- */
+/** Settles like `work`, unless the call is canceled first. The work then continues, and the cancellation's error gets `committed`. */
 export function raceCancellation<T>(
   work: Promise<T>,
   cancellation: Cancellation | undefined,

@@ -120,10 +120,7 @@ const AMBIGUOUS_CODES = new Set<number>([SQLITE_ABORT, SQLITE_IOERR]);
  */
 const KEEPS_ROWS = /\bOR\s+FAIL\b/i;
 
-/**
- * Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined
- * for reads.
- */
+/** Returns `unknown` if a statement that failed after it was sent may have taken effect, false if it has not, undefined for reads. */
 export function committedAfter(sent: SentStatement, failure: WireFailure | undefined): false | 'unknown' | undefined {
   if (sent.isRead) return undefined;
   if (sent.inTransaction) return false;
@@ -185,10 +182,7 @@ export function isBusy(error: DqliteError): boolean {
   );
 }
 
-/**
- * Whether a statement can be retried on another server: it had no effect, because its server was not the leader or the
- * connection broke.
- */
+/** Whether a statement had no effect because its server was not the leader or the connection broke, so another server may run it. */
 export function canRetryOnAnotherServer(error: DqliteError): boolean {
   return error.code === 'NOT_LEADER' || (error.code === 'CONNECTION' && error.committed !== 'unknown');
 }

@@ -22,10 +22,7 @@ export interface LeaderReply {
 type Replies = ReadonlyMap<string, LeaderReply | Error | undefined>;
 
 const BACKOFF = { firstMs: 10, maxMs: 250, growth: 1.5 };
-/**
- * The maximum number of redirects to follow. One is enough after an election. The limit ends the search if a server
- * keeps reporting new addresses.
- */
+/** The maximum number of redirects to follow, in case a server keeps reporting new addresses. One is enough after an election. */
 const MAX_REDIRECTS = 10;
 /** Member lists are followed until the search has this many addresses. */
 const MAX_SERVERS = 50;

@@ -202,10 +202,7 @@ export class LeaderSession {
     this.connection.close();
   }
 
-  /**
-   * Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that JavaScript cannot
-   * represent in the requested format.
-   */
+  /** Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that `format` cannot represent. */
   async execute(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
     if (this.#needsPreparation(bound)) {
@@ -250,9 +247,7 @@ export class LeaderSession {
     return stream;
   }
 
-  /**
-   * Compiles SQL without running it, and returns the server's error message, if any. Rejects if the connection breaks.
-   */
+  /** Compiles SQL without running it, and returns the server's error message, if any. Rejects if the connection breaks. */
   async compileError(sql: string): Promise<string | undefined> {
     try {
       const statement = await this.#compile(encodeUtf8(sql));
@@ -323,9 +318,7 @@ export class LeaderSession {
     return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
   }
 
-  /**
-   * Interrupts the call on cancellation, and closes the connection if it is slow to stop. Returns a cleanup function.
-   */
+  /** Interrupts the call on cancellation, and closes the connection if it is slow to stop. Returns a cleanup function. */
   watch(call: Call, cancellation: Cancellation): () => void {
     let timer: Timer | undefined;
     const interrupt = (): void => {
@@ -443,10 +436,7 @@ export class LeaderSession {
     return this.#runReturningInTransaction(bound, format, cancellation);
   }
 
-  /**
-   * Runs a write with RETURNING in a transaction. Without BEGIN and COMMIT, old servers lose the write, and crash at
-   * the next one (wire spec section 3.6).
-   */
+  /** Wraps a write with RETURNING in a transaction. Otherwise old servers lose it and crash at the next write (wire spec section 3.6). */
   async #runReturningInTransaction(
     bound: BoundStatement,
     format: RowFormat,
@@ -541,9 +531,7 @@ export class LeaderSession {
     );
   }
 
-  /**
-   * Commits the transaction. Rejects with a DqliteError that reports the outcome. Never leaves the transaction open.
-   */
+  /** Commits the transaction. Rejects with a DqliteError that reports the outcome. Never leaves the transaction open. */
   async commit(cancellation?: Cancellation): Promise<void> {
     this.#inTransaction = false;
     const ids = this.#provisionalIds;
@@ -592,10 +580,7 @@ export class LeaderSession {
     return this.#status === 'idle';
   }
 
-  /**
-   * Returns the transaction status after the last statement, which must have ended. A transaction on a broken
-   * connection counts as `aborted`. Never rejects.
-   */
+  /** Returns the transaction status after the last statement has ended. A broken connection gives `aborted` unless idle. Never rejects. */
   async transactionStatus(cancellation?: Cancellation): Promise<TransactionStatus> {
     // Wait for BEGIN CONCURRENT first, because callers do not await it.
     await this.#beginResponse.catch(() => {});

@@ -16,10 +16,7 @@ const MAX_PARAMETERS = 32_766;
 const MIN_INT64 = -(2n ** 63n);
 const MAX_INT64 = 2n ** 63n - 1n;
 
-/**
- * Returns the values of named parameters in the order of SQLite's indexes. Throws DqliteError USAGE if a name is
- * missing or unknown, or a value cannot be sent.
- */
+/** Orders named parameters by SQLite's indexes. Throws DqliteError USAGE for a missing or unknown name, or a value that cannot be sent. */
 export function orderedByName(values: NamedParameters, statement: StatementText, sql: string): Parameter[] {
   const { parameterCount, parameterNames } = statement;
   if (parameterNames.size < parameterCount) {

@@ -94,10 +94,7 @@ export class RowDecoder {
     this.isLast = marker === rowsMarker.done;
   }
 
-  /**
-   * Returns the next row of the message; undefined after the last one. Throws DecodeError, or RangeError for a value
-   * that JavaScript cannot represent in the requested format.
-   */
+  /** Returns the message's next row, or undefined at its end. Throws DecodeError, or RangeError if the format cannot hold a value. */
   row(): unknown {
     if (this.#position === this.#end) return undefined;
     const { names, kinds, hasProto } = this.#shape!;

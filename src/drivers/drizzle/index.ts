@@ -1,7 +1,4 @@
-/**
- * Drizzle 0.x or 1.0 on this project's client. It needs no HTTP, and retries statements that had no effect, as the client
- * does. Published as `dqlite-node/drizzle`.
- */
+/** The driver for Drizzle 0.x and 1.0, published as `dqlite-node/drizzle`. It needs no HTTP, and retries statements that had no effect. */
 
 import type { DrizzleConfig } from 'drizzle-orm';
 import type * as core from 'drizzle-orm/sqlite-core';

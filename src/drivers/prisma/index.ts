@@ -1,7 +1,4 @@
-/**
- * The Prisma adapter, published as `dqlite-node/prisma`. It needs no HTTP. Like the client, it retries statements that
- * had no effect.
- */
+/** The Prisma adapter, published as `dqlite-node/prisma`. It needs no HTTP. Like the client, it retries statements that had no effect. */
 
 import type {
   IsolationLevel,
