@@ -1,7 +1,4 @@
-/**
- * Writes a file atomically: the content goes to a temporary file, which is synced and then renamed. An existing file is
- * replaced only on request.
- */
+/** Writes a file atomically by syncing and renaming a temporary file. An existing file is replaced only on request. */
 
 import { FileError, type File, type Files, type Random } from '../base/host/index.ts';
 import { DqliteError } from '../base/lib/errors.ts';

@@ -1,7 +1,4 @@
-/**
- * A cluster's archive: base snapshots and every committed entry, stored in a directory or in S3
- * (docs/internals/archive-format.md).
- */
+/** A cluster's archive: base snapshots and every committed entry, stored in a directory or S3 (docs/internals/archive-format.md). */
 
 export type { ArchivedNode, MemberResponse, RestoredFrom } from './archived-node.ts';
 export { Archiver } from './archiver.ts';

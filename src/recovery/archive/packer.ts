@@ -30,10 +30,7 @@ export class Packer {
       throw error instanceof DqliteError ? error : new DqliteError('IO', messageOf(error));
     }) as never;
 
-  /**
-   * Runs a small job on the calling thread, because on a saturated machine the background thread can wait a second for
-   * CPU time. Use it only for stateless jobs.
-   */
+  /** Runs small jobs on the calling thread, because a busy machine can stall the background thread for a second. Stateless jobs only. */
   readonly runPromptly: RunJob = (name, ...parameters) =>
     (largeBuffers(parameters).length === 0 ? this.#local : this.run)(name, ...parameters);
 

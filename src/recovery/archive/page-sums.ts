@@ -9,10 +9,7 @@ import { crc32, decodeCommand, type FramesCommand, type SnapshotSink } from '../
 import type { Term } from '../../core/raft/index.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, sizeField, statedSize } from '../../core/pages/index.ts';
 
-/**
- * Each node changes these bytes of page 1 locally: the file format, the change counter and size, and the
- * version-valid-for and SQLite version numbers.
- */
+/** Bytes of page 1 that differ between nodes: file format, change counter and size, version-valid-for and SQLite version numbers. */
 const NODE_LOCAL_RANGES: readonly (readonly [start: number, end: number])[] = [
   [18, 20],
   [24, 32],

@@ -35,8 +35,7 @@ export class VersionedRecord<Content> {
   async update(next: (content: Content | undefined) => Content | Promise<Content>): Promise<Content> {
     const names: StoredVersion[] = [...(await this.#directory.around(() => true))];
     let added = this.#versionAfter(names);
-    // Probe for newer versions by name, because the listing may lag. Comparing with a stale version could skip a needed
-    // update.
+    // The listing may lag, so probe for newer versions by name. A stale version could make an update look redundant.
     while ((await this.#objects.read(added.path)) !== undefined) {
       names.push(added);
       added = this.#versionAfter(names);

@@ -1,6 +1,4 @@
-/**
- * Determines whether a node could start from a data directory and, if not, how much data can be salvaged. Read-only.
- */
+/** Determines whether a node could start from a data directory and, if not, how much data can be salvaged. Read-only. */
 
 import { parseFileName } from '../../core/disk-format/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
@@ -43,8 +41,7 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
   const options = { ...host, directory: report.directory, logger: silentLogger };
   if (report.metadata.length + report.segments.length + report.snapshots.length === 0) return { kind: 'empty' };
   try {
-    // The survey has already read the snapshots. Read them again only if one is damaged, to find out what can replace
-    // it.
+    // The survey has already read the snapshots. Reread them only to find a replacement for a damaged snapshot.
     const isIntact = report.snapshots.every(({ damage }) => damage === undefined);
     const log = await ReadOnlyLog.open(isIntact ? { ...options, restore: undefined } : options);
     try {

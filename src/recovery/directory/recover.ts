@@ -20,10 +20,7 @@ export interface Recoverable {
   readonly configuration: Configuration;
 }
 
-/**
- * Returns the current log position and membership, without changing anything. Rejects with DqliteError DAMAGED or
- * CONFIGURATION, or with `FileError`.
- */
+/** Returns the log position and membership. Read-only. Rejects with DqliteError DAMAGED or CONFIGURATION, or with `FileError`. */
 export async function inspectRecoverable(host: Host, directory: string): Promise<Recoverable> {
   const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });
   try {

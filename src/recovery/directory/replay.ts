@@ -1,7 +1,4 @@
-/**
- * Loads the databases of a data directory without starting a node. Applies all entries of its
- * log, whether or not a majority has committed them.
- */
+/** Loads the databases of a data directory without starting a node. Applies all log entries, including uncommitted ones. */
 
 import { defaultEngineOptions, Engine } from '../../core/engine/index.ts';
 import { silentLogger, type Host, type TemporaryFile } from '../../base/host/index.ts';

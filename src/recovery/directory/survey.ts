@@ -1,7 +1,4 @@
-/**
- * Describes the files in a data directory, even if no node could start from it. Damaged files are described as far as
- * they can be read. Read-only, so a node can be running.
- */
+/** Describes the files in a data directory, including the readable parts of damaged files. Read-only, so a node can be running. */
 
 import {
   decodeCommand,
@@ -118,9 +115,7 @@ export interface Survey {
   readonly databases: readonly DatabaseReport[];
   /** The last log entry that shrinks a database. While it is in the log, C dqlite 1.11.1 must not use the directory. */
   readonly shrink?: IncompatibleEntryReport;
-  /**
-   * The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory.
-   */
+  /** The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory. */
   readonly part?: IncompatibleEntryReport;
   /** The last fork in the log. While it is in the log, C dqlite and versions before 0.5.0 cannot use the directory. */
   readonly fork?: IncompatibleEntryReport;

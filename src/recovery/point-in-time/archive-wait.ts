@@ -34,8 +34,7 @@ export async function whenArchived<S extends Status>(
     const nowMs = clock.monotonicMs();
     if (entry !== undefined && entry > previous) progressMs = nowMs;
     previous = entry ?? previous;
-    // Progress alone is not enough to keep waiting: an up-to-date archive advances too, and the requested entry may not
-    // exist.
+    // Require lag as well as progress: an up-to-date archive advances too, and the requested entry may not exist.
     const isCatchingUp = lagMs >= nowMs - startMs && nowMs - progressMs < ARCHIVE_WAIT_MS;
     if (nowMs - startMs >= (isCatchingUp ? CATCH_UP_MS : ARCHIVE_WAIT_MS)) {
       onTimeout?.(entry);

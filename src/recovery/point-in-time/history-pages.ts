@@ -29,8 +29,7 @@ export async function historyPage(options: PastOptions, task: HistoryTask): Prom
   let examined = 0;
   for await (const window of historyWindows({ ...options, at: before && before - 1 }, database, filter)) {
     for (const entry of window.entries) {
-      // An abandoned entry ends the pagination, because entry numbers of an earlier timeline cannot be used as a
-      // cursor.
+      // An abandoned entry ends the pagination, because its entry number cannot be used as a cursor.
       if (found.length === limit) return page(entry.isAbandoned ? null : entry.entry + 1);
       found.push(entry);
     }

@@ -32,9 +32,7 @@ export interface PastPlace extends Omit<PlaceOptions, 'to'> {
 }
 
 export interface PastOptions extends Protection {
-  /**
-   * The cluster's servers, as in `connect`. Without them, `archive` is required, and `undo` and `fork` are unavailable.
-   */
+  /** The cluster's servers, as in `connect`. Without them, `archive` is required, and `undo` and `fork` are unavailable. */
   readonly servers?: readonly string[] | undefined;
   /** The restore point: a time, a log index, or any string that `--at` accepts. Default: the newest archived entry. */
   readonly at?: Date | number | string | undefined;
@@ -88,10 +86,7 @@ export function restoreTargetOf({ at }: PastOptions, name = 'at'): RestoreTarget
   throw new DqliteError('USAGE', `"${name}" must be a Date or a log entry number, not ${String(at)}`);
 }
 
-/**
- * Rejects a time that a lagging archive has not reached. Such a time would resolve to the last archived entry, and an undo would
- * then discard all later writes.
- */
+/** Rejects a time that a lagging archive has not reached. Otherwise an undo would discard all writes after the last archived entry. */
 export async function checkArchived(options: PastOptions): Promise<void> {
   const [at, { servers, secret, secretFile, tls }] = [restoreTargetOf(options), options];
   if (!(at instanceof Date) || servers === undefined) return;

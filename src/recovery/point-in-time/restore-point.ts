@@ -95,10 +95,7 @@ export async function listMoments(
   return { cluster: archive.cluster, spans, ...(abandoned.length > 0 && { abandoned }) };
 }
 
-/**
- * Yields the log entries that changed a database, newest first, starting from `at`. To restore the state before a
- * change, use its `entry` minus 1.
- */
+/** Yields the log entries that changed a database, newest first from `at`. The state before a change is at its `entry` minus 1. */
 export async function* listChanges(options: PastOptions, database: string): AsyncGenerator<Change> {
   const { archive } = await locateCurrentArchive(options);
   yield* archive.changesUpTo(restoreTargetOf(options), database);

@@ -1,7 +1,4 @@
-/**
- * Chooses a file name for each database in a directory. A database name is any string of up to 511 bytes, so it may be
- * invalid as a file name or collide with another.
- */
+/** Chooses a file name for each database. A database name is any string of up to 511 bytes, so it may be invalid or collide. */
 
 import { FileError, type Host } from '../../base/host/index.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';

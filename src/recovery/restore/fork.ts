@@ -23,10 +23,7 @@ export async function checkForkTarget(target: DatabaseAddress): Promise<void> {
   }
 }
 
-/**
- * Copies the current state of a database without moving its pages. Resolves with the index of the log entry, or with
- * undefined if the cluster cannot do that.
- */
+/** Forks the live database without copying pages. Resolves with the fork's log index, or undefined if the cluster cannot do this. */
 export async function forkInstantly(source: string, target: DatabaseAddress): Promise<number | undefined> {
   const access = new LeaderAccess(target.host, target.servers);
   for (let attempt = 1; ; attempt++) {

@@ -12,10 +12,7 @@ const WAL_HEADER_SIZE = 32;
 export interface SourceFiles {
   readonly main: SyncFile;
   readonly wal: SyncFile | undefined;
-  /**
-   * Throws DqliteError if the database file changed or its WAL was reset after the files were opened. Appending to the
-   * WAL is harmless.
-   */
+  /** Throws DqliteError if the database file changed or its WAL was reset since opening. Appending to the WAL is harmless. */
   check(): void;
   close(): void;
 }

@@ -4,10 +4,7 @@ import { FileError, type Host } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { SourceDatabase } from './source-database.ts';
 
-/**
- * Blocks the thread until the copy is complete. Closing the copy deletes its file. Resolves with undefined if the host
- * has no temporary files. Rejects with DqliteError.
- */
+/** Blocks while copying. Closing the copy deletes it. Resolves with undefined without temporary files. Rejects with DqliteError. */
 export async function convertPages(
   source: SourceDatabase,
   { temporaryFile }: Host,

@@ -41,8 +41,7 @@ export async function fts5CopyProblem(db: TextQueries, name: string, sql: string
   try {
     return (await matchesContent(db, name, sql)) ? undefined : `${table} indexes other text than its content table has`;
   } catch (error) {
-    // These errors occur if, for example, the content table is missing or is a view that calls an application-defined
-    // function.
+    // For example, the content table is missing, or is a view that calls an application-defined function.
     const code = error instanceof DqliteError ? (error.sqliteCode ?? 0) & 0xff : 0;
     if (![SQLITE_ERROR, SQLITE_CORRUPT, SQLITE_READONLY].includes(code)) throw error;
     return `${table} cannot be compared with its content table`;

@@ -65,10 +65,7 @@ export interface ImportResult {
   readonly notes: readonly string[];
 }
 
-/**
- * Larger files are loaded in several transactions. The pages of the tables and indexes must fit into the server's limit
- * for one transaction.
- */
+/** The largest file that is loaded in one transaction. Its table and index pages must fit the server's transaction size limit. */
 export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
 /** The amount of row data per transaction for larger files. */
 const TRANSACTION_BYTES = 4 * 1024 * 1024;

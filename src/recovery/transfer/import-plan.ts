@@ -1,7 +1,4 @@
-/**
- * Plans an import before anything is written: the tables and their columns, what to create before and after copying the
- * rows, and whether the database can be imported at all.
- */
+/** Plans an import before anything is written: whether it is possible, what to copy, and what to create before and after the rows. */
 
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { fold, quoteName, quoteText } from '../../base/sql/quote.ts';

@@ -52,10 +52,7 @@ export interface SourceOptions {
   readonly wal?: SyncFile | undefined;
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
-  /**
-   * Set if the file's `read` throws for pages that have not been fetched. Fetches the pages that reads have missed since the
-   * previous call, or returns undefined if they missed none.
-   */
+  /** Set if `read` throws for unfetched pages. Fetches the pages missed since the previous call, or returns undefined if none were. */
   readonly fetchMissed?: () => Promise<void> | undefined;
   readonly onClose?: () => void;
 }

@@ -1,7 +1,4 @@
-/**
- * Uploads an SQLite file to the leader page by page (wire spec section 3.23), which is many times faster than SQL. Only
- * dqlite-node servers support this.
- */
+/** Uploads an SQLite file to a dqlite-node leader page by page (wire spec section 3.23), which is many times faster than SQL. */
 
 import { acceptsFiles, LeaderAccess, uploadChunk, sendEpoch, type WireConnection } from '../../client/internal.ts';
 import { UPLOAD_CHUNK_BYTES } from '../../core/engine/index.ts';

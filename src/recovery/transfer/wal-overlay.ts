@@ -1,7 +1,4 @@
-/**
- * Finds the newest page images in a write-ahead log. Like SQLite, it uses only complete transactions, up to the first
- * invalid frame.
- */
+/** Finds the newest page images in a write-ahead log. Like SQLite, it uses only complete transactions before the first invalid frame. */
 
 import { WAL_FRAME_HEADER_SIZE, WAL_HEADER_SIZE, WalReader } from '../../core/disk-format/index.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';

@@ -93,8 +93,7 @@ export class KeyHistory {
       }
       if (returned.length > 0) await findReused(historical, original, returned, history.reused);
     }
-    // Within one commit, a delete plus an insert looks like an update. Only two or more such rows can have freed a
-    // lower rowid.
+    // In one commit, a delete plus an insert looks like an update. It takes two such rows to free a lower rowid.
     const suspects = [...updated].filter(([, ids]) => ids.length > 1);
     if (suspects.length === 0 || !(await removesReference(diff, historical, live))) return;
     for (const [name, ids] of suspects) for (const id of ids) this.#tables.get(name)!.vacated.add(id);

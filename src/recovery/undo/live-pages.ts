@@ -28,10 +28,7 @@ interface LaterLog {
 }
 
 export interface UndoTarget extends DatabaseAddress {
-  /**
-   * Resolves with undefined if the restore point is not part of the running cluster's history. With `everyCommit`, the
-   * result has no `rewrite`, and combines no commands.
-   */
+  /** Resolves with undefined if the restore point is not in the cluster's history. `everyCommit` disables `rewrite` and combining. */
   readonly laterLog?: ((everyCommit: boolean) => Promise<LaterLog | undefined>) | undefined;
   /** Default: pages stay in memory. */
   readonly spool?: SpoolOptions | undefined;
@@ -109,10 +106,7 @@ export class LivePages {
     return false;
   }
 
-  /**
-   * Returns whether `error` may be caused by damaged pages of `#rewrite`, which show up late because they are read on demand. If
-   * so, the next `update` uses a dump.
-   */
+  /** Whether `error` may come from damaged pages of `#rewrite`, which are read lazily. If so, the next `update` uses a dump. */
   recoversFrom(error: unknown): boolean {
     if (this.#rewrite === undefined || !isDamage(error)) return false;
     this.#position = undefined;

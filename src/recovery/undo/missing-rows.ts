@@ -107,8 +107,7 @@ export class MissingRows {
     const { historical, live } = this.#comparison;
     const { inserted, deleted, updated } = await this.#comparison.changes(table.owner);
     const ids = RowIds.of(deleted, updated);
-    // Match rows by content, because VACUUM, REPLACE or an earlier undo may have changed their rowids, even in a
-    // trigger-filled index.
+    // Match by content: VACUUM, REPLACE or an earlier undo may have changed rowids, also in a trigger-filled index.
     const isIndex = table.kind !== 'ordinary' && historical.schema.sources(table).length > 0;
     if (!(table.hasHiddenKey || isIndex) || ids.length === 0) return ids;
     const moved = new Map<string, number>();

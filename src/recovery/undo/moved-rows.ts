@@ -158,8 +158,7 @@ export class MovedRows {
     const { inserted, deleted, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));
     const unwritten = (row: UndoRow): string => toRowId(row.filter((_value, i) => isUnwritten[i]));
-    // Numbers often match by chance, as after `SET n = n + 1`. If the entry only updated rows, the other columns must
-    // match too.
+    // Numbers can match by chance (`SET n = n + 1`), so if the entry only updated rows, compare the other columns too.
     const groupOf = (row: UndoRow, i: number): string =>
       inserted.length + deleted.length === 0 && typeof row[i] !== 'object' ? unwritten(row) : '';
     const differing = (row: UndoRow, other: UndoRow | undefined): string[] =>

@@ -169,8 +169,7 @@ export class ParentKey {
     const history = await this.readHistory();
     if (history?.reused.has(id) === true) return 'replaced';
     if (history === undefined || this.counter === 'none') return 'changed';
-    // Without a surviving row, do not trust the counter: one commit can empty a table, reset its counter and raise it
-    // again.
+    // Without a surviving row, distrust the counter: one commit can empty a table, reset its counter and raise it.
     if ((await this.newestSurvivors()).length === 0) return 'changed';
     return this.counter === 'intact' && values.length >= changed.length ? 'edited' : 'rewritten';
   }

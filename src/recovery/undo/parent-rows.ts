@@ -73,10 +73,7 @@ export class ParentRows {
     return this.#keys.get(name)!;
   }
 
-  /**
-   * Loads the rows and their ancestors. Ancestors are collected first, without cluster requests, so long chains are compared in
-   * batches.
-   */
+  /** Loads the rows and their ancestors. Collecting ancestors needs no cluster request, so even long chains are compared in batches. */
   async #load(first: ParentKey, tuples: readonly UndoRow[]): Promise<ParentRow[]> {
     const unread = new Map<ParentKey, ParentRow[]>();
     const added = new Map<ParentKey, ParentRow[]>();

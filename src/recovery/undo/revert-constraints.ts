@@ -133,8 +133,7 @@ export class RevertConstraints {
 
   async #checkUnique(reversal: Reversal, key: readonly KeyColumn[]): Promise<void> {
     const { reader } = this.#comparison.live;
-    // Track the rows that really release their unique value, because a merged row can keep a value from after the
-    // entry.
+    // Track the rows that really release their unique value, because a merged row can keep a later value.
     const moving = new RowIds();
     const claims: [Skip, RowId][] = [];
     for await (const batch of reversal.valueChanges(namesOf(key))) {

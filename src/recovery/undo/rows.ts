@@ -153,10 +153,7 @@ export const isSameRow = (a: UndoRow, b: UndoRow): boolean =>
 const NAMED_ROWS = 20;
 const VALUE_CHARACTERS = 60;
 
-/**
- * Identifies rows in a message by their primary key, or by all values if the table has none. `fallback` is for the rows
- * that `reader` does not have.
- */
+/** Lists rows for a message by primary key, or by all values if there is none. Rows that `reader` lacks are read from `fallback`. */
 export async function describeRows(
   reader: RowReader,
   table: UndoTable,

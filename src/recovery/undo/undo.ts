@@ -40,8 +40,7 @@ export async function previewUndo(
 ): Promise<UndoPreview> {
   checkUndoOptions(options);
   const found = await withPlanner(source, target, options, comparison => planUndo(comparison, options), preview);
-  // A whole database needs no notes or rejection: it is replaced page by page, which restores even indexes that SQL
-  // cannot.
+  // A whole database is replaced page by page, which restores even indexes that SQL cannot, so no warnings apply.
   return options.tables === undefined ? { ...found, notes: [], refusal: undefined } : found;
 }
 
@@ -174,8 +173,7 @@ async function transaction(
   try {
     await planner.prepare();
     await server.exec('BEGIN IMMEDIATE');
-    // This read returns only once everything that the transaction sees is committed, so the planner will find it in the
-    // leader's log.
+    // This read waits until everything that the transaction sees is committed, so the planner finds it in the log.
     await server.rows('SELECT 1 FROM sqlite_schema LIMIT 1');
     plan = await planner.plan();
     check();

@@ -223,8 +223,7 @@ class IndexPlanner {
     }
     if (!isFilledByTriggers(result, table))
       return this.#rejectionError('it is contentless, and no trigger can rebuild it');
-    // A rebuild would lose rows that the application added directly, so allow it only for an empty, new or verifiable
-    // (exact) index.
+    // A rebuild loses rows that the application added directly. The index must be empty, new, or verified later.
     if (this.isExact || this.#isCreated || (await isEmptyIndex(this.#comparison.live.reader, table))) return 'rebuild';
     return this.#rejectionError('it is contentless, and may be out of sync with the tables that it indexes');
   }

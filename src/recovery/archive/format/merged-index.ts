@@ -1,7 +1,4 @@
-/**
- * The index and the commit table of a merged object (docs/internals/archive-format.md, "Merged objects"). Decoders
- * throw DecodeError.
- */
+/** A merged object's index and commit table (docs/internals/archive-format.md, "Merged objects"). Decoders throw DecodeError. */
 
 import { DecodeError, Reader, Writer } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../core/disk-format/index.ts';

@@ -1,7 +1,4 @@
-/**
- * Object names (docs/internals/archive-format.md, "Names"). A name describes the object's content and begins with a log
- * index, so a listing can start at any entry.
- */
+/** Object names (docs/internals/archive-format.md, "Names"). Each begins with a log index, so a listing can start at any entry. */
 
 import type { Index, ServerId, Term } from '../../../core/raft/index.ts';
 

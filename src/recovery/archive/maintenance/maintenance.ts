@@ -251,8 +251,7 @@ export class ArchiveMaintenance {
     const addresses = this.#addresses;
     await updateRecord(objects, cluster, async record => {
       if (record?.origin?.kind === 'restored' && record.originEnd === undefined) {
-        // Versions up to 0.6.0 did not record `originEnd`. Fill it in if the timestamps show that the origin has not
-        // written since.
+        // Versions up to 0.6.0 did not record `originEnd`. Add it if the origin has not written since the restore.
         const end = await newestExtent(objects, record.origin.cluster);
         if (end !== undefined && end.toMs < record.beganMs) return { ...record, addresses, originEnd: end.last };
       }

@@ -19,10 +19,7 @@ export interface Replacement {
   readonly by: readonly StoredObject<MergedName>[];
 }
 
-/**
- * Groups consecutive slices by elapsed period: a day, an hour or five minutes. A group never spans a base snapshot, so
- * retention can remove everything before the snapshot.
- */
+/** Groups slices by elapsed day, hour or five minutes. No group spans a base snapshot, so retention can remove all that precedes one. */
 export function planMerges(chain: readonly Slice[], snapshots: readonly Index[], nowMs: number): Slice[][] {
   const groups: Slice[][] = [];
   let open: { key: string; load: number; slices: Slice[] } | undefined;

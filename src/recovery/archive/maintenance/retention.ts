@@ -121,8 +121,7 @@ export class ArchiveRetention {
   ): Promise<BaseSnapshot | undefined> {
     const { clock, logger } = this.#options;
     const { items: names } = await timeline.snapshots.page();
-    // A restore by time needs a snapshot that is dated before that time, so recent dates are kept. A date far in the
-    // future is ignored.
+    // A restore by time needs a snapshot dated before that time. A snapshot dated far in the future counts as old.
     const isRecent = (ageMs: number): boolean => ageMs > -DAY_MS && ageMs < keepMs;
     const old = names.filter(({ index, timeMs }) => index <= expired && !isRecent(clock.wallMs() - timeMs));
     if (old.length === 0) return undefined;

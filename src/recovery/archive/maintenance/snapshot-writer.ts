@@ -61,10 +61,7 @@ export class SnapshotWriter {
     this.#options = options;
   }
 
-  /**
-   * Continues the interrupted upload, or else uploads the newest local snapshot. The object that marks a snapshot as
-   * complete is written last. Calls must not overlap.
-   */
+  /** Resumes the paused upload, or uploads the newest local snapshot. The completion marker is written last. Calls must not overlap. */
   async upload(upload: SnapshotUpload): Promise<BaseSnapshotName> {
     const { logger } = this.#options;
     const paused = this.#paused?.progress;
@@ -166,10 +163,7 @@ export class SnapshotWriter {
     }
   }
 
-  /**
-   * Returns whether the archive has exactly this part. Two snapshots of the same entry can list their databases in
-   * different orders, and the key of an earlier upload may be lost.
-   */
+  /** Whether the archive has exactly this part. An earlier upload may have ordered its databases differently, or used a lost key. */
   async #isStored(
     progress: UploadProgress,
     directory: string,
@@ -187,10 +181,7 @@ export class SnapshotWriter {
     return run('hasContent', packed, content, kind === 'pages' ? number : undefined);
   }
 
-  /**
-   * Removes this node's unfinished snapshots. Another node may still be uploading, so its unfinished snapshot is removed only if
-   * it is a day old and precedes a complete snapshot.
-   */
+  /** Removes this node's unfinished snapshots. Other nodes may still be uploading, so theirs must be a day old and superseded. */
   async #removeAbandoned(timeline: Timeline, names: readonly StoredObject<BaseSnapshotName>[]): Promise<void> {
     const { objects, node, clock } = this.#options;
     let isSuperseded = false;

@@ -127,8 +127,7 @@ async function awaitsSnapshot(timeline: Timeline): Promise<boolean> {
     oldestObjects(timeline),
     readRecord(timeline.objects, timeline.cluster),
   ]);
-  // The leader writes the cluster record just before the upload, so a missing record also means that the upload is
-  // pending.
+  // The leader writes the cluster record just before the upload, so without a record the upload is still pending.
   return oldest?.first !== 1 && (record === undefined || record.origin?.kind === 'restored');
 }
 

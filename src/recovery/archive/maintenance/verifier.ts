@@ -1,6 +1,6 @@
 /**
- * Verifies once a day that the databases can be restored (`verification.ts`). To keep this load off the leader, it runs
- * on followers, unless the leader is the only voter.
+ * Verifies daily that the databases can be restored (`verification.ts`). Runs on followers to spare the leader, unless it is the
+ * only voter.
  */
 
 import type { ArchiveVerification } from '../../../client/index.ts';
@@ -85,10 +85,7 @@ export class Verifier {
     await this.#running?.catch(() => {});
   }
 
-  /**
-   * Verifies every page. Rejects with DqliteError if the archive cannot be reached. A damaged or undecryptable archive
-   * is reported in the result.
-   */
+  /** Verifies every page. Damage or a missing key is reported in the result. Rejects with DqliteError if the archive is unreachable. */
   async prove(): Promise<ArchiveVerification> {
     while (this.#running !== undefined && this.#isSampling) await this.#running.catch(() => {});
     return this.#begin(undefined);

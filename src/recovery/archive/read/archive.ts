@@ -101,10 +101,7 @@ export class Archive {
     return ArchivedLog.open(this.reader, timeline, await this.#resolveEntry(timeline, target));
   }
 
-  /**
-   * Returns the logs to replay, in order, to reach a restore point. There is usually one. If a restored cluster has no
-   * base snapshot yet, its predecessor's logs come first.
-   */
+  /** Returns the logs to replay to reach a restore point: one log, preceded by the predecessor's if there is no base snapshot yet. */
   async logsAt(target: RestoreTarget): Promise<ArchivedLog[]> {
     const [archive, timeline] = await this.#locate(target);
     return archive.#logsIn(timeline, target);
@@ -177,10 +174,7 @@ export class Archive {
     );
   }
 
-  /**
-   * Returns the archived log from a restore point to the newest entry, and the term of that entry. Returns undefined if
-   * the restore point belongs to an earlier timeline or cluster.
-   */
+  /** Returns the log after a restore point and its last term, or undefined if the point belongs to an earlier timeline or cluster. */
   async laterLog(point: RestorePoint, database: string): Promise<(DatabaseLog & { term: Term }) | undefined> {
     const { timeline, lastIndex: after } = point;
     if (timeline !== this.#timelines.at(-1)) return undefined;

@@ -82,10 +82,7 @@ export class ArchivedLog {
     this.reader = reader;
   }
 
-  /**
-   * Opens the log up to an entry, by default the newest one. Rejects with DqliteError: CONFIGURATION if the entry is
-   * outside the archive, DAMAGED if entries before it are missing.
-   */
+  /** Opens the log up to `entry` (default: newest). Rejects with CONFIGURATION if it is outside the archive, or DAMAGED on a gap. */
   static open(reader: ArchiveReader, timeline: Timeline, entry?: Index): Promise<ArchivedLog> {
     let last = entry;
     return reader.withRetries(async () => {

@@ -12,10 +12,7 @@ export interface BlockRange extends ByteRange {
 /** Adjacent blocks share a request up to this size. A long read thus consists of several parallel requests. */
 const MAX_REQUEST_BYTES = 2 * 1024 * 1024;
 
-/**
- * Passes the content of each block to `use`, which may throw DecodeError. Blocks of one object must be in ascending
- * order. Rejects with DqliteError.
- */
+/** Passes each block to `use`, which may throw DecodeError. An object's blocks must be in ascending order. Rejects with DqliteError. */
 export async function readBlocks<Block extends BlockRange>(
   reader: ArchiveReader,
   blocks: readonly Block[],

@@ -32,10 +32,7 @@ export async function clustersIn(objects: Objects): Promise<string[]> {
   return (await objects.list('')).flatMap(({ name }) => /^([\da-f]{32})\/$/.exec(name)?.[1] ?? []);
 }
 
-/**
- * Returns the clusters, most recently written first. Each cluster takes about 15 requests, and up to 30 more if it has
- * millions of unmerged chunks.
- */
+/** Returns the clusters, most recently written first. Takes about 15 requests per cluster, or up to 45 with millions of chunks. */
 export async function listClusters(objects: Objects): Promise<ArchivedCluster[]> {
   const clusters: ArchivedCluster[] = [];
   for (const cluster of await clustersIn(objects)) clusters.push(await describe(objects, cluster));

@@ -13,10 +13,7 @@ import type { StoredObject } from './sorted-listing.ts';
 /** An object with fewer blocks is not worth the additional requests. */
 const MIN_BLOCKS = 4;
 
-/**
- * Reads only the blocks that `slice` needs for one database, given by its position in the index. Returns undefined if reading the
- * whole object is cheaper. Rejects with DqliteError.
- */
+/** Reads the blocks that `slice` needs for the database at index position `database`. Returns undefined if a full read is cheaper. */
 export async function readExcerpt(
   reader: ArchiveReader,
   object: StoredObject<MergedName>,

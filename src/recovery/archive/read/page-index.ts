@@ -204,8 +204,7 @@ export class PageIndex {
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitsSize;
     for (const size of index.blockSizes) {
-      // Use the chunk's listed size, because a chunk that was written twice may differ in size from what its index
-      // says.
+      // Use the listed size: a chunk that was written twice may not have the size that its index records.
       const stored = object.kind === 'chunk' ? object.size : size;
       this.#blocks.push({ number: this.#blocks.length, slice, path: object.path, offset, size: stored });
       offset += size;

@@ -120,8 +120,7 @@ async function readFromLogBlocks(
     }
   };
   const blocks = [...inBlocks.keys()].toSorted((a, b) => a.number - b.number);
-  // Use each block's own reader: the log of a restored cluster may begin in another cluster's archive, which has other
-  // keys.
+  // Use each block's reader: a restored cluster's log may begin in another archive, which has different keys.
   for (const reader of new Set(blocks.map(({ slice }) => slice.reader))) {
     await readBlocks(
       reader,

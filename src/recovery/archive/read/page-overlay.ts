@@ -192,8 +192,7 @@ export class PageOverlay {
   }
 
   #readBase(page: number): Uint8Array | undefined {
-    // A page beyond the base is all zeros, because SQLite does not write a page that one transaction allocates and
-    // frees.
+    // A page beyond the base is all zeros: SQLite does not write a page that one transaction allocates and frees.
     const bytes = page > this.#base.size ? new Uint8Array(PAGE_SIZE) : this.#base.page(page);
     if (bytes === undefined) this.#lastMissingPage = page;
     return bytes;

@@ -101,8 +101,7 @@ export class Timeline {
 
   /** Returns the objects with entries from `first` to `last`, and some of their neighbors. */
   async logBetween(first: Index, last: Index): Promise<LogObject[]> {
-    // List chunks first: a merge writes its object before it removes chunks, so each entry appears in one of the two
-    // listings.
+    // List chunks first: a merge writes its object before it removes chunks, so no entry is missed by both listings.
     const chunks = await this.chunks.from(first - MAX_CHUNK_ENTRIES, chunk => chunk.first <= last);
     return [...chunks, ...(await this.merged.from(first, object => object.first <= last))];
   }

@@ -56,10 +56,7 @@ interface LoggedCommand {
 
 /** The earlier versions of this many written pages are fetched together. */
 const BATCH_PAGES = 1024;
-/**
- * The earlier versions of a large transaction's pages are fetched in bulk only after this many single fetches, because a reader
- * of one small table needs few of them.
- */
+/** Old versions of a large transaction's pages are bulk-fetched only after this many single fetches. Many readers need only a few. */
 const MAX_SINGLE_FETCHES = 8;
 /** The page cache of the base version is cleared at this size, so that a long walk does not fill the disk. */
 const MAX_CACHE_BYTES = 1024 * 1024 * 1024;

@@ -105,8 +105,7 @@ export class ChunkWriter {
     const timeline = later.at(-1) ?? this.timeline;
     const tail = later.length === 0 ? known : await timeline.tail(hint);
     const isInLog = (index: Index): boolean => index >= node.log.firstIndex - 1;
-    // A node that caught up from a snapshot leaves a gap in the archive. Resume at a gap if this node's log can fill
-    // it.
+    // A node that caught up from a snapshot leaves a gap in the archive. Resume there if this log can fill it.
     const continued = tail.find(({ last }, i) => tail[i + 1]?.first !== last + 1 && isInLog(last))?.object;
     const head = tail.at(-1)?.object;
     const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;

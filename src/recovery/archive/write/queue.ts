@@ -1,7 +1,4 @@
-/**
- * Decides how much of the log may wait for the archive. Commits take precedence over restore points, so the queue
- * shrinks before it fills the disk.
- */
+/** Limits how much unarchived log is kept. Commits take precedence over restore points, so the limit shrinks before the disk fills. */
 
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';

@@ -157,8 +157,7 @@ export class RestoreCheck {
     const { snapshot, chain } = basis;
     const landmarks = chain.map(({ object }) => lastEntryRef(object));
     if (snapshot !== undefined) landmarks.push({ last: snapshot.index, term: snapshot.term });
-    // Only the leader treats entries that it has not applied as foreign. A deputy may simply be behind the node that
-    // archived them.
+    // Unapplied entries are foreign only to the leader. A deputy may just be behind the node that archived them.
     const isForeign = (landmark: ArchivedEntryRef): boolean =>
       (node.isLeading || landmark.last <= node.appliedIndex) && relationByTerm(node, landmark) !== 'own';
     const foreign = landmarks.find(isForeign);
