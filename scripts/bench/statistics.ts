@@ -19,8 +19,10 @@ const SWITCH = `const meter = (globalThis.meter ??= (process.on('SIGUSR2', () =>
 /** By file and method: what the method returns while the meter is off. */
 const SKIPPED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
   'core/engine/statistics/meter.js': {
-    ...Object.fromEntries(['ran', 'wait', 'resume', 'waitUnlessSendable', 'advance', 'end'].map(name => [name, ''])),
-    timed: 'work()',
+    ...Object.fromEntries(
+      ['recordRun', 'wait', 'resume', 'waitUnlessSendable', 'advance', 'end'].map(name => [name, '']),
+    ),
+    measure: 'work()',
     untilSendable: 'callback',
   },
   'core/sqlite/statement.js': { '#collectCounts': '' },

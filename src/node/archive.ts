@@ -80,7 +80,7 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
 }
 
 function pin({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
-  if (engine.unfinished.size > 0 || appliedIndex === 0) return undefined;
+  if (engine.splitTransactions.size > 0 || appliedIndex === 0) return undefined;
   const content = engine.snapshot();
   let isReleased = false;
   return {

@@ -67,7 +67,7 @@ export function gatewayNode(
     knowsThisLeader: id => id === raft.id || (raft.progress?.get(id)?.match ?? 0) > 0,
     clusterId: () => replica.identity.id,
     report: () => toJson(reporter.report()),
-    change: (change, finished) => replica.change(change, finished),
+    changeMembership: (change, finished) => replica.change(change, finished),
     transfer: (target, finished) => replica.transfer(target, finished),
     peerConnected: (connection, peer, cluster) => {
       const claim = `says that it is the member ${peer.address}`;
@@ -79,7 +79,7 @@ export function gatewayNode(
         return refuse(connection);
       return http.connected(connection);
     },
-    administered: ({ user, peer }, request, isRefused) => {
+    logAdminRequest: ({ user, peer }, request, isRefused) => {
       if (isRefused) return complaints.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
       const name = engine.permissions.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
@@ -98,16 +98,16 @@ export function gatewayNode(
     },
     freezeObstacle: () => freezeObstacle(raft),
     witness: replica.witness,
-    greeted: id => joiner?.onClientNonce(id),
+    clientIdentified: id => joiner?.onClientNonce(id),
     addLocalReader: () => replica.addLocalReader(),
-    found: (question, finished) => {
+    handleBootstrap: (question, finished) => {
       if (joiner === undefined) return finished({ code: SQLITE_ERROR, message: 'it was started without --join' });
       joiner.handleBootstrapRequest(question).then(
         () => finished(),
         ({ sqliteCode, message }: DqliteError) => finished({ code: sqliteCode!, message }),
       );
     },
-    prove: finished => {
+    verifyArchive: finished => {
       if (archiver === undefined) return finished(undefined, 'this node has no archive: start it with --archive');
       archiver.prove().then(
         proof => finished(toJson(proof), ''),

@@ -219,8 +219,8 @@ function makeAcceptor({ options, host, encryption }: NodeParts, node: GatewayNod
       return new Gateway(inbound, node, legacy, { user: encryption.userOf(connection), peer: connection.peer });
     },
     refusal: connection => encryption.refusal(connection),
-    complain: (peer, reason) => encryption.complain(peer, reason),
-    refuse: (inbound, reason) => new RejectingHandler(inbound, node, reason),
+    logProtocolError: (peer, reason) => encryption.complain(peer, reason),
+    rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
   });
 }
 
@@ -250,7 +250,7 @@ function makePeers(
       cluster: () => identity.id,
       connectTimeoutMs: PEER_CONNECT_MS,
       silenceMs,
-      allocate: size => engine.entryBuffers.take(size),
+      allocate: size => engine.entryBuffers.allocate(size),
     },
     {
       message: (from, message) => handler.received(from, message),

@@ -90,11 +90,15 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
     'transaction on a runner',
   ),
   'failed write that a replay skips': path('moved-transactions', 'core/engine/runners/replay', 'openJournal'),
-  'large result that a replay verifies': path('moved-transactions', 'core/engine/session/transaction-record', 'amend'),
+  'large result that a replay verifies': path(
+    'moved-transactions',
+    'core/engine/session/transaction-record',
+    'extendLastDigest',
+  ),
   'transaction that returns from a runner': path(
     'moved-transactions',
     'core/engine/session/moved-transaction',
-    '#return',
+    '#moveBack',
   ),
   'optimistic transaction, replayed in a group': path(
     'optimistic',
@@ -104,7 +108,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
   'optimistic transaction, replayed alone': path(
     'optimistic',
     'core/engine/session/optimistic-transaction',
-    'takeOver',
+    'convertToLocked',
   ),
   'transaction that ships pages': path('sync', 'core/engine/session/shipped-pages', 'shipPages'),
   'synchronous transaction at the leader': path('sync-fallback', 'drivers/sync/replicated/cursors', 'toSafeNumbers'),

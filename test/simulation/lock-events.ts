@@ -13,7 +13,7 @@ export function countLockEvents(count: (what: string) => void): () => void {
   /** The last two versions on which transactions have held the lock. */
   const locked = new WeakMap<LockBarrier, readonly [previous: number, latest: number]>();
   const hasSeveralHolders = ({ barrier, store }: ReplicatedDatabase): boolean =>
-    barrier.isUp && locked.get(barrier)![0] > store.committed;
+    barrier.isRaised && locked.get(barrier)![0] > store.committed;
   const { stopLeading } = Engine.prototype;
   Engine.prototype.stopLeading = function (proposed) {
     if ([...this.databases.values()].some(hasSeveralHolders)) count(UNDONE_HOLDERS);

@@ -83,7 +83,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'the row test ignores the number of changed rows': {
     route: 'early-responses',
     file: 'core/engine/session/early-responses',
-    find: 'other.changes !== client.changes',
+    find: 'shadow.changes !== client.changes',
     replace: 'false',
   },
   'a read skips the lock barrier': { route: 'early-responses', ...SKIPS_BARRIER },

@@ -45,7 +45,7 @@ export const IGNORES_PAGES: Patch = {
 
 export const IGNORES_ROWS: Patch = {
   file: 'core/engine/database/shadow',
-  find: 'ours !== undefined && sameRows(rows, ours)',
+  find: 'shadowRows !== undefined && sameRows(rows, shadowRows)',
   replace: 'true',
 };
 
@@ -97,7 +97,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
     edits: [
       {
         file: 'core/engine/session/moved-write',
-        find: 'client.refuseUntilRollback(error.message);',
+        find: 'client.rejectUntilRollback(error.message);',
         replace: 'if (!client.isClosed) client.rollBack(error.message);',
       },
     ],

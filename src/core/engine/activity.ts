@@ -8,7 +8,7 @@ import { Session } from './session/session.ts';
 import { keyBytes } from './text/sql-text.ts';
 
 /** Requests and open transactions are listed only after they have lasted this long. */
-const LONG_MS = 100;
+const MIN_LISTED_MS = 100;
 /** The maximum number of clients in one report. The longest-running work is listed first. */
 const MAX_CLIENTS = 200;
 const MAX_SQL_BYTES = 2000;
@@ -46,17 +46,17 @@ interface ClientActivity {
   readonly isCommitting: boolean;
 }
 
-export class Activities {
+export class ActivityMonitor {
   readonly #engine: Engine;
   /** Sessions get a number when they are first listed. */
-  readonly #numbers = new WeakMap<Session, number>();
+  readonly #sessionNumbers = new WeakMap<Session, number>();
   #lastNumber = 0;
   /** Distinguishes the ids of this process from those of other processes. */
-  readonly #origin: string;
+  readonly #idPrefix: string;
 
   constructor(engine: Engine) {
     this.#engine = engine;
-    this.#origin = Math.floor(engine.clock.wallMs()).toString(36);
+    this.#idPrefix = Math.floor(engine.clock.wallMs()).toString(36);
   }
 
   list(): Activity {
@@ -66,27 +66,30 @@ export class Activities {
         ? []
         : { database: nameOf(key), holder: lock.describeOwner(), waiting: lock.waiting },
     );
-    const clients = this.#busy().map(({ session, key, ageMs }) => ({ ageMs, client: this.#describe(session, key) }));
+    const clients = this.#busySessions().map(({ session, key, ageMs }) => ({
+      ageMs,
+      client: this.#describe(session, key),
+    }));
     clients.sort((a, b) => b.ageMs - a.ageMs);
     return { locks, clients: clients.slice(0, MAX_CLIENTS).map(({ client }) => client) };
   }
 
   /** Cancels a request or transaction that `list` returned. Returns `ended`, or the reason why it cannot be canceled. */
   end(id: string, cause: string): 'ended' | 'finished' | 'committing' {
-    const found = this.#busy().find(({ session }) => this.#idOf(session) === id);
+    const found = this.#busySessions().find(({ session }) => this.#idOf(session) === id);
     if (found === undefined) return 'finished';
     if (found.session.isCommitting) return 'committing';
-    found.session.endWork(cause);
+    found.session.cancelWork(cause);
     return 'ended';
   }
 
-  #busy(): { readonly session: Session; readonly key: string; readonly ageMs: number }[] {
+  #busySessions(): { readonly session: Session; readonly key: string; readonly ageMs: number }[] {
     const nowMs = this.#engine.clock.monotonicMs();
     return [...this.#engine.databases.values()].flatMap(({ key, sessions }) =>
       [...sessions].flatMap(session => {
         if (!(session instanceof Session)) return [];
         const ageMs = nowMs - (session.workSinceMs ?? nowMs);
-        return ageMs > LONG_MS ? { session, key, ageMs } : [];
+        return ageMs > MIN_LISTED_MS ? { session, key, ageMs } : [];
       }),
     );
   }
@@ -103,17 +106,18 @@ export class Activities {
       sql: running && decodeUtf8(running.sql.subarray(0, MAX_SQL_BYTES)),
       runsForMs: running && nowMs - running.startMs,
       transactionForMs: transactionSinceMs && nowMs - transactionSinceMs,
-      holdsLock: session.keepsLock,
+      holdsLock: session.holdsLock,
       waitsForLock: session.waitsForLock,
-      progress: session.keepsLock && owner instanceof LongWrite ? owner.report() : session.client.long?.report(),
+      progress:
+        session.holdsLock && owner instanceof LongWrite ? owner.report() : session.client.longTransaction?.report(),
       isCommitting: session.isCommitting,
     };
   }
 
   #idOf(session: Session): string {
-    let number = this.#numbers.get(session);
-    if (number === undefined) this.#numbers.set(session, (number = ++this.#lastNumber));
-    return `${this.#origin}-${number}-${Math.round(session.workSinceMs ?? 0)}`;
+    let number = this.#sessionNumbers.get(session);
+    if (number === undefined) this.#sessionNumbers.set(session, (number = ++this.#lastNumber));
+    return `${this.#idPrefix}-${number}-${Math.round(session.workSinceMs ?? 0)}`;
   }
 }
 

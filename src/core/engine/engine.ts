@@ -30,7 +30,7 @@ import type {
   DatabaseEngine,
   MaintenanceEngine,
   ObstacleKind,
-  OldReader,
+  VersionHolder,
   ProposerEngine,
   Replicator,
   ClosableDatabase,
@@ -88,19 +88,19 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly proposer: Proposer;
   #state: 'following' | 'starting' | 'leading' = 'following';
   #isRestarting = false;
-  #isReplacing = false;
+  #isReplacingSqlite = false;
   #isHandingOver = false;
   /** Requests that wait for the end of an election or of a restart of SQLite. */
   #waiting: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
   #diskRefusal: (() => SqlError) | undefined = undefined;
-  readonly streams: Set<OldReader> = new Set();
+  readonly streams: Set<VersionHolder> = new Set();
   readonly connections: DedicatedConnections = new DedicatedConnections(this);
   readonly #maintenance: Maintenance;
   readRunners: ReadRunners | undefined = undefined;
   writeRunners: WriteRunners | undefined = undefined;
   #mayShrink = true;
-  #isPaged = true;
+  #hasPagedMembers = true;
   /** The log index of the last applied command, or of the last entry in the restored snapshot. */
   #appliedIndex = 0;
   /** Whether a snapshot is replacing the databases, so that their content belongs to no log index. */
@@ -108,7 +108,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   readonly permissions: Permissions = new Permissions(this);
   readonly epochs: Epochs = new Epochs(this);
   readonly receipts: CommittedReceipts = new CommittedReceipts();
-  readonly unfinished: SplitTransactions = new SplitTransactions();
+  readonly splitTransactions: SplitTransactions = new SplitTransactions();
   readonly lockBarriers: Set<LockBarrier> = new Set();
 
   /** Creates an engine. Long statements run on the calling thread until `useThreads` is called. */
@@ -135,7 +135,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.entryBuffers = new EntryBuffers(2 * bufferBytesOf(options));
     this.clock = clock;
     this.pause = new Pause(clock);
-    this.statistics = new StatisticsStore(clock, key => this.catalog.growingSizeOf(key) > 1);
+    this.statistics = new StatisticsStore(clock, key => this.catalog.sizeWithPartsOf(key) > 1);
     this.#environment = environment;
     this.#logger = logger;
     this.sqlite = sqlite;
@@ -162,8 +162,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   start(replicator: Replicator): void {
     this.#replicator = replicator;
     this.proposer.replicator = replicator;
-    this.permissions.renew();
-    this.epochs.renew();
+    this.permissions.reload();
+    this.epochs.reload();
     this.#maintenance.start();
   }
 
@@ -204,7 +204,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   /** Lets requests run, now that the entries of earlier terms are applied. */
   startLeading(): void {
     this.#state = 'leading';
-    this.#wake();
+    this.#resumeWaiting();
   }
 
   /**
@@ -218,10 +218,10 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       // Empty the queue for the lock before the sessions end. Otherwise an ended session would pass the lock to the
       // next one, whose write would still run.
       for (const waiter of database.lock.reset()) waiter.expired();
-      for (const session of database.sessions) if (!session.isLocal) session.forget(notLeader());
+      for (const session of database.sessions) if (!session.isLocal) session.terminate(notLeader());
     }
     this.forks.failAll(proposed);
-    this.#wake();
+    this.#resumeWaiting();
   }
 
   /**
@@ -267,11 +267,11 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   set hasPagedMembers(isPaged: boolean) {
     const isLimited = !isPaged && this.options.sqlite.maxTransactionBytes === Infinity;
     this.pool.limits.maxResidentPages = isLimited ? RESIDENT_TRANSACTION_BYTES / PAGE_SIZE : Infinity;
-    this.#isPaged = isPaged;
+    this.#hasPagedMembers = isPaged;
   }
 
   get hasPagedMembers(): boolean {
-    return this.#isPaged;
+    return this.#hasPagedMembers;
   }
 
   handoverEnded(): void {
@@ -416,8 +416,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#maintenance.databaseUsed(database);
   }
 
-  makeDormant(resting: ClosableDatabase): void {
-    const database = resting as ReplicatedDatabase;
+  makeDormant(closable: ClosableDatabase): void {
+    const database = closable as ReplicatedDatabase;
     const isLocked = database.lock.owner !== undefined || database.lock.waiting > 0;
     if (!isLocked && this.catalog.makeDormant(database)) this.proposer.remove(database);
   }
@@ -430,7 +430,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /**
-   * Applies a committed command. `unfinished.enterTerm` must be called first. `data` may be undefined if this node
+   * Applies a committed command. `splitTransactions.enterTerm` must be called first. `data` may be undefined if this node
    * proposed the command as the current leader, and has therefore already executed it. Returns why some members could
    * not apply the command, or undefined. Throws DecodeError for an unknown command.
    */
@@ -441,7 +441,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       proposal.database.changedIndex = index;
       if (isLast(proposal.slice)) this.changeIndex.add(proposal.database.key, index);
       this.receipts.add(proposal.database.key, index, proposal.slice.receipts);
-      const obstacle = proposal.database.committed(proposal.slice);
+      const obstacle = proposal.database.commitSlice(proposal.slice);
       this.#maintenance.recycle(proposal.database.store);
       if (obstacle === 'shrink' && proposal.database.isEmpty) this.statistics.drop(proposal.database.key);
       this.dropIfUnused(proposal.database);
@@ -465,7 +465,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   #applyUnreadable(index: number, command: FramesCommand): ObstacleKind | undefined {
     const key = bytesKey(command.name);
-    const obstacle = this.catalog.applyDormant(index, command, this.unfinished);
+    const obstacle = this.catalog.applyDormant(index, command, this.splitTransactions);
     this.receipts.add(key, index, command.receipts);
     // The command may have deleted the database.
     const database = obstacle === 'shrink' ? this.catalog.tryOpen(key) : undefined;
@@ -479,8 +479,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     database.changedIndex = this.#appliedIndex;
     database.store.mayShrink = this.#mayShrink;
     if (this.#isHandingOver) database.lock.pause('handover');
-    if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.renew() });
-    if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.renew() });
+    if (key === PERMISSIONS_DATABASE) database.changes.listen({ committed: () => this.permissions.reload() });
+    if (key === EPOCHS_DATABASE) database.changes.listen({ committed: () => this.epochs.reload() });
     return database;
   }
 
@@ -493,9 +493,9 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   // --- Snapshots ------------------------------------------------------------------------------------------------
 
-  /** Pins the committed state of all databases. No transaction may be `unfinished`. */
+  /** Pins the committed state of all databases. `splitTransactions` must be empty. */
   snapshot(): EngineSnapshot {
-    assert(this.unfinished.size === 0, 'a snapshot between the parts of a transaction');
+    assert(this.splitTransactions.size === 0, 'a snapshot between the parts of a transaction');
     return new EngineSnapshot(this.pool, this.catalog, this.flusher);
   }
 
@@ -505,16 +505,16 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Returns a receiver for another node's snapshot, which replaces the databases of this follower. */
-  installer(): SnapshotRestorer {
+  beginInstall(): SnapshotRestorer {
     assert(this.#state === 'following', 'a leader installs no snapshot');
     this.isInstalling = true;
-    return this.restorer();
+    return this.createRestorer();
   }
 
   /** Deletes the databases that are not in the snapshot. Called once the whole snapshot is restored. */
   snapshotInstalled({ keys }: SnapshotRestorer): void {
     for (const database of this.databases.values()) {
-      if (!keys.has(database.key)) database.empty();
+      if (!keys.has(database.key)) database.clearContent();
       this.dropIfUnused(database);
     }
     for (const { key } of this.catalog.sizes()) if (!keys.has(key)) this.catalog.dropDormant(key);
@@ -532,7 +532,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Returns a receiver for the content of a snapshot, for an engine without databases. */
-  restorer(): SnapshotRestorer {
+  createRestorer(): SnapshotRestorer {
     return new SnapshotRestorer(this.pool, this.catalog, this.options.flushBytes);
   }
 
@@ -558,23 +558,23 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
       sqlite => {
         this.sqlite = sqlite;
         this.#isRestarting = false;
-        this.permissions.renew();
-        this.epochs.renew();
-        this.#wake();
+        this.permissions.reload();
+        this.epochs.reload();
+        this.#resumeWaiting();
       },
       (failure: unknown) => this.#logger.fatal({ error: messageOf(failure) }, 'the SQL engine could not be restarted'),
     );
   }
 
   replaceSqlite(mayReplace: () => boolean): void {
-    if (this.#isReplacing) return;
-    this.#isReplacing = true;
+    if (this.#isReplacingSqlite) return;
+    this.#isReplacingSqlite = true;
     Sqlite.create(this.#environment, this.options.sqlite)
       .then(sqlite => {
         if (!this.#isRestarting && mayReplace()) this.sqlite = sqlite;
       })
       .catch((error: unknown) => this.logError('a new SQLite instance could not be created', error))
-      .finally(() => (this.#isReplacing = false));
+      .finally(() => (this.#isReplacingSqlite = false));
   }
 
   guard(work: () => void): void {
@@ -590,7 +590,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.#logger.error({ error: error === undefined ? undefined : messageOf(error) }, what);
   }
 
-  #wake(): void {
+  #resumeWaiting(): void {
     const waiting = this.#waiting;
     this.#waiting = [];
     for (const ready of waiting) this.whenReady(ready);
@@ -602,7 +602,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
     this.flusher.stop();
     this.readRunners?.close();
     for (const database of this.databases.values()) {
-      for (const session of database.sessions) session.forget(notLeader());
+      for (const session of database.sessions) session.terminate(notLeader());
       database.close();
     }
     void this.writeRunners?.close();

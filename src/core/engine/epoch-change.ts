@@ -23,7 +23,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
     finished(error);
   };
   const write = (): void => {
-    const isOutdated = epochs.of(application)?.epoch !== next.epoch - 1;
+    const isOutdated = epochs.assignmentOf(application)?.epoch !== next.epoch - 1;
     const refusal = engine.writeRefusal() ?? (isOutdated ? notLeader() : undefined);
     if (refusal !== undefined) return done(refusal);
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');

@@ -24,14 +24,14 @@ export class Epochs {
   }
 
   /** Returns the committed assignment, or undefined if the table cannot be read. */
-  of(application: string): Assignment | undefined {
+  assignmentOf(application: string): Assignment | undefined {
     return this.#assignments && (this.#assignments.get(application) ?? UNASSIGNED);
   }
 
   /** Returns the error for a client of this epoch, or undefined if the epoch is current or the client has none. */
   refusal(epoch: Epoch | undefined): SqlError | undefined {
     if (epoch === undefined) return undefined;
-    const current = this.of(epoch.application);
+    const current = this.assignmentOf(epoch.application);
     if (current !== undefined && current.epoch !== epoch.number) {
       const now = epochText({ ...epoch, number: current.epoch });
       const message = `this instance of the application is fenced: its epoch is ${epochText(epoch)}, but the current one is ${now}`;
@@ -42,7 +42,7 @@ export class Epochs {
   }
 
   /** Reads the table again. Must be called after each commit of its database. */
-  renew(): void {
+  reload(): void {
     const engine = this.#engine;
     const database = engine.databases.get(EPOCHS_DATABASE);
     this.#assignments = database === undefined || database.isEmpty ? new Map() : undefined;

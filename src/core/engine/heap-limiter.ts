@@ -5,12 +5,12 @@
  */
 
 import type { Logger } from '../../base/host/types.ts';
-import type { HeapEngine, OldReader } from './interfaces.ts';
+import type { HeapEngine, VersionHolder } from './interfaces.ts';
 
 /** Memory is reclaimed above this fraction of the limit. The rest is reserved for running statements. */
-const FULL = 3 / 4;
+const FULL_FRACTION = 3 / 4;
 /** If an attempt frees too little, the next one waits until the heap has grown by this fraction of the limit. */
-const STEP = 1 / 64;
+const RETRY_GROWTH_FRACTION = 1 / 64;
 
 export class HeapLimiter {
   readonly #engine: HeapEngine;
@@ -18,29 +18,30 @@ export class HeapLimiter {
   readonly #fullBytes: number;
   readonly #limit: number;
   /** Bytes that were in use after the last attempt. */
-  #leftBytes = 0;
+  #usedAfterReclaim = 0;
 
   constructor(engine: HeapEngine, logger: Logger) {
     this.#engine = engine;
     this.#logger = logger;
     this.#limit = engine.options.sqlite.heapBytes;
-    this.#fullBytes = this.#limit * FULL;
+    this.#fullBytes = this.#limit * FULL_FRACTION;
   }
 
   /** Reclaims memory if the heap is nearly full. Must be called before each request, and is cheap while the heap is small. */
-  keep(): void {
+  reclaimIfNeeded(): void {
     const { sqlite } = this.#engine;
     if (sqlite.heap.size < this.#fullBytes || sqlite.broken !== undefined) return;
     const { usedBytes } = sqlite;
-    if (usedBytes < this.#fullBytes) this.#leftBytes = 0;
-    else if (usedBytes >= this.#leftBytes + this.#limit * STEP) this.#engine.guard(() => this.#takeBack());
+    if (usedBytes < this.#fullBytes) this.#usedAfterReclaim = 0;
+    else if (usedBytes >= this.#usedAfterReclaim + this.#limit * RETRY_GROWTH_FRACTION)
+      this.#engine.guard(() => this.#reclaim());
   }
 
-  #takeBack(): void {
+  #reclaim(): void {
     const { sqlite, connections } = this.#engine;
     connections.disposeIdle();
     for (const connection of sqlite.connections) connection.shrink();
-    const largest = this.#largest();
+    const largest = this.#readersBySize();
     // Go through the list twice: a client with temporary tables loses its transaction first, and the tables only if
     // that was not enough.
     for (const reader of [...largest, ...largest]) {
@@ -52,13 +53,13 @@ export class HeapLimiter {
         { heapBytes },
         "a client lost its connection's state, because others needed the memory of SQLite",
       );
-      reader.endRead(cause);
+      reader.cancelRead(cause);
     }
-    this.#leftBytes = sqlite.usedBytes;
+    this.#usedAfterReclaim = sqlite.usedBytes;
   }
 
   /** Returns all readers that can be canceled, sorted by memory use, largest first. */
-  #largest(): OldReader[] {
+  #readersBySize(): VersionHolder[] {
     const { streams, connections } = this.#engine;
     const sizes = [...streams, ...connections.holders].map(reader => ({ reader, bytes: reader.heapBytes }));
     return sizes.sort((a, b) => b.bytes - a.bytes).map(({ reader }) => reader);

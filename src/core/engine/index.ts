@@ -1,4 +1,4 @@
-export { Activities } from './activity.ts';
+export { ActivityMonitor } from './activity.ts';
 export type { ChangeListener, CommittedChange } from './database/changes.ts';
 export { ReplicatedDatabase } from './database/database.ts';
 export { nameError } from './database/catalog.ts';

@@ -80,8 +80,8 @@ export interface EngineBase {
 // --- Databases --------------------------------------------------------------------------------------------------
 
 export interface DatabaseEngine<Database> extends EngineBase {
-  readonly flusher: { consider(): void };
-  readonly unfinished: Set<SplitDatabase>;
+  readonly flusher: { flushIfNeeded(): void };
+  readonly splitTransactions: Set<SplitDatabase>;
   /** The lock barriers that are up. */
   readonly lockBarriers: Set<LockBarrier>;
   readonly proposer: { add(database: Database): void; responseWaitedForCommit(): void };
@@ -104,7 +104,7 @@ export interface ReaderPort {
 }
 
 /** The members of a client session that `ReplicatedDatabase` uses. */
-export interface DatabaseUser {
+export interface DatabaseSession {
   /** The client reads the local replica, even while this node is a follower. */
   readonly isLocal: boolean;
   /**
@@ -113,7 +113,7 @@ export interface DatabaseUser {
    */
   connectionLost(cause: SqlError): void;
   /** Ends the session. */
-  forget(error: SqlError): void;
+  terminate(error: SqlError): void;
   /** Must be called when the permissions of clients have changed. */
   permissionsChanged(): void;
   /** Ends the session if its epoch is ending. */
@@ -135,21 +135,21 @@ export interface GroupDatabase {
 // --- Requests ---------------------------------------------------------------------------------------------------
 
 /** A result or transaction that keeps old versions of pages in memory. */
-export interface OldReader {
+export interface VersionHolder {
   /** The monotonic time when the read began, or undefined if it must not be canceled now. */
-  readonly readsSinceMs: number | undefined;
+  readonly readStartMs: number | undefined;
   /** The SQLite heap bytes freed by canceling the read, or 0 if it must not be canceled now. */
   readonly heapBytes: number;
   /** A runner is producing the next rows, so the read does not currently need the main thread. */
   readonly waitsForRunner?: boolean;
-  endRead(cause: string): void;
+  cancelRead(cause: string): void;
 }
 
 export interface StreamEngine {
   readonly clock: Clock;
   readonly pause: Pause;
   /** Downloads and multi-chunk results. They may be canceled if old versions use too much memory. */
-  readonly streams: Set<OldReader>;
+  readonly streams: Set<VersionHolder>;
   /** Replaces the SQLite instance. */
   instanceBroken(error: InstanceBroken): void;
 }
@@ -166,7 +166,7 @@ export interface StreamResponse {
 // --- Dedicated connections --------------------------------------------------------------------------------------
 
 /** A session, as seen by its requests and by the code that reclaims connections and memory. */
-export interface ConnectionHolder extends OldReader, LockOwner {
+export interface ConnectionHolder extends VersionHolder, LockOwner {
   readonly hasConnection: boolean;
   /** Whether the connection has no client state, so that it can be closed now and reopened later. */
   readonly isDisposable: boolean;
@@ -176,7 +176,7 @@ export interface ConnectionHolder extends OldReader, LockOwner {
 }
 
 export interface ConnectionSource {
-  readonly holders: ReadonlySet<OldReader>;
+  readonly holders: ReadonlySet<VersionHolder>;
   /** Opens a connection for one client. Throws SqlError. */
   open(holder: ConnectionHolder, store: PageStore): SqlConnection;
   close(connection: SqlConnection): void;
@@ -212,7 +212,7 @@ export interface SessionEngine extends EngineBase, StreamEngine {
   /** The memory used by the recorded statements of transactions that hold a write lock, in bytes. */
   recordedBytes: number;
   readonly connections: ConnectionSource;
-  readonly heapLimiter: { keep(): void };
+  readonly heapLimiter: { reclaimIfNeeded(): void };
   readonly proposer: { responseSent(session: object): void };
   /** Runs a read of the committed version. Leadership may be confirmed in parallel. */
   readCommitted(read: () => void): void;
@@ -223,11 +223,11 @@ export interface SessionEngine extends EngineBase, StreamEngine {
 export interface ProposerEngine extends EngineBase {
   readonly isLeading: boolean;
   readonly entryBuffers: EntryBuffers;
-  readonly streams: ReadonlySet<OldReader>;
+  readonly streams: ReadonlySet<VersionHolder>;
 }
 
 export interface HeapEngine extends EngineBase {
-  readonly streams: ReadonlySet<OldReader>;
+  readonly streams: ReadonlySet<VersionHolder>;
   readonly connections: ConnectionSource;
 }
 
@@ -238,7 +238,7 @@ export interface ClosableDatabase {
   /** The monotonic time when the last client closed the database. Undefined if it is open or has never been opened. */
   readonly unusedSinceMs: number | undefined;
   /** Closes the shared connections, if no write group is open. They are opened again at first use. */
-  closeShared(): void;
+  closeSharedConnections(): void;
 }
 
 export interface MaintenanceEngine extends HeapEngine {

@@ -7,7 +7,7 @@
 import type { Logger, Timer } from '../../base/host/types.ts';
 import type { PageStore } from '../pages/index.ts';
 import type { MaintenanceEngine, ClosableDatabase } from './interfaces.ts';
-import { OldReads } from './old-reads.ts';
+import { OldReadLimiter } from './old-reads.ts';
 
 const INTERVAL_MS = 1000;
 /** The number of page images examined per event loop turn. */
@@ -22,21 +22,21 @@ const DEFAULT_MAX_OPEN = 256;
 
 export class Maintenance {
   readonly #engine: MaintenanceEngine;
-  readonly oldReads: OldReads;
+  readonly oldReads: OldReadLimiter;
   #timer: Timer | undefined = undefined;
   #isStopped = false;
   /** The page stores that have pages to recycle, served round-robin. */
-  readonly #recycled = new Set<PageStore>();
+  readonly #storesToRecycle = new Set<PageStore>();
   /** Whether the next recycling step is scheduled. */
-  #isScheduled = false;
+  #isRecycleScheduled = false;
   /** The databases that may have shared connections, the least recently used first. */
-  readonly #open = new Set<ClosableDatabase>();
+  readonly #openDatabases = new Set<ClosableDatabase>();
   #lastUsed: ClosableDatabase | undefined = undefined;
   #isTrimScheduled = false;
 
   constructor(engine: MaintenanceEngine, logger: Logger) {
     this.#engine = engine;
-    this.oldReads = new OldReads(engine, logger);
+    this.oldReads = new OldReadLimiter(engine, logger);
   }
 
   start(): void {
@@ -60,9 +60,9 @@ export class Maintenance {
   databaseUsed(database: ClosableDatabase): void {
     if (database === this.#lastUsed) return;
     this.#lastUsed = database;
-    this.#open.delete(database);
-    this.#open.add(database);
-    if (this.#open.size <= this.#maxOpen || this.#isTrimScheduled) return;
+    this.#openDatabases.delete(database);
+    this.#openDatabases.add(database);
+    if (this.#openDatabases.size <= this.#maxOpen || this.#isTrimScheduled) return;
     this.#isTrimScheduled = true;
     // Defer the closing, because the caller is in the middle of a statement.
     this.#engine.clock.defer(() => this.#closeLeastUsed());
@@ -77,33 +77,33 @@ export class Maintenance {
   #closeLeastUsed(): void {
     this.#isTrimScheduled = false;
     this.#lastUsed = undefined;
-    for (const database of this.#open) {
-      if (this.#isStopped || this.#open.size <= this.#maxOpen) return;
+    for (const database of this.#openDatabases) {
+      if (this.#isStopped || this.#openDatabases.size <= this.#maxOpen) return;
       // The holder of the write lock may need the shared connections for its next statement.
       if (database.lock.owner !== undefined) continue;
-      this.#open.delete(database);
-      database.closeShared();
+      this.#openDatabases.delete(database);
+      database.closeSharedConnections();
     }
   }
 
   /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
   recycle(store: PageStore): void {
     if (!store.hasPending) return;
-    this.#recycled.add(store);
+    this.#storesToRecycle.add(store);
     this.#recycleSoon();
   }
 
   #recycleSoon(): void {
-    if (this.#isScheduled) return;
-    this.#isScheduled = true;
+    if (this.#isRecycleScheduled) return;
+    this.#isRecycleScheduled = true;
     this.#engine.clock.defer(() => {
-      this.#isScheduled = false;
-      const [store] = this.#recycled;
+      this.#isRecycleScheduled = false;
+      const [store] = this.#storesToRecycle;
       if (store === undefined) return;
       store.recycle(RECYCLE_SLICE);
-      this.#recycled.delete(store);
-      if (store.hasPending) this.#recycled.add(store);
-      if (this.#recycled.size > 0) this.#recycleSoon();
+      this.#storesToRecycle.delete(store);
+      if (store.hasPending) this.#storesToRecycle.add(store);
+      if (this.#storesToRecycle.size > 0) this.#recycleSoon();
     });
   }
 
@@ -122,7 +122,7 @@ export class Maintenance {
     for (const database of databases.values()) {
       const { unusedSinceMs } = database;
       if (unusedSinceMs !== undefined && unusedSinceMs >= beforeMs) continue;
-      if (unusedSinceMs !== undefined) database.closeShared();
+      if (unusedSinceMs !== undefined) database.closeSharedConnections();
       this.#engine.makeDormant(database);
     }
     if (sqlite.heap.size > LARGE_HEAP_BYTES && this.#closeAll()) this.#engine.replaceSqlite(() => this.#closeAll());
@@ -134,7 +134,7 @@ export class Maintenance {
     if (streams.size > 0 || sqlite.broken !== undefined) return false;
     if (clock.monotonicMs() - sqlite.clockCheckedMs <= IDLE_MS) return false;
     connections.disposeIdle();
-    for (const database of databases.values()) database.closeShared();
+    for (const database of databases.values()) database.closeSharedConnections();
     return sqlite.connections.size === 0;
   }
 }

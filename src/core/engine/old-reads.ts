@@ -2,7 +2,7 @@
 
 import type { Logger } from '../../base/host/types.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
-import type { MaintenanceEngine, OldReader } from './interfaces.ts';
+import type { MaintenanceEngine, VersionHolder } from './interfaces.ts';
 import { OLD_READ_MS } from './options.ts';
 
 const WARN_INTERVAL_MS = 600_000;
@@ -17,7 +17,7 @@ export interface HeldSpace {
   readonly oldestMs: number;
 }
 
-export class OldReads {
+export class OldReadLimiter {
   readonly #engine: MaintenanceEngine;
   readonly #logger: Logger;
   held: HeldSpace | undefined = undefined;
@@ -34,31 +34,31 @@ export class OldReads {
     const { clock, streams, connections } = this.#engine;
     const nowMs = clock.monotonicMs();
     const reads = [...streams, ...connections.holders]
-      .filter(({ readsSinceMs = Infinity }) => readsSinceMs < nowMs - OLD_READ_MS)
-      .sort((a, b) => a.readsSinceMs! - b.readsSinceMs!);
+      .filter(({ readStartMs = Infinity }) => readStartMs < nowMs - OLD_READ_MS)
+      .sort((a, b) => a.readStartMs! - b.readStartMs!);
     this.held = undefined;
     if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
   }
 
   /** Cancels the oldest read if old page versions use too much memory. Returns whether it was canceled. */
-  #limitMemory(oldest: OldReader): boolean {
+  #limitMemory(oldest: VersionHolder): boolean {
     const { options, databases } = this.#engine;
     let retained = 0;
     for (const { store } of databases.values()) retained += store.retainedImages;
     if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return false;
     const cause = `${CANCELED}: old page versions used more than ${options.maxOldVersionBytes} bytes`;
     this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
-    oldest.endRead(cause);
+    oldest.cancelRead(cause);
     return true;
   }
 
-  #limitDisk(reads: readonly OldReader[], nowMs: number): void {
+  #limitDisk(reads: readonly VersionHolder[], nowMs: number): void {
     const { options, databases, pool } = this.#engine;
     if (pool.file === undefined || ![...databases.values()].some(({ store }) => store.hasOldBases)) return;
     const { slots, file } = pool.file;
     const bytes = (slots.count - slots.freeCount - pool.databasePages) * PAGE_SIZE;
     if (bytes <= options.maxOldVersionBytes) return;
-    this.held = { bytes, reads: reads.length, oldestMs: Math.round(nowMs - reads[0]!.readsSinceMs!) };
+    this.held = { bytes, reads: reads.length, oldestMs: Math.round(nowMs - reads[0]!.readStartMs!) };
     if (nowMs >= this.#nextWarningMs) {
       this.#nextWarningMs = nowMs + WARN_INTERVAL_MS;
       this.#logger.warn(this.held, 'long reads keep old page versions on disk');
@@ -69,7 +69,7 @@ export class OldReads {
     this.#nextCancelMs = nowMs + CANCEL_INTERVAL_MS;
     const cause = `${CANCELED}: old page versions were filling the disk`;
     this.#logger.warn({ ...this.held, freeBytes }, cause);
-    reads[0]!.endRead(cause);
+    reads[0]!.cancelRead(cause);
   }
 }
 

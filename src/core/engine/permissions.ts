@@ -118,14 +118,16 @@ export class Permissions {
   /** Returns the LEVEL of a client on a database. `key` is the database name as a byte string. */
   levelOf(client: string, key: string): number {
     if (client === NODE) return LEVEL.admin;
-    const isFree = !this.#state.isOn || client === MEMBER;
-    const level = isFree ? LEVEL.admin : Math.max(this.#granted(client, key), this.#granted(EVERYBODY, key));
+    const isUnrestricted = !this.#state.isOn || client === MEMBER;
+    const level = isUnrestricted
+      ? LEVEL.admin
+      : Math.max(this.#grantedLevel(client, key), this.#grantedLevel(EVERYBODY, key));
     if (level < LEVEL.owner && key.startsWith(FILES_PREFIX)) return LEVEL.none;
     if (!isSystemDatabase(key)) return level;
     return level === LEVEL.admin ? LEVEL.read : LEVEL.none;
   }
 
-  #granted(client: string, key: string): number {
+  #grantedLevel(client: string, key: string): number {
     const levels = this.#levels.get(client);
     return levels === undefined ? LEVEL.none : Math.max(levels.get(key) ?? 0, levels.get('') ?? 0);
   }
@@ -145,7 +147,7 @@ export class Permissions {
    * Returns the error for a request without an open database: "access denied" if the client has lost read permission on
    * `lastOpened`, which made the server close it, and otherwise "no database opened".
    */
-  whyClosed(client: string, lastOpened: string | undefined): SqlError {
+  closedDatabaseError(client: string, lastOpened: string | undefined): SqlError {
     return (lastOpened === undefined ? undefined : this.refusal(client, lastOpened, 'read')) ?? noDatabase();
   }
 
@@ -165,26 +167,26 @@ export class Permissions {
   }
 
   /** Reads the grants again, and updates all sessions. Must be called after each commit of the database with the grants. */
-  renew(): void {
+  reload(): void {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
       this.#frozen = new Set();
-      if (this.#state !== OFF) this.#set(OFF);
+      if (this.#state !== OFF) this.#setState(OFF);
       return;
     }
     this.#engine.guard(() => {
       try {
         this.#frozen = readFrozen(this.#engine.sqlite, database);
-        this.#set(read(this.#engine.sqlite, database));
+        this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
         this.#engine.logError('the rights of clients cannot be read: only members may do anything', error);
-        this.#set(UNREADABLE);
+        this.#setState(UNREADABLE);
       }
     });
   }
 
-  #set(state: PermissionState): void {
+  #setState(state: PermissionState): void {
     this.#state = state;
     this.#levels = new Map();
     this.#fingerprints.clear();
@@ -200,7 +202,7 @@ export class Permissions {
 }
 
 /** Reads the grants and the enforcement flag from the permissions database. Throws SqlError. */
-function read(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
+function readGrants(sqlite: Sqlite, database: ReplicatedDatabase): PermissionState {
   const query = 'SELECT client, name, database, level FROM grants ORDER BY name, client, database';
   return {
     isOn: readTexts(sqlite, database, 'SELECT 1 FROM enforced', 1).length > 0,

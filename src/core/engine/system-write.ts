@@ -11,7 +11,7 @@ import { NODE } from './permissions.ts';
 export function writeAsNode(engine: Engine, key: string, sql: string, finished: DoneCallback): void {
   const session = engine.open(key, { storedValues: true, strictNames: true }, NODE);
   const done: DoneCallback = error => {
-    session.forget(noDatabase());
+    session.terminate(noDatabase());
     finished(error);
   };
   const text = session.text(encodeUtf8(`BEGIN IMMEDIATE; ${sql}; COMMIT`));

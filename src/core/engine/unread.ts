@@ -14,27 +14,27 @@ const STALL_MS = 10_000;
 
 /** One client's unread data. */
 export class UnreadResponse {
-  readonly #all: UnreadResponses;
+  readonly #owner: UnreadResponses;
   /** Frees the memory: disconnects the client, or ends its result with an error. */
   readonly disconnect: () => void;
   bytes = 0;
   /** When `bytes` was last updated, on the monotonic clock. */
   sinceMs = 0;
 
-  constructor(all: UnreadResponses, disconnect: () => void) {
-    this.#all = all;
+  constructor(owner: UnreadResponses, disconnect: () => void) {
+    this.#owner = owner;
     this.disconnect = disconnect;
   }
 
   /** Records that a response has grown to `size` bytes. Throws SqlError if there is no room. */
   grow(size: number): void {
-    this.#all.admit(size, this.bytes);
+    this.#owner.admit(size, this.bytes);
     this.set(size);
   }
 
   /** Replaces the recorded size. */
   set(size: number): void {
-    this.#all.count(this, size);
+    this.#owner.count(this, size);
   }
 }
 
@@ -86,11 +86,11 @@ export class UnreadResponses {
   /** Disconnects clients until `excess` bytes are free, starting with the one that has stalled longest. */
   #disconnectIdle(excess: number): void {
     const beforeMs = this.#clock.monotonicMs() - STALL_MS;
-    let left = excess;
+    let remaining = excess;
     for (const response of this.#responses) {
-      if (left <= 0 || response.sinceMs > beforeMs) return;
+      if (remaining <= 0 || response.sinceMs > beforeMs) return;
       const { bytes } = response;
-      left -= bytes;
+      remaining -= bytes;
       this.count(response, 0);
       this.#logger.warn({ bytes }, 'a client lost its answer: it did not read it, and others need the memory');
       response.disconnect();

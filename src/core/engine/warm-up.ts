@@ -66,7 +66,7 @@ export async function warmUp(engine: Engine): Promise<void> {
   for (const [mode, text] of STATEMENTS) await run(session, mode, encodeUtf8(text));
   engine.stopLeading(notLeader);
   // Install an empty snapshot, which deletes the database that was used here.
-  engine.snapshotInstalled(engine.installer());
+  engine.snapshotInstalled(engine.beginInstall());
 }
 
 function run(session: Session, mode: ExecutionRequest['mode'], sql: Uint8Array): Promise<void> {

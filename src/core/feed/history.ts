@@ -193,7 +193,7 @@ export class VersionHistory implements ChangeListener {
     const { database, newest } = this;
     if (newest?.previous !== undefined) this.#owner.recent.forget(this);
     for (let version = newest; version !== undefined; version = version.previous) database.store.unpin(version.pin);
-    database.changes.ignore(this);
+    database.changes.unlisten(this);
     database.unuse();
   }
 }

@@ -219,7 +219,7 @@ export class InProcessReplica {
   }
 
   /** Runs `work` in the transaction. Throws SqlError. */
-  within<T>(work: (connection: SqlConnection) => T): T {
+  runInTransaction<T>(work: (connection: SqlConnection) => T): T {
     const connection = this.#connection!;
     const { sqlite } = connection;
     const { active } = sqlite;

@@ -77,11 +77,11 @@ export class Applier {
   }
 
   /** Returns an upper bound on a database's size in pages, not counting pages that unapplied entries add. */
-  growingSizeOf(key: string): number {
+  sizeWithPartsOf(key: string): number {
     const { catalog } = this.#loop.engine;
-    if (this.#lastForkIndex <= this.#lastIndex) return catalog.growingSizeOf(key);
+    if (this.#lastForkIndex <= this.#lastIndex) return catalog.sizeWithPartsOf(key);
     // An unapplied fork could make this database as large as the largest database.
-    return catalog.sizes().reduce((most, other) => Math.max(most, catalog.growingSizeOf(other.key)), 0);
+    return catalog.sizes().reduce((most, other) => Math.max(most, catalog.sizeWithPartsOf(other.key)), 0);
   }
 
   apply(): void {
@@ -134,13 +134,13 @@ export class Applier {
 
   #applyEntry(index: Index, entry: RaftEntry): void {
     const { engine } = this.#loop;
-    const wasUnfinished = engine.unfinished.size > 0;
-    engine.unfinished.enterTerm(entry.term);
+    const wasUnfinished = engine.splitTransactions.size > 0;
+    engine.splitTransactions.enterTerm(entry.term);
     const obstacle = entry.type === 'command' ? engine.apply(index, entry.data) : undefined;
     if (obstacle !== undefined) this.#events.obstacleApplied(index, obstacle);
     if (entry.type === 'barrier') this.#applyBarrier(index, entry.data);
     this.#lastIndex = index;
-    if (wasUnfinished && engine.unfinished.size === 0) this.#events.transactionsComplete();
+    if (wasUnfinished && engine.splitTransactions.size === 0) this.#events.transactionsComplete();
     this.#leadIfReady();
   }
 

@@ -142,7 +142,7 @@ export class PageMaintenance {
   get #versions(): StoredVersion[] {
     const { engine, log } = this.#loop;
     return [
-      ...engine.catalog.bases().map(([, base]) => base),
+      ...engine.catalog.baseVersions().map(([, base]) => base),
       ...(log.storedDatabases ?? []).map(({ stored }) => stored),
     ];
   }

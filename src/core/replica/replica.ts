@@ -466,7 +466,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#capabilities = capabilities;
     engine.mayShrink = !capabilities.hasOldMembers;
     engine.acceptsParts = capabilities.acceptsParts;
-    engine.forks.areAccepted = capabilities.acceptsForks;
+    engine.forks.areSupported = capabilities.acceptsForks;
     engine.hasPagedMembers = capabilities.hasPagedMembers;
   }
 
@@ -474,7 +474,7 @@ export class Replica implements Replicator, CoreLoop {
   #recycle(): void {
     const { unusedData } = this.#applier;
     if (unusedData.length === 0) return;
-    if (this.#peers.isIdle) for (const data of unusedData) this.engine.entryBuffers.give(data);
+    if (this.#peers.isIdle) for (const data of unusedData) this.engine.entryBuffers.release(data);
     unusedData.length = 0;
   }
 

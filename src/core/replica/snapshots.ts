@@ -151,7 +151,8 @@ export class Snapshots {
     const isReplacing =
       this.#isRepairDue ||
       (this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
-    if ((lastIndex === this.#lastIndex && !isReplacing) || engine.unfinished.size > 0 || this.#applier.isPaused) return;
+    if ((lastIndex === this.#lastIndex && !isReplacing) || engine.splitTransactions.size > 0 || this.#applier.isPaused)
+      return;
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
@@ -280,14 +281,14 @@ export class Snapshots {
   async transactionsComplete(): Promise<void> {
     const { clock, engine } = this.#loop;
     const endMs = clock.monotonicMs() + PARTS_MS;
-    while (engine.unfinished.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
+    while (engine.splitTransactions.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
   }
 
   /** Takes a snapshot if other versions of dqlite could not use the log as it is, or if it speeds up the next start. */
   async prepareForStop(): Promise<void> {
     const { engine, raft } = this.#loop;
     const { lastIndex } = this.#applier;
-    const isPossible = engine.unfinished.size === 0 && raft.committedConfigurationIndex <= lastIndex;
+    const isPossible = engine.splitTransactions.size === 0 && raft.committedConfigurationIndex <= lastIndex;
     const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
     if (isPossible && (isWorthIt || this.#isRepairDue)) await this.#take();
     await this.#removeObstacles();
@@ -309,7 +310,7 @@ export class Snapshots {
     if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED);
     if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();
     if (raft.committedConfigurationIndex > this.#applier.lastIndex) return;
-    if (engine.unfinished.size > 0) {
+    if (engine.splitTransactions.size > 0) {
       logger.warn({}, UNFINISHED);
       return;
     }
@@ -322,7 +323,7 @@ export class Snapshots {
   restore({ snapshot: { index } }: ReceivedSnapshot, loaded: () => void): void {
     const { engine, log } = this.#loop;
     this.#applier.whenPaused(() => {
-      const receiver = engine.installer();
+      const receiver = engine.beginInstall();
       log.readSnapshot(receiver).then(
         () =>
           this.#loop.guard(() => {

@@ -20,23 +20,23 @@ export interface AcceptorOptions {
    * Creates the handler for a rejected client. The handler responds to the first request with the reason, but still
    * accepts CONNECT, because members must be able to reach each other regardless of the number of clients.
    */
-  readonly refuse: (inbound: Inbound, reason: RequestFailure) => ClientHandler;
+  readonly rejectingHandler: (inbound: Inbound, reason: RequestFailure) => ClientHandler;
   /** Returns why a connection must be rejected, such as for its certificate, or undefined. The acceptor checks `maxConnections`. */
   readonly refusal: (connection: Connection) => string | undefined;
   /** Called for each connection that is dropped because it does not speak dqlite's protocol. */
-  readonly complain: (peer: string, reason: string) => void;
+  readonly logProtocolError: (peer: string, reason: string) => void;
 }
 
 /** When the node stops, running requests have this long to finish. */
-const SERVICE_MS = 500;
+const REQUEST_GRACE_MS = 500;
 /**
  * After the last response, clients have this long to close their connections. Third-party clients may not notice the
  * shutdown until their next request.
  */
-const CLOSING_MS = 50;
+const CLOSE_GRACE_MS = 50;
 const POLL_MS = 2;
 /** At most this many rejected connections get a response. Any others are closed at once. */
-const MAX_REFUSALS = 100;
+const MAX_REJECTED = 100;
 
 /** The number of accepted channels on a multiplexed socket. */
 interface ChannelCount {
@@ -47,12 +47,12 @@ export class Acceptor {
   readonly #options: AcceptorOptions;
   readonly #connections = new Set<Inbound>();
   /** The number of open connections from rejected clients. */
-  #refusals = 0;
+  #rejectedCount = 0;
   /** The number of connections that have switched to raft or HTTP. */
-  #peers = 0;
+  #peerCount = 0;
   /** The number of sockets that have accepted channels. The channels count as connections instead of the socket. */
   #muxSockets = 0;
-  #isLeaving = false;
+  #isShuttingDown = false;
   readonly #memory: RequestMemory;
   readonly #listeners: Listener[] = [];
 
@@ -88,15 +88,15 @@ export class Acceptor {
    */
   async leave(): Promise<void> {
     const { clock } = this.#options;
-    this.#isLeaving = true;
+    this.#isShuttingDown = true;
     await this.#stopListening();
     for (const inbound of this.#connections) inbound.leave();
     const startMs = clock.monotonicMs();
     let servedMs = startMs;
-    while (this.#connections.size > this.#peers) {
+    while (this.#connections.size > this.#peerCount) {
       const nowMs = clock.monotonicMs();
       if ([...this.#connections].some(({ isServing }) => isServing)) servedMs = nowMs;
-      if (nowMs - startMs >= SERVICE_MS || nowMs - servedMs >= CLOSING_MS) return;
+      if (nowMs - startMs >= REQUEST_GRACE_MS || nowMs - servedMs >= CLOSE_GRACE_MS) return;
       await new Promise<void>(resolve => clock.setTimer(POLL_MS, resolve, true));
     }
   }
@@ -109,7 +109,7 @@ export class Acceptor {
 
   /** Sets up a new connection. For a channel of a multiplexed socket, `siblings` counts that socket's channels. */
   #accept(connection: Connection, siblings?: ChannelCount): ConnectionHandlers {
-    const { clock, maxRequestBytes, handler, refuse, complain } = this.#options;
+    const { clock, maxRequestBytes, handler, rejectingHandler, logProtocolError } = this.#options;
     const refusal = this.#refusal(connection, siblings?.accepted === 0);
     const counted = refusal === undefined ? siblings : undefined;
     if (counted !== undefined && counted.accepted++ === 0) this.#muxSockets++;
@@ -120,36 +120,36 @@ export class Acceptor {
       maxRequestBytes,
       memory: this.#memory,
       isRefused,
-      unknown: reason => complain(connection.peer, reason),
-      handler: refusal === undefined ? handler : (refused): ClientHandler => refuse(refused, refusal),
+      unknownProtocol: reason => logProtocolError(connection.peer, reason),
+      handler: refusal === undefined ? handler : (refused): ClientHandler => rejectingHandler(refused, refusal),
       takenOver: () => {
         isPeer = true;
-        this.#peers++;
-        if (isRefused) this.#refusals--;
+        this.#peerCount++;
+        if (isRefused) this.#rejectedCount--;
         isRefused = false;
       },
       multiplex: socket => this.#multiplex(socket),
-      closed: gone => {
-        this.#connections.delete(gone);
+      closed: closedInbound => {
+        this.#connections.delete(closedInbound);
         if (counted !== undefined && --counted.accepted === 0) this.#muxSockets--;
-        if (isRefused) this.#refusals--;
-        if (isPeer) this.#peers--;
+        if (isRefused) this.#rejectedCount--;
+        if (isPeer) this.#peerCount--;
       },
     });
     this.#connections.add(inbound);
-    if (isRefused && ++this.#refusals > MAX_REFUSALS) inbound.drop();
+    if (isRefused && ++this.#rejectedCount > MAX_REJECTED) inbound.drop();
     return inbound;
   }
 
   #multiplex(socket: Connection): ProtocolHandler {
-    const { clock, complain } = this.#options;
+    const { clock, logProtocolError } = this.#options;
     const count = { accepted: 0 };
     return new Multiplexer(socket, clock, {
       mayAccept: () =>
-        !this.#isLeaving &&
-        (this.#refusals < MAX_REFUSALS || this.#refusal(socket, count.accepted === 0) === undefined),
+        !this.#isShuttingDown &&
+        (this.#rejectedCount < MAX_REJECTED || this.#refusal(socket, count.accepted === 0) === undefined),
       accept: channel => this.#accept(channel, count),
-      complain: reason => complain(socket.peer, reason),
+      complain: reason => logProtocolError(socket.peer, reason),
     });
   }
 
@@ -158,7 +158,8 @@ export class Acceptor {
     const message = this.#options.refusal(connection);
     if (message !== undefined) return { code: SQLITE_AUTH, message };
     const { maxConnections } = this.#options;
-    if (replacesSocket || this.connectionCount - this.#refusals - this.#peers < maxConnections) return undefined;
+    if (replacesSocket || this.connectionCount - this.#rejectedCount - this.#peerCount < maxConnections)
+      return undefined;
     return {
       code: SQLITE_BUSY,
       message: `too many connections: this node's limit is ${maxConnections} (maxConnections)`,

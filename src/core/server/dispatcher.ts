@@ -55,7 +55,7 @@ const HEARTBEAT_TIMEOUT_MS = 15_000;
 const MAX_TIME_MS = 2 ** 31 - 1;
 
 /** The requests that switch a connection to a protocol that channels do not carry. */
-const TAKEOVERS = new Set<WireRequest['kind']>(['connect', 'http', 'follow', 'multiplex']);
+const PROTOCOL_SWITCHES = new Set<WireRequest['kind']>(['connect', 'http', 'follow', 'multiplex']);
 
 type StatementRequest = Extract<WireRequest, { kind: 'prepare' | 'exec' | 'query' | 'execSql' | 'querySql' }>;
 
@@ -63,7 +63,7 @@ const BEGIN_IMMEDIATE = encodeUtf8('BEGIN IMMEDIATE');
 
 /** Sends the response to the running request. Each method ends the request. */
 export interface Responder {
-  readonly isGone: boolean;
+  readonly isDisconnected: boolean;
   /** Sends the response that has been encoded in the node's output buffer. */
   sendResponse(): void;
   stream(source: ChunkSource): void;
@@ -79,7 +79,7 @@ export class Dispatcher implements ResponseSink {
   readonly #legacy: boolean;
   readonly #requester: Requester;
   /** The features negotiated with the client. A new SQL dialect applies only to databases that are opened afterwards. */
-  #negotiated: Omit<Negotiated, 'granted'>;
+  #negotiated: Omit<NegotiatedFeatures, 'granted'>;
   /** Set if the client uses local reads. Must be called when the client disconnects. */
   #removeLocalReader: (() => void) | undefined = undefined;
   /** The name of the database that the client opened last, as a byte string. */
@@ -110,7 +110,7 @@ export class Dispatcher implements ResponseSink {
   close(): void {
     this.#receiver.close();
     this.#removeLocalReader?.();
-    this.session?.forget(noDatabase());
+    this.session?.terminate(noDatabase());
   }
 
   /** Adds the transaction status to the response in the output buffer, if the client has asked for it. */
@@ -124,7 +124,7 @@ export class Dispatcher implements ResponseSink {
   dispatch(request: WireRequest): void {
     this.request = request;
     const node = this.#node;
-    if (this.#inbound.isChannel && TAKEOVERS.has(request.kind)) {
+    if (this.#inbound.isChannel && PROTOCOL_SWITCHES.has(request.kind)) {
       return this.fail(
         SQLITE_MISUSE,
         `${request.kind.toUpperCase()} is not allowed on a channel: use a separate socket`,
@@ -132,7 +132,7 @@ export class Dispatcher implements ResponseSink {
     }
     switch (request.kind) {
       case 'client': {
-        node.greeted(request.id);
+        node.clientIdentified(request.id);
         const negotiated = negotiate(request.id, request.features, node.clusterId());
         if (negotiated !== undefined) this.#negotiated = negotiated;
         if (negotiated?.dialect.isLocal === true) this.#removeLocalReader ??= node.addLocalReader();
@@ -142,7 +142,7 @@ export class Dispatcher implements ResponseSink {
       case 'epoch':
         return this.#setEpoch(request.epoch);
       case 'open':
-        return this.#whenServing(() => this.#attempt(() => this.#open(request)));
+        return this.#whenServing(() => this.#runOrFail(() => this.#open(request)));
       case 'prepare':
         return this.#whenServing(() => this.#execute(request));
       case 'execSql':
@@ -153,7 +153,7 @@ export class Dispatcher implements ResponseSink {
         return this.#whenServing(() => (begins ? this.#beginAndExecute(request) : this.#execute(request)));
       }
       case 'finalize':
-        return this.#attempt(() => this.#finalize(request.database, request.statement));
+        return this.#runOrFail(() => this.#finalize(request.database, request.statement));
       case 'interrupt':
         return this.#respondEmpty();
       case 'connect':
@@ -167,23 +167,23 @@ export class Dispatcher implements ResponseSink {
       case 'dump':
         return this.#dump(request.name);
       case 'upload':
-        return this.#whenServing(() => this.#attempt(() => this.#receive(request)));
+        return this.#whenServing(() => this.#runOrFail(() => this.#receiveUpload(request)));
       case 'fork':
-        return this.#whenServing(() => this.#attempt(() => this.#fork(request)));
+        return this.#whenServing(() => this.#runOrFail(() => this.#fork(request)));
       case 'changes':
-        return this.#whenServing(() => this.#attempt(() => this.#shipPages(request)));
+        return this.#whenServing(() => this.#runOrFail(() => this.#shipPages(request)));
       case 'session':
       case 'tag':
       case 'outcome':
         return this.#whenServing(() => this.#handleDriver(request));
       case 'follow':
-        return this.#attempt(() => this.#inbound.takeOver(MirrorSender.prepare(node, this.#requester, request)));
+        return this.#runOrFail(() => this.#inbound.takeOver(MirrorSender.prepare(node, this.#requester, request)));
       case 'watch':
-        return this.#attempt(() => this.#watch(request));
+        return this.#runOrFail(() => this.#watch(request));
       case 'live':
-        return this.#attempt(() => this.#serveLive(request));
+        return this.#runOrFail(() => this.#serveLive(request));
       case 'retain':
-        return this.#attempt(() => this.#respond(retain(node, this.#requester, request.json)));
+        return this.#runOrFail(() => this.#respond(retain(node, this.#requester, request.json)));
       case 'heartbeat':
         // Unreachable: `decodeRequest` rejects this request.
         return this.fail(DQLITE_PARSE, 'unrecognized request type');
@@ -221,9 +221,9 @@ export class Dispatcher implements ResponseSink {
     const { engine, archived } = this.#node;
     const key = bytesKey(name);
     const send = (refusal?: SqlError): void => {
-      if (this.#responder.isGone) return;
+      if (this.#responder.isDisconnected) return;
       if (refusal !== undefined) return this.failed(refusal);
-      this.#attempt(() =>
+      this.#runOrFail(() =>
         this.#responder.stream(DumpStream.of(archived?.image(key) ?? engine.image(key, this.#requester.user))),
       );
     };
@@ -232,7 +232,7 @@ export class Dispatcher implements ResponseSink {
   }
 
   /** Runs `work`, and sends any SqlError that it throws as the response. */
-  #attempt(work: () => void): void {
+  #runOrFail(work: () => void): void {
     try {
       work();
     } catch (error) {
@@ -248,12 +248,13 @@ export class Dispatcher implements ResponseSink {
   #whenServing(work: () => void): void {
     const { engine } = this.#node;
     if (this.#negotiated.dialect.isLocal === true) {
-      if (this.#node.receivesLog(this.#node.id)) return engine.whenReadable(() => this.#responder.isGone || work());
+      if (this.#node.receivesLog(this.#node.id))
+        return engine.whenReadable(() => this.#responder.isDisconnected || work());
       return this.fail(SQLITE_IOERR_NOT_LEADER, 'this node does not have a replica of the data');
     }
     if (engine.isReady) return work();
     engine.whenReady(() => {
-      if (this.#responder.isGone) return;
+      if (this.#responder.isDisconnected) return;
       const refusal = engine.refusal();
       if (refusal === undefined) work();
       else this.failed(refusal);
@@ -301,7 +302,7 @@ export class Dispatcher implements ResponseSink {
     const database = engine.databases.get(key);
     const missing = (): SqlError => missingDatabase(decodeUtf8(request.name));
     if (database?.isExistenceUncertain === true)
-      database.whenAllCommitted(() => clock.defer(() => this.#responder.isGone || this.dispatch(request)));
+      database.whenAllCommitted(() => clock.defer(() => this.#responder.isDisconnected || this.dispatch(request)));
     else if (archived !== undefined || engine.catalog.exists(key)) return true;
     else if (this.#negotiated.dialect.isLocal === true) this.failed(missing());
     // Confirm leadership first, because a deposed leader may not have received the database.
@@ -329,7 +330,8 @@ export class Dispatcher implements ResponseSink {
   /** Returns the request's session. If no database is open, sends an error and returns undefined. */
   #sessionOf(request: StatementRequest): Session | undefined {
     const session = request.database === 0 ? this.#openSession() : undefined;
-    if (session === undefined) this.failed(this.#node.engine.permissions.whyClosed(this.#requester.user, this.#key));
+    if (session === undefined)
+      this.failed(this.#node.engine.permissions.closedDatabaseError(this.#requester.user, this.#key));
     return session;
   }
 
@@ -389,7 +391,7 @@ export class Dispatcher implements ResponseSink {
     this.#inbound.takeOver(LiveSender.prepare(this.#node, this.#requester, request, strictNames));
   }
 
-  #receive(chunk: Extract<WireRequest, { kind: 'upload' }>): void {
+  #receiveUpload(chunk: Extract<WireRequest, { kind: 'upload' }>): void {
     this.#receiver.add(chunk, this.#epoch, error => this.#respond(error ?? { kind: 'empty' }));
   }
 
@@ -400,7 +402,7 @@ export class Dispatcher implements ResponseSink {
       source: bytesKey(source),
       target: bytesKey(name),
       user: this.#requester.user,
-      fenced: () => this.#node.engine.epochs.refusal(this.#epoch),
+      fencingError: () => this.#node.engine.epochs.refusal(this.#epoch),
       finished: outcome => this.#respond(typeof outcome === 'number' ? { kind: 'readIndex', index: outcome } : outcome),
     });
   }
@@ -464,13 +466,13 @@ function prepareRefusal({ options, preparedBytes }: Engine, session: Session, le
 }
 
 /** The fields of WELCOME that only dqlite-node clients receive. */
-type Granted = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
+type GrantedFeatures = Pick<Extract<WireResponse, { kind: 'welcome' }>, 'features' | 'cluster'>;
 
 /** All features except the cluster identity, which a node may not know yet. */
-const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, one) => all | one, 0) & ~feature.clusterId;
+const ALWAYS_GRANTED = Object.values(feature).reduce<number>((all, flag) => all | flag, 0) & ~feature.clusterId;
 
-interface Negotiated {
-  readonly granted: Granted;
+interface NegotiatedFeatures {
+  readonly granted: GrantedFeatures;
   /** The SQL dialect of the databases that the client opens from now on. */
   readonly dialect: Dialect;
   /** The client wants to know whether a failed statement has kept changed rows. */
@@ -487,9 +489,13 @@ interface Negotiated {
  * Returns the features granted to a dqlite-node client (wire spec section 3.2.1), or undefined for other clients. `id` and
  * `wanted` come from the CLIENT request. `clusterId` is the identity of this node's cluster, if it has one.
  */
-function negotiate(id: bigint, wanted: number | undefined, clusterId: string | undefined): Negotiated | undefined {
+function negotiate(
+  id: bigint,
+  wanted: number | undefined,
+  clusterId: string | undefined,
+): NegotiatedFeatures | undefined {
   if (id !== EXTENSION_ID || wanted === undefined) return undefined;
-  const has = (one: number): boolean => (wanted & one) !== 0;
+  const has = (flag: number): boolean => (wanted & flag) !== 0;
   const cluster = has(feature.clusterId) ? clusterId : undefined;
   const features = (wanted & ALWAYS_GRANTED) | (cluster === undefined ? 0 : feature.clusterId);
   return {

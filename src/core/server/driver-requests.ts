@@ -22,7 +22,7 @@ export function handleDriverRequest(
   if (request.kind === 'outcome') return handleOutcome(request, session, node, respond);
   if (request.kind === 'session') {
     client.keepsIdleLock = (request.options & sessionOption.keepsIdleLock) !== 0;
-    client.takeCounters({ ...request, totalChanges: client.totalChanges });
+    client.copyCounters({ ...request, totalChanges: client.totalChanges });
     return respond({ kind: 'empty' });
   }
   client.tag = { writer: request.writer, sequence: request.sequence };
@@ -41,7 +41,7 @@ function handleOutcome(
   const { database } = session.client;
   for (const other of database.sessions) {
     if (other !== session && other instanceof Session && other.client.tag?.writer === request.writer) {
-      other.forget(noDatabase());
+      other.terminate(noDatabase());
     }
   }
   engine.guard(() => database.closeGroup());

@@ -16,19 +16,19 @@ import { writeRowsEnd, writeValue, type EventHeader, type WireValue } from '../.
 
 const SLICE_BYTES = 256 * 1024;
 
-type Large = string | Uint8Array | LargeValue;
+type LargeContent = string | Uint8Array | LargeValue;
 
-export interface Encoded {
+export interface EncodedEvent {
   /** Everything except the content of the large values. */
   readonly bytes: Uint8Array;
   /** `at` is the offset in `bytes` at which the value belongs. */
-  readonly large: readonly { readonly at: number; readonly value: Large }[];
+  readonly large: readonly { readonly at: number; readonly value: LargeContent }[];
   readonly largeBytes: number;
 }
 
-class RowWriter {
+class EventWriter {
   readonly writer: Writer;
-  readonly #large: Encoded['large'][number][] = [];
+  readonly #large: EncodedEvent['large'][number][] = [];
   #largeBytes = 0;
 
   constructor(capacity: number) {
@@ -61,18 +61,18 @@ class RowWriter {
     }
   }
 
-  append({ bytes, large, largeBytes }: Encoded): void {
+  append({ bytes, large, largeBytes }: EncodedEvent): void {
     for (const { at, value } of large) this.#large.push({ at: this.writer.offset + at, value });
     this.#largeBytes += largeBytes;
     this.writer.raw(bytes);
   }
 
-  finish(): Encoded {
+  finish(): EncodedEvent {
     return { bytes: this.writer.written(), large: this.#large, largeBytes: this.#largeBytes };
   }
 }
 
-export const eventMessage: (event: FeedEvent) => Encoded = memoize(({ tables, ...event }: FeedEvent) => {
+export const eventMessage: (event: FeedEvent) => EncodedEvent = memoize(({ tables, ...event }: FeedEvent) => {
   const header: EventHeader = {
     ...event,
     tables: tables.map(({ after, changes }) => ({
@@ -82,7 +82,7 @@ export const eventMessage: (event: FeedEvent) => Encoded = memoize(({ tables, ..
   };
   const json = JSON.stringify(header);
   const parts = tables.map(table => tableRows(table));
-  const message = new RowWriter(parts.reduce((sum, { bytes }) => sum + bytes.length, 3 * json.length + 64));
+  const message = new EventWriter(parts.reduce((sum, { bytes }) => sum + bytes.length, 3 * json.length + 64));
   encodeResponse(message.writer, { kind: 'event', json, rows: new Uint8Array() });
   for (const part of parts) message.append(part);
   // Patch the message header, which holds the body size in 8-byte words.
@@ -90,7 +90,7 @@ export const eventMessage: (event: FeedEvent) => Encoded = memoize(({ tables, ..
   return message.finish();
 });
 
-export function* slicesOf({ bytes, large }: Encoded): Generator<Uint8Array, void> {
+export function* slicesOf({ bytes, large }: EncodedEvent): Generator<Uint8Array, void> {
   let start = 0;
   for (const { at, value } of large) {
     if (at > start) yield bytes.subarray(start, at);
@@ -108,7 +108,7 @@ const keyColumns = ({ key, columns }: DiffTable): Columns =>
 /** Encodes a table's changes as four row sets: keys of deleted rows, keys of the other rows, old rows and new rows. */
 const tableRows = memoize(({ before, after, changes }: TableChanges) => {
   const values = changes.flatMap(change => [...(change.before ?? []), ...(change.after ?? [])]);
-  const out = new RowWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
+  const out = new EventWriter(values.reduce((sum: number, value) => sum + sizeOf(value), 4096));
   const { writer } = out;
   const add = (columns: Columns, rows: readonly (readonly FeedValue[] | undefined)[]): void => {
     const [start, sizeBefore] = [writer.offset, out.size];
@@ -145,7 +145,8 @@ const tableRows = memoize(({ before, after, changes }: TableChanges) => {
 const lengthOf = (value: FeedValue): number =>
   typeof value === 'string' || value instanceof Uint8Array ? value.length : 0;
 
-const isLarge = (value: FeedValue): value is Large => value instanceof LargeValue || lengthOf(value) > SLICE_BYTES;
+const isLarge = (value: FeedValue): value is LargeContent =>
+  value instanceof LargeValue || lengthOf(value) > SLICE_BYTES;
 
 const sizeOf = (value: FeedValue): number => (lengthOf(value) > SLICE_BYTES ? 0 : lengthOf(value)) + 24;
 

@@ -29,7 +29,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   #out!: Outbound;
   readonly #subscription: FeedSubscription;
   /** The unsent slices of an event with large values, and the bytes that they keep in memory. */
-  #rest: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
+  #unsent: { readonly slices: Iterator<Uint8Array>; readonly bytes: number } | undefined = undefined;
 
   /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
   static prepare(
@@ -62,23 +62,23 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   }
 
   get isFull(): boolean {
-    return this.#rest !== undefined || this.#out.isFull;
+    return this.#unsent !== undefined || this.#out.isFull;
   }
 
   send(event: FeedEvent): void {
     const message = eventMessage(event);
     if (message.large.length === 0) this.#out.connection.send(message.bytes);
-    else this.#rest = { slices: slicesOf(message), bytes: message.largeBytes };
+    else this.#unsent = { slices: slicesOf(message), bytes: message.largeBytes };
     this.#pump();
   }
 
   #pump(): void {
-    while (this.#rest !== undefined && !this.#out.isFull) {
-      const slice = this.#rest.slices.next();
-      if (slice.done === true) this.#rest = undefined;
+    while (this.#unsent !== undefined && !this.#out.isFull) {
+      const slice = this.#unsent.slices.next();
+      if (slice.done === true) this.#unsent = undefined;
       else this.#out.connection.send(slice.value);
     }
-    this.#out.countUnread(this.#rest?.bytes);
+    this.#out.countUnread(this.#unsent?.bytes);
   }
 
   beat(position: string | undefined): void {
@@ -87,7 +87,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
 
   end(error: SqlError): void {
     // An error cannot be sent in the middle of an event, so close. The client gets the error when it reconnects.
-    if (this.#rest !== undefined) return this.close();
+    if (this.#unsent !== undefined) return this.close();
     this.#out.end(error);
   }
 
@@ -106,7 +106,7 @@ export class FeedSender implements ProtocolHandler, FeedSink {
   }
 
   close(): void {
-    this.#rest = undefined;
+    this.#unsent = undefined;
     this.#subscription.close();
     this.#out.close();
   }

@@ -65,7 +65,7 @@ export interface GatewayNode {
   knowsThisLeader(id: ServerId): boolean;
   /** Returns the identity of the cluster, if it has one. */
   clusterId(): string | undefined;
-  change(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;
+  changeMembership(change: MembershipChange, finished: (error: RaftErrorCode | undefined) => void): void;
   transfer(target: ServerId, finished: (error: RaftErrorCode | undefined) => void): void;
   /** Takes over the connection of a peer, which now sends raft messages. `cluster` identifies the peer's cluster. */
   peerConnected(
@@ -76,21 +76,21 @@ export interface GatewayNode {
   /** Takes over a connection that now carries HTTP. */
   httpConnected(connection: Connection): ProtocolHandler;
   /** Logs a client's administrative request. `isRefused` is true if it lacked permission. */
-  administered(by: Requester, request: WireRequest, isRefused: boolean): void;
+  logAdminRequest(by: Requester, request: WireRequest, isRefused: boolean): void;
   /** Resolves with the reasons why permissions would be ineffective in this cluster, one sentence each. */
   permissionObstacles(): Promise<readonly string[]>;
   /** Returns why a future leader might accept writes to a frozen database, or undefined. */
   freezeObstacle?(): string | undefined;
   /** Called when a client has sent CLIENT with this id. */
-  greeted(id: bigint): void;
+  clientIdentified(id: bigint): void;
   /** Registers a client that uses local reads. The returned function must be called once, when the client disconnects. */
   addLocalReader(): () => void;
   /** Handles FOUND, the request that bootstraps a cluster (wire spec section 3.17). */
-  found(question: number, finished: (refusal?: RequestFailure) => void): void;
+  handleBootstrap(question: number, finished: (refusal?: RequestFailure) => void): void;
   /** Returns the state of this node, and what it knows of its cluster, as JSON. */
   report(): string;
   /** Verifies the archive against the databases. Calls back with the result as JSON, or with an error message. */
-  prove(finished: (json: string | undefined, error: string) => void): void;
+  verifyArchive(finished: (json: string | undefined, error: string) => void): void;
   weight: bigint;
   readonly failureDomain: bigint;
   /** Whether a double-quoted name that matches no column is a string, unless the client chooses otherwise. */

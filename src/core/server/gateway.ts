@@ -48,11 +48,11 @@ export class Gateway implements Responder {
    * Set while a finished read waits for the leadership check. Calling it queues the read's response in `#responses`, so
    * that the next request can start.
    */
-  #setAside: (() => void) | undefined = undefined;
+  #holdResponse: (() => void) | undefined = undefined;
   #processing = false;
   #clientEnded = false;
-  isGone = false;
-  #isLeaving = false;
+  isDisconnected = false;
+  #isShuttingDown = false;
 
   constructor(inbound: ClientStream, node: GatewayNode, legacy: boolean, requester: Requester) {
     this.#inbound = inbound;
@@ -83,12 +83,12 @@ export class Gateway implements Responder {
     this.#clientEnded = true;
     this.#dispatcher.session?.withdraw();
     this.#process();
-    if (this.#inbound.busy && !this.isGone)
+    if (this.#inbound.busy && !this.isDisconnected)
       this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
   }
 
   closed(): void {
-    this.isGone = true;
+    this.isDisconnected = true;
     this.#responses.close();
     const source = this.#source;
     this.#source = undefined;
@@ -97,11 +97,11 @@ export class Gateway implements Responder {
   }
 
   leave(): void {
-    this.#isLeaving = true;
+    this.#isShuttingDown = true;
     this.#process();
   }
 
-  refused(message: string): void {
+  rejectRequest(message: string): void {
     if (this.#responses.holdsResponses) return this.#inbound.drop();
     this.#finishWith(SQLITE_TOOBIG, message);
   }
@@ -120,7 +120,7 @@ export class Gateway implements Responder {
     this.#processing = true;
     for (
       let served = 0;
-      !this.#inbound.busy && !this.isGone && (!this.#responses.holdsResponses || this.#mayRunAhead());
+      !this.#inbound.busy && !this.isDisconnected && (!this.#responses.holdsResponses || this.#mayRunAhead());
       served++
     ) {
       if (served === REQUESTS_PER_TURN) {
@@ -135,11 +135,11 @@ export class Gateway implements Responder {
     }
     this.#processing = false;
     if (this.#inbound.busy) this.#checkForInterrupt();
-    else if (this.isGone || this.#responses.holdsResponses) return;
+    else if (this.isDisconnected || this.#responses.holdsResponses) return;
     else if (this.#clientEnded) this.#inbound.finish();
     // If the client has just sent a request, it takes this error as the response, which tells it that the request had
     // no effect. A client that holds the write lock may finish its transaction first.
-    else if (this.#isLeaving && this.#dispatcher.session?.ownsWriteLock !== true)
+    else if (this.#isShuttingDown && this.#dispatcher.session?.ownsWriteLock !== true)
       this.#finishWith(SQLITE_IOERR_NOT_LEADER, 'this node is shutting down');
   }
 
@@ -152,8 +152,8 @@ export class Gateway implements Responder {
 
   /** Runs the next request early if it is a query and the current one is only waiting for a leadership check. */
   #runAhead(): boolean {
-    if (this.#setAside === undefined || !this.#mayRunAhead()) return false;
-    this.#setAside();
+    if (this.#holdResponse === undefined || !this.#mayRunAhead()) return false;
+    this.#holdResponse();
     this.#next();
     return true;
   }
@@ -183,7 +183,7 @@ export class Gateway implements Responder {
   }
 
   rows(source: RowSource): void {
-    if (this.isGone) return source.close();
+    if (this.isDisconnected) return source.close();
     const { writer } = this.#node;
     this.#source = source;
     const done = this.#fill(source);
@@ -193,10 +193,10 @@ export class Gateway implements Responder {
     let isSendable = false;
     source.whenSendable(error => {
       isSendable = true;
-      if (held !== undefined) return this.isGone || this.#responses.release(held, error);
+      if (held !== undefined) return this.isDisconnected || this.#responses.release(held, error);
       this.#responses.countUnread(0);
       if (this.#source !== source) return; // interrupted, or the client disconnected
-      this.#setAside = undefined;
+      this.#holdResponse = undefined;
       if (error !== undefined) {
         writer.clear();
         this.#source = undefined;
@@ -213,8 +213,8 @@ export class Gateway implements Responder {
     writer.clear();
     if (bytes.length > MAX_SMALL_CHUNK) return this.#responses.countUnread(bytes.length);
     if (!done || !source.mayStop) return;
-    this.#setAside = () => {
-      this.#setAside = undefined;
+    this.#holdResponse = () => {
+      this.#holdResponse = undefined;
       this.#source = undefined;
       held = this.#responses.hold(bytes, false);
       source.close();
@@ -266,7 +266,7 @@ export class Gateway implements Responder {
   /** Sends the rest of the response, then serves the next request. */
   sendResponse(): void {
     const { writer } = this.#node;
-    if (this.isGone) {
+    if (this.isDisconnected) {
       writer.clear();
       return;
     }
@@ -279,14 +279,14 @@ export class Gateway implements Responder {
 
   #next(): void {
     this.#inbound.busy = false;
-    this.#inbound.regulate();
+    this.#inbound.updateFlowControl();
     this.#process();
   }
 
   /** Tries to stop the running request if the next message is an INTERRUPT. */
   #checkForInterrupt(): void {
     if (this.#inbound.peek()?.type !== requestType.interrupt) return;
-    this.#setAside = undefined;
+    this.#holdResponse = undefined;
     const source = this.#source;
     if (source !== undefined) {
       if (!source.mayStop) return;

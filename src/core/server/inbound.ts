@@ -3,7 +3,12 @@
  * `ClientHandler` takes the messages one by one. Reading pauses when too many bytes are buffered.
  */
 
-import { ABANDONED, SMALL_REQUEST_BYTES, type RequestMemory, type RequestSender } from './request-memory.ts';
+import {
+  STALLED_REQUEST_MESSAGE,
+  SMALL_REQUEST_BYTES,
+  type RequestMemory,
+  type RequestSender,
+} from './request-memory.ts';
 import type { Clock, Connection, ConnectionHandlers, Timer } from '../../base/host/types.ts';
 import { encodeUtf8, type Writer } from '../../base/lib/bytes.ts';
 import { Channel } from '../../protocol/multiplex/index.ts';
@@ -31,7 +36,7 @@ export interface ClientHandler {
    * A message exceeds the size limit, or the requests of all connections hold too much memory. The handler sends the
    * error and calls `finish`.
    */
-  refused(message: string): void;
+  rejectRequest(message: string): void;
   /**
    * The node is shutting down. The handler answers all requests that have arrived. Then it sends "not leader", which
    * the client reads as the response to its next request, and calls `finish`.
@@ -41,7 +46,7 @@ export interface ClientHandler {
 
 export interface InboundOptions {
   readonly clock: Clock;
-  /** Whether the client will be rejected. If so, its first request must arrive within `GREETING_MS`. */
+  /** Whether the client will be rejected. If so, its first request must arrive within `HANDSHAKE_TIMEOUT_MS`. */
   readonly isRefused: boolean;
   /** Largest request body in bytes. */
   readonly maxRequestBytes: number;
@@ -50,7 +55,7 @@ export interface InboundOptions {
   /** Called when a known protocol version has arrived. Returns the handler. */
   readonly handler: (inbound: Inbound, legacy: boolean) => ClientHandler;
   /** Called when the first bytes are not a known protocol version. The connection is then dropped. */
-  readonly unknown: (reason: string) => void;
+  readonly unknownProtocol: (reason: string) => void;
   /** Called when the connection switches to raft or HTTP. */
   readonly takenOver: () => void;
   /** Called when the connection switches to multiplexing. Returns the handler of its frames. */
@@ -63,19 +68,19 @@ const READ_AHEAD_BYTES = SMALL_REQUEST_BYTES;
 
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16n;
-const SPEAKS_TLS =
+const TLS_MISMATCH =
   'the client uses TLS, but this node has no secret or certificate: connect without TLS, or configure TLS on the node';
 
 /** The first four characters of HTTP requests. */
 const HTTP_METHODS: readonly string[] = ['GET ', 'HEAD', 'POST', 'PUT ', 'PATC', 'DELE', 'OPTI'];
-const SPEAKS_HTTP = 'the client sent HTTP to the dqlite protocol port: use the --http address';
+const HTTP_MISMATCH = 'the client sent HTTP to the dqlite protocol port: use the --http address';
 const HTTP_RESPONSE = encodeUtf8(
   'HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n' +
     'This port serves the dqlite protocol. For HTTP, start the node with --http and use that address.\n',
 );
 
 /** A connection is dropped if its protocol version, or a rejected client's first request, takes longer than this. */
-const GREETING_MS = 10_000;
+const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** After `finish`, the other end has this long to close the connection. The timer restarts while output is pending. */
 const LINGER_MS = 30_000;
 
@@ -88,11 +93,11 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   #finished = false;
   /** Whether the other end has half-closed the connection. */
   #ended = false;
-  #counted = 0;
+  #countedBytes = 0;
   /** The size of the last message that the handler took. It stays in memory while the handler is busy. */
   #servedBytes = 0;
   /** Whether the client is tracked for stalls, because it is still sending a large request or is not reading its response. */
-  #isSending = false;
+  #isStallTracked = false;
   #protocol: ProtocolHandler | undefined = undefined;
   /** Drops a client that stalls during the handshake or the close, because the number of connections is limited. */
   #deadline: Timer;
@@ -103,20 +108,20 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     this.connection = connection;
     this.#options = options;
     this.#parser = new FrameParser(options.maxRequestBytes);
-    this.#deadline = options.clock.setTimer(GREETING_MS, () => this.drop());
+    this.#deadline = options.clock.setTimer(HANDSHAKE_TIMEOUT_MS, () => this.drop());
   }
 
   /** Takes the next message. Returns undefined if it has not arrived completely, or is too large and was rejected. */
   next(): Frame | undefined {
     try {
       const frame = this.#parser.next();
-      if (frame !== undefined) this.#stopSending();
+      if (frame !== undefined) this.#stopStallTracking();
       this.#servedBytes = frame?.body.length ?? 0;
-      this.#account();
+      this.#updateMemoryUsage();
       return frame;
     } catch (error) {
       if (!(error instanceof MessageTooLargeError)) throw error;
-      this.#handler?.refused(error.message);
+      this.#handler?.rejectRequest(error.message);
       return undefined;
     }
   }
@@ -190,36 +195,36 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     this.#protocol?.received(bytes);
     if (this.#finished) return;
     this.#parser.push(bytes);
-    this.#account();
+    this.#updateMemoryUsage();
     // Reject only large requests, because they fill the memory. Small ones are still served.
     if (!this.busy && this.#parser.bufferedBytes > READ_AHEAD_BYTES && !this.#hasRoom()) {
-      this.#handler?.refused('pending requests on this node exceed the memory limit');
+      this.#handler?.rejectRequest('pending requests on this node exceed the memory limit');
       return;
     }
     if (this.#handler === undefined && !this.#readHandshake()) return;
     this.#handler?.readable();
-    this.regulate();
+    this.updateFlowControl();
   }
 
   /** Pauses or resumes reading, depending on how much is buffered. Call this when `busy` changes. */
-  regulate(): void {
+  updateFlowControl(): void {
     if (!this.busy && this.#servedBytes > 0) {
       this.#servedBytes = 0;
-      this.#account();
+      this.#updateMemoryUsage();
     }
-    const isMuch = this.#parser.bufferedBytes > READ_AHEAD_BYTES;
-    const pause = isMuch && (this.busy || this.#parser.peek() !== undefined);
+    const isBufferFull = this.#parser.bufferedBytes > READ_AHEAD_BYTES;
+    const pause = isBufferFull && (this.busy || this.#parser.peek() !== undefined);
     const { connection } = this;
     if (pause !== this.#paused && !this.#finished) {
       this.#paused = pause;
       if (pause) connection.pause();
       else connection.resume();
     }
-    if (isMuch && !pause && connection instanceof Channel) connection.expect(this.#parser.missingBytes);
+    if (isBufferFull && !pause && connection instanceof Channel) connection.expect(this.#parser.missingBytes);
   }
 
   drained(): void {
-    if (this.busy) this.#stopSending();
+    if (this.busy) this.#stopStallTracking();
     if (this.#protocol !== undefined) this.#protocol.drained?.();
     else this.#handler?.drained();
   }
@@ -250,8 +255,8 @@ export class Inbound implements ConnectionHandlers, RequestSender {
       const isTls = (version & 0xffn) === TLS_HANDSHAKE;
       const first = [0n, 8n, 16n, 24n].map(bits => Number((version >> bits) & 0xffn));
       const isHttp = HTTP_METHODS.includes(String.fromCharCode(...first));
-      const reason = isHttp ? SPEAKS_HTTP : 'the client is not using the dqlite protocol';
-      this.#options.unknown(isTls ? SPEAKS_TLS : reason);
+      const reason = isHttp ? HTTP_MISMATCH : 'the client is not using the dqlite protocol';
+      this.#options.unknownProtocol(isTls ? TLS_MISMATCH : reason);
       if (isHttp) {
         this.connection.send(HTTP_RESPONSE);
         this.finish();
@@ -281,32 +286,32 @@ export class Inbound implements ConnectionHandlers, RequestSender {
     if (this.#paused) this.connection.resume();
     this.#paused = false;
     this.#parser = new FrameParser(this.#options.maxRequestBytes);
-    this.#count(0);
+    this.#setCountedBytes(0);
   }
 
-  #account(): void {
-    if (!this.#finished) this.#count(this.#parser.bufferedBytes + this.#servedBytes);
+  #updateMemoryUsage(): void {
+    if (!this.#finished) this.#setCountedBytes(this.#parser.bufferedBytes + this.#servedBytes);
   }
 
-  #count(bytes: number): void {
+  #setCountedBytes(bytes: number): void {
     const { memory } = this.#options;
-    memory.used += bytes - this.#counted;
-    this.#counted = bytes;
-    if (bytes === 0) this.#stopSending();
+    memory.used += bytes - this.#countedBytes;
+    this.#countedBytes = bytes;
+    if (bytes === 0) this.#stopStallTracking();
   }
 
   /** Stops tracking the client for stalls. Called when a large request has fully arrived or has ended. */
-  #stopSending(): void {
-    if (this.#isSending) this.#options.memory.ended(this);
-    this.#isSending = false;
+  #stopStallTracking(): void {
+    if (this.#isStallTracked) this.#options.memory.ended(this);
+    this.#isStallTracked = false;
   }
 
   /** Whether there is memory for the large request that is arriving. */
   #hasRoom(): boolean {
     const { memory, clock } = this.#options;
     const nowMs = clock.monotonicMs();
-    this.#isSending = true;
-    memory.continues(this, this.#parser.bufferedBytes, nowMs);
+    this.#isStallTracked = true;
+    memory.recordProgress(this, this.#parser.bufferedBytes, nowMs);
     return memory.isWithinLimit(nowMs);
   }
 
@@ -314,13 +319,13 @@ export class Inbound implements ConnectionHandlers, RequestSender {
   blockedOnReader(): void {
     if (this.#servedBytes <= SMALL_REQUEST_BYTES || this.#finished) return;
     const { memory, clock } = this.#options;
-    this.#isSending = true;
-    memory.continues(this, this.#servedBytes, clock.monotonicMs());
+    this.#isStallTracked = true;
+    memory.recordProgress(this, this.#servedBytes, clock.monotonicMs());
   }
 
   /** Called when other clients need the memory of this client's stalled request. */
   abandon(): void {
     if (this.busy) this.drop();
-    else this.#handler?.refused(ABANDONED);
+    else this.#handler?.rejectRequest(STALLED_REQUEST_MESSAGE);
   }
 }

@@ -36,9 +36,9 @@ interface Application {
   readonly name: string;
   readonly arbiter: Arbiter;
   /** The earliest monotonic time for the next connection check of the lease holder. */
-  probeMs: number;
+  nextProbeMs: number;
   /** The earliest monotonic time for the next leadership transfer to the lease holder. */
-  transferMs: number;
+  nextTransferMs: number;
 }
 
 export class Leases {
@@ -54,12 +54,12 @@ export class Leases {
 
   /** Returns the status of the applications whose supervisors report to this leader, sorted by name, or undefined if there are none. */
   status(): ApplicationStatus[] | undefined {
-    const all = [...this.#current().values()].flatMap(application => this.#statusOf(application) ?? []);
+    const all = [...this.#currentApplications().values()].flatMap(application => this.#statusOf(application) ?? []);
     return all.length === 0 ? undefined : all.sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 
   /** Handles a LEASE request from an administrator. Calls `respond` once, possibly later. */
-  answer(request: LeaseRequest, respond: (result: LeaseAnswer | SqlError) => void): void {
+  handleRequest(request: LeaseRequest, respond: (result: LeaseAnswer | SqlError) => void): void {
     const { engine } = this.#node;
     let answer: LeaseAnswer;
     try {
@@ -80,14 +80,14 @@ export class Leases {
     if (!this.#node.isMember(address)) throw new SqlError(SQLITE_BUSY, `${address} is not a member of the cluster`);
     const assignment = this.#assignmentOf(name);
     const nowMs = clock.monotonicMs();
-    let application = this.#current().get(name);
+    let application = this.#currentApplications().get(name);
     if (application === undefined) {
-      this.#dropSilent();
+      this.#dropInactive();
       application = {
         name,
         arbiter: new Arbiter(name, times, nowMs),
-        probeMs: 0,
-        transferMs: nowMs + TRANSFER_PAUSE_MS,
+        nextProbeMs: 0,
+        nextTransferMs: nowMs + TRANSFER_PAUSE_MS,
       };
       this.#applications.set(name, application);
     }
@@ -97,7 +97,7 @@ export class Leases {
     const answer = { ...this.#statusOf(application)!, isHolder };
     this.#decide(application);
     this.#probe(application, assignment);
-    if (isHolder && answer.movingTo === undefined) this.#followHolder(application, renewal);
+    if (isHolder && answer.movingTo === undefined) this.#transferToHolder(application, renewal);
     return answer;
   }
 
@@ -119,7 +119,7 @@ export class Leases {
   #decide(application: Application): void {
     const { name, arbiter } = application;
     const { engine, clock, logger, address: leader } = this.#node;
-    const current = engine.epochs.of(name);
+    const current = engine.epochs.assignmentOf(name);
     if (current === undefined || engine.epochs.advancing.has(name) || engine.writeRefusal() !== undefined) return;
     const isFollowing = this.#node.isFollowing(current.address);
     const mayGrant = this.#node.voterWithoutFencing() === undefined;
@@ -128,7 +128,7 @@ export class Leases {
     // Errors are ignored, because the next lease renewal triggers a new decision.
     advanceEpoch(engine, name, next, error => {
       if (error !== undefined) return;
-      application.transferMs = 0;
+      application.nextTransferMs = 0;
       const active = next.supervisor === '' ? 'none' : next.address;
       logger.info({ application: name, epoch: next.epoch, active }, 'the application has a new epoch');
     });
@@ -139,11 +139,11 @@ export class Leases {
     const { engine, clock, times, address } = this.#node;
     const nowMs = clock.monotonicMs();
     const sinceMs = application.arbiter.suspectSinceMs(assignment, nowMs);
-    if (sinceMs === undefined || nowMs < application.probeMs || assignment.address === address) return;
-    application.probeMs = Infinity;
+    if (sinceMs === undefined || nowMs < application.nextProbeMs || assignment.address === address) return;
+    application.nextProbeMs = Infinity;
     void this.#node.accepts(assignment.address, times.probeMs).then(isAccepted => {
-      application.probeMs = clock.monotonicMs() + times.renewMs;
-      if (isAccepted || !engine.isReady || this.#current().get(application.name) !== application) return;
+      application.nextProbeMs = clock.monotonicMs() + times.renewMs;
+      if (isAccepted || !engine.isReady || this.#currentApplications().get(application.name) !== application) return;
       application.arbiter.unreachable(assignment, sinceMs);
       this.#decide(application);
     });
@@ -153,22 +153,22 @@ export class Leases {
    * Transfers leadership to the lease holder, because statements are fastest on the leader's machine. The first application by
    * name wins.
    */
-  #followHolder(application: Application, { address, state, isEverywhere }: Renewal): void {
+  #transferToHolder(application: Application, { address, state, isEverywhere }: Renewal): void {
     const nowMs = this.#node.clock.monotonicMs();
-    if (isEverywhere || address === this.#node.address || nowMs < application.transferMs) return;
+    if (isEverywhere || address === this.#node.address || nowMs < application.nextTransferMs) return;
     if (state !== 'starting' && state !== 'running') return;
     if (this.status()?.find(other => !other.isEverywhere)?.name !== application.name) return;
-    if (this.#node.transferTo(address)) application.transferMs = nowMs + TRANSFER_PAUSE_MS;
+    if (this.#node.transferTo(address)) application.nextTransferMs = nowMs + TRANSFER_PAUSE_MS;
   }
 
   #assignmentOf(name: string): Assignment {
-    const assignment = this.#node.engine.epochs.of(name);
+    const assignment = this.#node.engine.epochs.assignmentOf(name);
     if (assignment === undefined) throw new SqlError(SQLITE_ERROR, 'the epochs of applications cannot be read');
     return assignment;
   }
 
   #statusOf({ name, arbiter }: Application): ApplicationStatus | undefined {
-    const assignment = this.#node.engine.epochs.of(name);
+    const assignment = this.#node.engine.epochs.assignmentOf(name);
     const status = assignment && arbiter.status(assignment, this.#node.clock.monotonicMs());
     const voter = this.#node.voterWithoutFencing();
     if (status === undefined || voter === undefined) return status;
@@ -178,14 +178,14 @@ export class Leases {
     };
   }
 
-  #dropSilent(): void {
+  #dropInactive(): void {
     for (const [name, application] of this.#applications) {
       if (this.#statusOf(application) === undefined) this.#applications.delete(name);
     }
   }
 
   /** Returns the applications. Clears them after a change of term, because another leader may have received newer reports. */
-  #current(): ReadonlyMap<string, Application> {
+  #currentApplications(): ReadonlyMap<string, Application> {
     const term = this.#node.term();
     if (term !== this.#term || !this.#node.engine.isLeading) this.#applications.clear();
     this.#term = term;

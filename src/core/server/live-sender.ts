@@ -37,8 +37,8 @@ export class LiveSender implements ProtocolHandler {
   readonly #parser = new FrameParser(MAX_LIVE_BYTES);
   readonly #queries = new Map<number, Query>();
   /** The queries whose next result was requested, but must wait for log entries to be applied or for the client to read. */
-  readonly #held = new Set<Query>();
-  readonly #ends: (() => void)[];
+  readonly #deferredQueries = new Set<Query>();
+  readonly #cleanups: (() => void)[];
   #isClosed = false;
 
   /** Validates the request, and returns a factory that must be called immediately with the connection. Throws SqlError. */
@@ -65,8 +65,11 @@ export class LiveSender implements ProtocolHandler {
     this.#key = session.client.database.key;
     this.#session = session;
     this.#strictNames = strictNames;
-    const attended = node.feeds!.addHeartbeatStream({ beat: () => this.#beat(), end: error => this.#end(error) });
-    this.#ends = [attended, node.addLocalReader(), node.whenApplied(() => this.#release())];
+    const removeHeartbeat = node.feeds!.addHeartbeatStream({
+      beat: () => this.#sendHeartbeat(),
+      end: error => this.#end(error),
+    });
+    this.#cleanups = [removeHeartbeat, node.addLocalReader(), node.whenApplied(() => this.#resumeDeferred())];
     this.#respond(0, 0, '', NO_ROWS);
   }
 
@@ -108,48 +111,48 @@ export class LiveSender implements ProtocolHandler {
       after: token === undefined || isForeign(token, this.#node.clusterId()) ? 0 : token.index,
       sinceMs: this.#node.engine.clock.monotonicMs(),
       subscription: undefined,
-      changed: (rows, changed) => this.#changed(id, query, rows, changed),
-      failed: error => this.#failed(id, error),
+      changed: (rows, changed) => this.#sendResult(id, query, rows, changed),
+      failed: error => this.#sendFailure(id, error),
     };
     const text = { sql, strictNames: this.#strictNames };
     try {
       query.subscription = this.#node.engine.live.subscribe(this.#session.client.database, text, parameters, query);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      return this.#failed(id, error);
+      return this.#sendFailure(id, error);
     }
     this.#queries.set(id, query);
     this.#next(query);
   }
 
   #next(query: Query): void {
-    if (this.#out.isFull || this.#node.appliedIndex() < query.after) this.#held.add(query);
+    if (this.#out.isFull || this.#node.appliedIndex() < query.after) this.#deferredQueries.add(query);
     else query.subscription!.next();
   }
 
-  #release(): void {
-    for (const query of this.#held) {
+  #resumeDeferred(): void {
+    for (const query of this.#deferredQueries) {
       if (this.#out.isFull) return;
       if (this.#node.appliedIndex() < query.after) continue;
-      this.#held.delete(query);
+      this.#deferredQueries.delete(query);
       query.subscription!.next();
     }
   }
 
-  #changed(id: number, query: Query, rows: Uint8Array, digest: string): void {
+  #sendResult(id: number, query: Query, rows: Uint8Array, digest: string): void {
     if (!this.#isPermitted()) return;
-    if (this.#out.isFull) return void this.#held.add(query);
+    if (this.#out.isFull) return void this.#deferredQueries.add(query);
     try {
       this.#node.engine.unread.admit(rows.length);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      return this.#failed(id, error);
+      return this.#sendFailure(id, error);
     }
     query.digest = digest;
     this.#respond(id, 0, digest, rows);
   }
 
-  #failed(id: number, { code, message }: SqlError): void {
+  #sendFailure(id: number, { code, message }: SqlError): void {
     this.#remove(id);
     if (this.#isPermitted()) this.#respond(id, code, message.replaceAll('\0', ''), NO_ROWS);
   }
@@ -158,7 +161,7 @@ export class LiveSender implements ProtocolHandler {
     const query = this.#queries.get(id);
     if (query === undefined) return;
     this.#queries.delete(id);
-    this.#held.delete(query);
+    this.#deferredQueries.delete(query);
     query.subscription!.close();
   }
 
@@ -175,23 +178,24 @@ export class LiveSender implements ProtocolHandler {
     return !this.#isClosed;
   }
 
-  #beat(): void {
+  #sendHeartbeat(): void {
     if (!this.#isPermitted() || this.#out.isFull) return;
     this.#out.send(undefined);
     try {
-      for (const query of this.#held) if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
+      for (const query of this.#deferredQueries)
+        if (this.#node.feeds!.awaited.isLost(query.after, query.sinceMs)) query.after = 0;
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       return this.#end(error);
     }
-    this.#release();
+    this.#resumeDeferred();
   }
 
   drained(): void {
     if (this.#isClosed) return;
     this.#out.unread.set(0);
     this.#out.connection.resume();
-    this.#release();
+    this.#resumeDeferred();
   }
 
   #end(error: SqlError): void {
@@ -209,7 +213,7 @@ export class LiveSender implements ProtocolHandler {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const id of this.#queries.keys()) this.#remove(id);
-    for (const end of this.#ends) end();
-    this.#session.forget(error);
+    for (const end of this.#cleanups) end();
+    this.#session.terminate(error);
   }
 }

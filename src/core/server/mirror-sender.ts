@@ -50,25 +50,25 @@ export class MirrorSender implements ProtocolHandler {
   readonly #session: Session;
   readonly #database: ReplicatedDatabase;
   /** The pages that have changed since they were sent. */
-  readonly #changed = new Set<number>();
+  readonly #changedPages = new Set<number>();
   /** The size above which the mirror becomes partial. Infinity if the client does not support that. */
   readonly #maxPages: number;
   #isPartial = false;
   /** Whether the partial mirror must treat every page as changed. */
   #hasAllChanged = false;
   /** The pages that the partial mirror is waiting for. */
-  #fetch: { readonly first: number; readonly count: number } | undefined = undefined;
+  #requestedPages: { readonly first: number; readonly count: number } | undefined = undefined;
   /** The 8-byte word that is being received from the client, and how many of its bytes have arrived. */
   readonly #word = new Uint8Array(8);
   #wordBytes = 0;
   /** Whether the mirror must reload the schema, although the schema cookie may be unchanged. */
   #hasNewSchema = false;
-  #sending: MirrorUpdate | undefined = undefined;
+  #currentUpdate: MirrorUpdate | undefined = undefined;
   /** The log index that the client is waiting for. */
-  #wanted = 0;
+  #awaitedIndex = 0;
   #isScheduled = false;
   #isClosed = false;
-  readonly #ends: (() => void)[] = [];
+  readonly #cleanups: (() => void)[] = [];
 
   /** Returns a function that starts sending. Throws SqlError if the client cannot have a mirror. */
   static prepare(
@@ -89,7 +89,7 @@ export class MirrorSender implements ProtocolHandler {
     if (acceptsPartial || committedBytes <= maxBytes) {
       return connection => new MirrorSender(connection, node, key, session, maxPages);
     }
-    session.forget(new SqlError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
+    session.terminate(new SqlError(SQLITE_TOOBIG, 'the database was not sent to the mirror'));
     throw new SqlError(SQLITE_TOOBIG, `the database is too large to mirror (${committedBytes} bytes)`);
   }
 
@@ -111,21 +111,21 @@ export class MirrorSender implements ProtocolHandler {
     };
     changes.listen(listener);
     const applied = (): void => {
-      if (this.#wanted > 0) this.#schedule();
+      if (this.#awaitedIndex > 0) this.#schedule();
     };
-    this.#ends.push(() => changes.ignore(listener), node.addLocalReader(), node.whenApplied(applied));
+    this.#cleanups.push(() => changes.unlisten(listener), node.addLocalReader(), node.whenApplied(applied));
     this.#schedule();
   }
 
   #track({ size, pages }: Pick<PageBatch, 'size' | 'pages'>): void {
     if (!this.#isPartial && size > this.#maxPages) this.#isPartial = this.#hasAllChanged = true;
-    if (this.#isPartial && this.#changed.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
-    if (this.#hasAllChanged) this.#changed.clear();
-    else for (const page of pages) this.#changed.add(page);
+    if (this.#isPartial && this.#changedPages.size + pages.length > MAX_CHANGED) this.#hasAllChanged = true;
+    if (this.#hasAllChanged) this.#changedPages.clear();
+    else for (const page of pages) this.#changedPages.add(page);
   }
 
   get #hasUpdates(): boolean {
-    return this.#changed.size > 0 || this.#hasAllChanged || this.#fetch !== undefined;
+    return this.#changedPages.size > 0 || this.#hasAllChanged || this.#requestedPages !== undefined;
   }
 
   /** Parses the client's 8-byte words, each a log index or a page range that it waits for. Only the latest of each kind counts. */
@@ -135,35 +135,35 @@ export class MirrorSender implements ProtocolHandler {
       if (this.#wordBytes < 8) continue;
       this.#wordBytes = 0;
       const [low, high] = [uint32At(this.#word, 0), uint32At(this.#word, 4)];
-      if (high < FETCH_FLAG) this.#wanted = high * 2 ** 32 + low;
-      else if (this.#isPartial) this.#fetch = { first: low, count: Math.min(high - FETCH_FLAG, CHUNK_PAGES) };
+      if (high < FETCH_FLAG) this.#awaitedIndex = high * 2 ** 32 + low;
+      else if (this.#isPartial) this.#requestedPages = { first: low, count: Math.min(high - FETCH_FLAG, CHUNK_PAGES) };
     }
     this.#schedule();
   }
 
   /** Sends the changes after the current event loop turn has applied its entries. */
   #schedule(): void {
-    if (this.#isScheduled || this.#sending !== undefined) return;
+    if (this.#isScheduled || this.#currentUpdate !== undefined) return;
     this.#isScheduled = true;
     this.#node.clock.defer(() => {
       this.#isScheduled = false;
-      if (!this.#isClosed && this.#sending === undefined) this.#begin();
+      if (!this.#isClosed && this.#currentUpdate === undefined) this.#begin();
     });
   }
 
   #begin(): void {
     if (this.#session.isClosed) return this.#out.close();
     const index = this.#node.appliedIndex();
-    const isReached = this.#wanted > 0 && this.#wanted <= index;
+    const isReached = this.#awaitedIndex > 0 && this.#awaitedIndex <= index;
     if (!this.#hasUpdates && !isReached) return;
     // `drained` resumes sending.
     if (this.#isPartial && this.#out.isFull) return;
-    if (isReached) this.#wanted = 0;
+    if (isReached) this.#awaitedIndex = 0;
     const image = new DatabaseImage(this.#database, this.#node.engine);
     if (this.#isPartial) return this.#sendPartial(image, index);
-    const pages = [...this.#changed].filter(page => page <= image.pageCount);
-    this.#sending = { image, index, pages, hasNewSchema: this.#hasNewSchema, position: 0 };
-    this.#changed.clear();
+    const pages = [...this.#changedPages].filter(page => page <= image.pageCount);
+    this.#currentUpdate = { image, index, pages, hasNewSchema: this.#hasNewSchema, position: 0 };
+    this.#changedPages.clear();
     this.#hasNewSchema = false;
     this.#send();
   }
@@ -171,15 +171,15 @@ export class MirrorSender implements ProtocolHandler {
   /** Updates a partial mirror in a single message, so that the pages and the list of changes belong to the same version. */
   #sendPartial(image: DatabaseImage, index: number): void {
     const exists = (page: number): boolean => page >= 1 && page <= image.pageCount;
-    const changed = [...this.#changed].filter(exists);
-    const { first, count } = this.#fetch ?? { first: 0, count: 0 };
+    const changed = [...this.#changedPages].filter(exists);
+    const { first, count } = this.#requestedPages ?? { first: 0, count: 0 };
     // Send the page that the client is blocked on last, so that the read-ahead pages cannot evict it from the cache.
     const fetched = Array.from({ length: count }, (_, i) => first + count - 1 - i).filter(exists);
     const listed = this.#hasAllChanged ? [0] : changed;
     const options = mirrorOption.partial | mirrorOption.last | (this.#hasNewSchema ? mirrorOption.newSchema : 0);
-    this.#changed.clear();
+    this.#changedPages.clear();
     this.#hasAllChanged = this.#hasNewSchema = false;
-    this.#fetch = undefined;
+    this.#requestedPages = undefined;
     try {
       const pages = packPages([...(changed.length <= CHUNK_PAGES ? changed : []), ...fetched], page =>
         image.page(page),
@@ -203,18 +203,18 @@ export class MirrorSender implements ProtocolHandler {
   }
 
   #send(): void {
-    for (let chunks = 0; this.#sending !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
+    for (let chunks = 0; this.#currentUpdate !== undefined && chunks < CHUNKS_PER_TURN; chunks++) {
       // `drained` resumes sending.
       if (this.#out.isFull) return;
       try {
-        this.#sendChunk(this.#sending);
+        this.#sendChunk(this.#currentUpdate);
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
         // The client lost read permission, or read so slowly that the old version used too much memory.
         return this.#out.close();
       }
     }
-    if (this.#sending !== undefined) this.#node.clock.defer(() => this.#send());
+    if (this.#currentUpdate !== undefined) this.#node.clock.defer(() => this.#send());
   }
 
   #sendChunk(sending: MirrorUpdate): void {
@@ -231,23 +231,23 @@ export class MirrorSender implements ProtocolHandler {
     );
     if (!isLast) return;
     image.release();
-    this.#sending = undefined;
-    if (this.#hasUpdates || this.#wanted > 0) this.#schedule();
+    this.#currentUpdate = undefined;
+    if (this.#hasUpdates || this.#awaitedIndex > 0) this.#schedule();
   }
 
   drained(): void {
     if (this.#isClosed) return;
-    if (this.#sending === undefined) this.#schedule();
+    if (this.#currentUpdate === undefined) this.#schedule();
     else this.#send();
   }
 
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    for (const end of this.#ends) end();
-    this.#sending?.image.release();
-    this.#sending = undefined;
-    this.#session.forget(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
+    for (const end of this.#cleanups) end();
+    this.#currentUpdate?.image.release();
+    this.#currentUpdate = undefined;
+    this.#session.terminate(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the client disconnected'));
     this.#out.close();
   }
 }

@@ -84,7 +84,7 @@ export function handleNodeRequest(
     // Clients retry FOUND until all nodes are running, so it is logged only when it bootstraps the cluster.
     // Supervisors send LEASE ten times per second, so `handleLease` logs only a move.
     const isToBeLogged = request.kind === 'rights' ? request.change !== '' : !['found', 'lease'].includes(request.kind);
-    if (isRefused || isToBeLogged) node.administered(requester, request, isRefused);
+    if (isRefused || isToBeLogged) node.logAdminRequest(requester, request, isRefused);
     if (!isRefused) return handle(request, node, requester, legacy, respond);
     return respond(accessDenied('', 'admin'));
   });
@@ -107,15 +107,15 @@ function handle(
       return respond(legacy ? { kind: 'legacyServer', address } : { kind: 'server', id, address });
     }
     case 'add':
-      return node.change({ kind: 'add', id: request.id, address: request.address }, finished);
+      return node.changeMembership({ kind: 'add', id: request.id, address: request.address }, finished);
     case 'assign': {
       const role = request.role === undefined ? 'voter' : ROLES[request.role];
       // C dqlite mistakes any other number for standby.
       if (role === undefined) return finished('badRole');
-      return node.change({ kind: 'assign', id: request.id, role }, finished);
+      return node.changeMembership({ kind: 'assign', id: request.id, role }, finished);
     }
     case 'remove':
-      return node.change({ kind: 'remove', id: request.id }, finished);
+      return node.changeMembership({ kind: 'remove', id: request.id }, finished);
     case 'transfer':
       return node.transfer(request.id, finished);
     case 'cluster':
@@ -139,9 +139,9 @@ function handle(
       node.weight = request.weight;
       return respond({ kind: 'empty' });
     case 'found':
-      return node.found(request.isQuestion, refusal => {
+      return node.handleBootstrap(request.isQuestion, refusal => {
         if (refusal !== undefined) return respond(refusal);
-        if (request.isQuestion === 0) node.administered(requester, request, false);
+        if (request.isQuestion === 0) node.logAdminRequest(requester, request, false);
         respond({ kind: 'empty' });
       });
     case 'report':
@@ -153,7 +153,7 @@ function handle(
     case 'log':
       return node.engine.whenCurrent(() => handleLog(request, node, requester, respond), bytesKey(request.name));
     case 'prove':
-      return node.prove((json, error) => {
+      return node.verifyArchive((json, error) => {
         if (json === undefined) respond({ code: SQLITE_ERROR, message: error });
         else respond({ kind: 'report', json });
       });
@@ -192,8 +192,8 @@ function handleLease(
   } catch (error) {
     return respond({ code: SQLITE_MISUSE, message: `invalid lease request: ${messageOf(error)}` });
   }
-  if (lease.kind === 'move') node.administered(requester, request, false);
-  node.leases.answer(lease, result =>
+  if (lease.kind === 'move') node.logAdminRequest(requester, request, false);
+  node.leases.handleRequest(lease, result =>
     respond(result instanceof SqlError ? result : { kind: 'report', json: JSON.stringify(result) }),
   );
 }

@@ -27,25 +27,25 @@ export function handlePermissions(
   finished: (answer: string | RequestFailure) => void,
 ): void {
   const { engine } = node;
-  const { permissions: rights } = engine;
-  const list = (): void => finished(JSON.stringify({ ...rights.state, frozen: rights.frozen }));
+  const { permissions } = engine;
+  const list = (): void => finished(JSON.stringify({ ...permissions.state, frozen: permissions.frozen }));
   const changed = (error: RequestFailure | undefined): void => (error === undefined ? list() : finished(error));
   if (text === '') return list();
   let parsed: PermissionChange | FreezeChange;
   try {
     const fields = (JSON.parse(text) ?? {}) as Record<string, unknown>;
-    parsed = freezeChangeOf(fields) ?? changeOf(fields);
+    parsed = parseFreezeChange(fields) ?? parsePermissionChange(fields);
   } catch (error) {
     return finished({ code: SQLITE_ERROR, message: `invalid permission change: ${messageOf(error)}` });
   }
   if ('frozen' in parsed) return changeFreeze(engine, parsed, node.freezeObstacle?.(), changed);
   const change = parsed;
   const apply = (): void => {
-    const refusal = refusalOf(change, rights.state, user);
+    const refusal = refusalOf(change, permissions.state, user);
     if (refusal !== undefined) return finished(refusal);
-    return changePermissions(engine, withName(change, rights.state), changed);
+    return changePermissions(engine, withName(change, permissions.state), changed);
   };
-  if (change.kind !== 'enforce' || !change.isOn || rights.state.isOn) return apply();
+  if (change.kind !== 'enforce' || !change.isOn || permissions.state.isOn) return apply();
   node.permissionObstacles().then(
     ([obstacle]) => {
       if (obstacle === undefined) apply();
@@ -56,7 +56,7 @@ export function handlePermissions(
 }
 
 /** Parses a freeze change, or returns undefined for other kinds of changes. Throws an Error if the database name is invalid. */
-function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
+function parseFreezeChange({ kind, frozen }: Record<string, unknown>): FreezeChange | undefined {
   const known = FREEZE_KINDS.find(each => each === kind);
   if (known === undefined) return undefined;
   if (typeof frozen !== 'string' || /\0/.test(frozen)) throw new Error('invalid database name');
@@ -66,7 +66,14 @@ function freezeChangeOf({ kind, frozen }: Record<string, unknown>): FreezeChange
 }
 
 /** Parses a permission change. Throws an Error if it is invalid. */
-function changeOf({ kind, client, name = '', database, right, isOn }: Record<string, unknown>): PermissionChange {
+function parsePermissionChange({
+  kind,
+  client,
+  name = '',
+  database,
+  right,
+  isOn,
+}: Record<string, unknown>): PermissionChange {
   if (kind === 'enforce' && typeof isOn === 'boolean') return { kind, isOn };
   if (typeof client !== 'string' || !CLIENT.test(client)) {
     throw new Error('the client must be "key:" or "token:" followed by 64 hexadecimal digits, "shared" or "everybody"');

@@ -24,7 +24,7 @@ export class RejectingHandler {
     if (frame === undefined) return;
     const isPeer = frame.type === requestType.connect || frame.type === requestType.http;
     if (isPeer && !this.#inbound.isChannel) this.#connect(frame);
-    else this.#refuse(this.#reason);
+    else this.#reject(this.#reason);
   }
 
   #connect(frame: Frame): void {
@@ -33,7 +33,7 @@ export class RejectingHandler {
       if (request.kind === 'http') {
         return this.#inbound.takeOver(connection => this.#node.httpConnected(connection));
       }
-      if (request.kind !== 'connect') return this.#refuse(this.#reason);
+      if (request.kind !== 'connect') return this.#reject(this.#reason);
       const { id, address, cluster } = request;
       this.#inbound.takeOver(connection => this.#node.peerConnected(connection, { id, address }, cluster));
     } catch (error) {
@@ -51,14 +51,14 @@ export class RejectingHandler {
   closed(): void {}
 
   leave(): void {
-    this.#refuse(this.#reason);
+    this.#reject(this.#reason);
   }
 
-  refused(message: string): void {
-    this.#refuse({ code: this.#reason.code, message });
+  rejectRequest(message: string): void {
+    this.#reject({ code: this.#reason.code, message });
   }
 
-  #refuse({ code, message }: RequestFailure): void {
+  #reject({ code, message }: RequestFailure): void {
     const writer = new Writer();
     writeFailure(writer, code, message);
     this.#inbound.send(writer);

@@ -17,8 +17,8 @@ test('under memory pressure, a client that trickles bytes loses its request whil
   const steady = sender('steady', 500 * KIB);
   memory.used = 1000 * KIB;
   for (let second = 0; second <= 20; second++) {
-    memory.continues(slow, 500 * KIB + second, second * 1000);
-    memory.continues(steady, 500 * KIB + second * 8 * KIB, second * 1000);
+    memory.recordProgress(slow, 500 * KIB + second, second * 1000);
+    memory.recordProgress(steady, 500 * KIB + second * 8 * KIB, second * 1000);
     assert.ok(memory.isWithinLimit(second * 1000));
   }
   assert.deepEqual(abandoned, []);

@@ -18,7 +18,7 @@ export const GUARANTEED_SHARES = 1024;
 const STALL_MS = 10_000;
 const MIN_PROGRESS_BYTES = SMALL_REQUEST_BYTES;
 /** The error message for an aborted request. */
-export const ABANDONED: string =
+export const STALLED_REQUEST_MESSAGE: string =
   `the client sent less than ${MIN_PROGRESS_BYTES / 1024} KiB in ${STALL_MS / 1000} s in the middle of ` +
   'a request, and other clients need the memory';
 
@@ -39,7 +39,7 @@ export class RequestMemory {
   }
 
   /** Records that the client must send or read more. `size` is the number of request bytes received. */
-  continues(sender: RequestSender, size: number, nowMs: number): void {
+  recordProgress(sender: RequestSender, size: number, nowMs: number): void {
     const before = this.#senders.get(sender);
     if (before !== undefined && size < before.size + MIN_PROGRESS_BYTES) return;
     this.#senders.delete(sender);

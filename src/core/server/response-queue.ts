@@ -28,7 +28,7 @@ export class ResponseQueue {
   /** The output buffer that all connections share. */
   readonly #writer: Writer;
   /** Called when the last held response has been sent. */
-  readonly #released: () => void;
+  readonly #onAllReleased: () => void;
   readonly #held = new Queue<HeldResponse>();
   #heldBytes = 0;
   /** Whether output is paused until the socket has drained or the held responses are sent. */
@@ -36,11 +36,11 @@ export class ResponseQueue {
   /** Counts the bytes that the client has not read. Created when the client first falls behind. */
   #unread: UnreadResponse | undefined = undefined;
 
-  constructor(stream: ClientStream, engine: Engine, writer: Writer, released: () => void) {
+  constructor(stream: ClientStream, engine: Engine, writer: Writer, onAllReleased: () => void) {
     this.#stream = stream;
     this.#engine = engine;
     this.#writer = writer;
-    this.#released = released;
+    this.#onAllReleased = onAllReleased;
   }
 
   /** Sends the content of the output buffer, or queues it behind the held responses. */
@@ -88,7 +88,7 @@ export class ResponseQueue {
       writer.raw(next.bytes);
     }
     this.#stream.send(writer);
-    if (this.#held.length === 0) this.#released();
+    if (this.#held.length === 0) this.#onAllReleased();
   }
 
   // --- Clients that read slowly ---------------------------------------------------------------------------------

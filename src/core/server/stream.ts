@@ -29,7 +29,7 @@ export interface ClientStream {
   /** Sends the bytes in the writer, and empties it. */
   send(writer: Writer): void;
   /** Pauses or resumes reading, depending on how much input is buffered. Must be called after `busy` is cleared. */
-  regulate(): void;
+  updateFlowControl(): void;
   /** Records that the running request continues only when the client has read more of its response. */
   blockedOnReader(): void;
   /** Hands the connection over to the handler of another protocol, which `begin` returns. */

@@ -49,14 +49,14 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   const { clock, files } = host;
   const { directory } = options;
   let engine: Engine | undefined;
-  let restorer: ReturnType<Engine['restorer']> | undefined;
+  let restorer: ReturnType<Engine['createRestorer']> | undefined;
   const limits = engineOptionsOf(options.engine, host.memory?.usableBytes());
   // If the newest snapshot is damaged, `Log.open` calls this again for an older one.
   const restore: Restore = async pages => {
     engine?.close();
     restorer?.abandon();
     engine = await newEngine(limits, { host, logger, directory }, pages!);
-    restorer = engine.restorer();
+    restorer = engine.createRestorer();
     return restorer;
   };
   const names: string[] = await files.list(directory).catch(() => []);

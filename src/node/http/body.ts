@@ -32,7 +32,7 @@ export class HeldRequest implements RequestSender {
     requests.used += size;
     if (this.#bytes <= SMALL_REQUEST_BYTES) return;
     const nowMs = clock.monotonicMs();
-    requests.continues(this, this.#bytes, nowMs);
+    requests.recordProgress(this, this.#bytes, nowMs);
     if (!requests.isWithinLimit(nowMs)) {
       throw new Failure('LIMIT', 'pending requests on this node exceed the memory limit', 503);
     }

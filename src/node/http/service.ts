@@ -389,7 +389,7 @@ export class HttpService {
           sendJson(exchange, output.writer);
         } finally {
           response.off('close', gone);
-          session.forget(noDatabase());
+          session.terminate(noDatabase());
         }
       };
       if (await this.#isServedHere(exchange, fields, () => run(true))) return;

@@ -25,7 +25,7 @@ export function replay(
   return createFilledEngine(host, async engine => {
     if (scratch !== undefined) engine.usePageFile(pageFileOn(scratch), () => Promise.resolve());
     let applied = log.snapshot?.index ?? 0;
-    if (log.snapshot !== undefined) await log.readSnapshot(engine.restorer());
+    if (log.snapshot !== undefined) await log.readSnapshot(engine.createRestorer());
     const total = log.bytesAfter(applied);
     let done = 0;
     while (applied < log.lastIndex) {
@@ -50,7 +50,7 @@ async function createFilledEngine(host: Host, fill: (engine: Engine) => Promise<
   try {
     await fill(engine);
     // Discard any large transaction whose last part is missing, by entering term 0, which no entry has.
-    engine.unfinished.enterTerm(0);
+    engine.splitTransactions.enterTerm(0);
     return engine;
   } catch (error) {
     engine.close();
@@ -59,7 +59,7 @@ async function createFilledEngine(host: Host, fill: (engine: Engine) => Promise<
 }
 
 function apply(engine: Engine, index: number, { term, type, data }: RaftEntry, name: string): void {
-  engine.unfinished.enterTerm(term);
+  engine.splitTransactions.enterTerm(term);
   try {
     if (type === 'command') engine.apply(index, data);
   } catch (error) {

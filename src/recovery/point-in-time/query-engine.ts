@@ -102,9 +102,9 @@ export class QueryEngine {
       ...{ net, clock, maxConnections: MAX_CONNECTIONS },
       ...{ maxRequestBytes: MAX_REQUEST_BYTES, maxBufferedBytes: 2 * MAX_REQUEST_BYTES },
       handler: (inbound, legacy) => new Gateway(inbound, node, legacy, { user: MEMBER, peer: ADDRESS }),
-      refuse: (inbound, reason) => new RejectingHandler(inbound, node, reason),
+      rejectingHandler: (inbound, reason) => new RejectingHandler(inbound, node, reason),
       refusal: () => undefined,
-      complain: () => {},
+      logProtocolError: () => {},
     });
   }
 
@@ -142,7 +142,7 @@ function archivedDatabases(
       const placeholder = sourceOf(number)!.page(1).slice();
       setValidSize(placeholder, 1);
       setSchemaCookie(placeholder, number);
-      const restorer = engine.restorer();
+      const restorer = engine.createRestorer();
       restorer.beginDatabase(keyBytes(key), 1);
       restorer.page(1, placeholder);
       restorer.endDatabase(1);
@@ -180,15 +180,15 @@ function historicalQueryNode(engine: Engine, clock: Clock, index: number, refusa
     knowsThisLeader: () => true,
     clusterId: () => undefined,
     report: () => '{}',
-    change: (_change, finished) => finished('cannotChange'),
+    changeMembership: (_change, finished) => finished('cannotChange'),
     transfer: (_target, finished) => finished('noConnection'),
     peerConnected: refuse,
     httpConnected: refuse,
-    administered: () => {},
+    logAdminRequest: () => {},
     permissionObstacles: () => Promise.resolve([refusal]),
-    greeted: () => {},
+    clientIdentified: () => {},
     addLocalReader: () => () => {},
-    found: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
-    prove: finished => finished(undefined, refusal),
+    handleBootstrap: (_question, finished) => finished({ code: SQLITE_READONLY, message: refusal }),
+    verifyArchive: finished => finished(undefined, refusal),
   };
 }

@@ -101,7 +101,7 @@ test('the next leader knows the epoch from the log or from a snapshot', async ()
   await advanced(leader, 2);
   const fromLog = await EngineWorld.following();
   fromLog.follow(leader);
-  const fromSnapshot = await EngineWorld.following({}, async engine => copySnapshot(leader, engine.restorer()));
+  const fromSnapshot = await EngineWorld.following({}, async engine => copySnapshot(leader, engine.createRestorer()));
   for (const world of [fromLog, fromSnapshot]) {
     world.lead();
     const codes = ['app:1', 'app:2', 'app:3', 'unknown:1'].map(epoch => open(world, epoch).code);

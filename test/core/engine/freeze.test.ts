@@ -76,7 +76,7 @@ test('a deleted frozen database cannot be recreated, even under the next leader'
   assert.equal(await change(leader, 'deleteFrozen'), undefined);
   const fromLog = await EngineWorld.following();
   fromLog.follow(leader);
-  const fromSnapshot = await EngineWorld.following({}, async engine => copySnapshot(leader, engine.restorer()));
+  const fromSnapshot = await EngineWorld.following({}, async engine => copySnapshot(leader, engine.createRestorer()));
   for (const world of [fromLog, fromSnapshot]) world.lead();
   for (const world of [leader, fromLog, fromSnapshot]) {
     assert.equal(codeOf(await run(world, world.connect('x'), 'CREATE TABLE t (v)')), SQLITE_READONLY_FROZEN);

@@ -128,7 +128,7 @@ test('in-process reads see a database deletion, a VACUUM, and a snapshot with a 
   const copy = open(follower, 'x');
   assert.deepEqual(values(copy, 'SELECT a FROM t'), ['1']);
   other.exec(other.connect('x'), 'CREATE TABLE u (b); INSERT INTO u VALUES (2)');
-  const installer = follower.engine.installer();
+  const installer = follower.engine.beginInstall();
   copySnapshot(other, installer);
   follower.engine.snapshotInstalled(installer);
   assert.deepEqual(values(copy, 'SELECT b FROM u'), ['2']);
@@ -207,7 +207,7 @@ test('closing an in-process reader leaks nothing, and reads from a closed node f
 
 /** Runs statements of a transaction in this thread. */
 const runWithin = (copy: InProcessReplica, ...sql: readonly string[]): string[][] =>
-  sql.map(text => copy.within(connection => valuesOf(connection, text)));
+  sql.map(text => copy.runInTransaction(connection => valuesOf(connection, text)));
 
 test('an in-process transaction sees one version and returns its changed pages to the caller', async () => {
   const world = await EngineWorld.create();

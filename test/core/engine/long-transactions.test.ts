@@ -35,7 +35,7 @@ class Caller {
   }
 
   get isMoved(): boolean {
-    return this.#session.client.long !== undefined;
+    return this.#session.client.longTransaction !== undefined;
   }
 
   #waitFor(count: number): void {
@@ -517,7 +517,7 @@ for (const [name, end] of Object.entries(ENDS)) {
 
 test('a transaction finishes on the main thread if no thread can be started', async () => {
   const db = await Caller.create();
-  db.world.engine.writeRunners!.endIdle();
+  db.world.engine.writeRunners!.stopIdleThreads();
   db.world.threads.start = () => {
     throw new Error('no threads');
   };

@@ -109,9 +109,9 @@ test('a leader deposed during a multi-entry transaction applies the rest as a fo
   commitParts(world, 7);
   world.loseLeadership();
   assert.equal(client.take().kind, 'failure');
-  assert.equal(world.engine.unfinished.size, 1);
+  assert.equal(world.engine.splitTransactions.size, 1);
   for (const data of whole.log.slice(world.log.length)) world.apply(data);
-  assert.equal(world.engine.unfinished.size, 0);
+  assert.equal(world.engine.splitTransactions.size, 0);
   world.lead();
   const reader = world.connect('x');
   assert.deepEqual(world.query(reader, COUNT), [[20]]);
@@ -122,16 +122,16 @@ test('a leader deposed during a multi-entry transaction applies the rest as a fo
 
 test('the first entry of a new term aborts an incomplete multi-part transaction', async () => {
   const { world, client } = await prepared();
-  world.engine.unfinished.enterTerm(1);
+  world.engine.splitTransactions.enterTerm(1);
   const used = world.engine.pool.slabs.used;
   client.exec(LARGE);
   commitParts(world, 3);
   world.loseLeadership();
   assert.equal(world.engine.pool.slabs.used, used + 3, 'only the committed parts stay');
-  world.engine.unfinished.enterTerm(1);
-  assert.equal(world.engine.unfinished.size, 1);
-  world.engine.unfinished.enterTerm(2);
-  assert.equal(world.engine.unfinished.size, 0);
+  world.engine.splitTransactions.enterTerm(1);
+  assert.equal(world.engine.splitTransactions.size, 1);
+  world.engine.splitTransactions.enterTerm(2);
+  assert.equal(world.engine.splitTransactions.size, 0);
   assert.equal(world.engine.pool.slabs.used, used);
   world.lead();
   assert.deepEqual(world.query(world.connect('x'), COUNT), [[0]]);
@@ -147,7 +147,7 @@ test('if writing a transaction part fails, the next transaction of the same term
   world.engine.writeFailed(() => new SqlError(13, 'database or disk is full'));
   world.turn();
   assert.deepEqual(client.take(), { kind: 'failure', code: 13, message: 'database or disk is full' });
-  assert.equal(world.engine.unfinished.size, 0);
+  assert.equal(world.engine.splitTransactions.size, 0);
   world.canPropose = true;
   world.engine.writeRecovered();
   for (const sql of [LARGE, 'DELETE FROM t WHERE id > 15', LARGE]) world.exec(client, sql);

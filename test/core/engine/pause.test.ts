@@ -109,7 +109,7 @@ test('a statement delayed by the pause after a slow statement keeps the process 
     import { nodeHost } from ${url('base/host/index')};
     const { clock } = nodeHost();
     const pause = new Pause(clock);
-    pause.stepped(clock.monotonicMs() - 1000);
+    pause.recordStep(clock.monotonicMs() - 1000);
     pause.whenOver(() => console.log('resumed'));`;
   assert.equal(
     execFileSync(process.execPath, ['--input-type=module', '-e', program], { encoding: 'utf8' }),

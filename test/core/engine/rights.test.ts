@@ -270,7 +270,7 @@ test('followers load permissions from the log and snapshots, and admit only memb
   assert.ok(follower.engine.permissions.refusal(BOB, 'x', 'read') !== undefined);
 
   const other = await EngineWorld.following();
-  const installer = other.engine.installer();
+  const installer = other.engine.beginInstall();
   copySnapshot(leader, installer);
   other.engine.snapshotInstalled(installer);
   assert.deepEqual(other.engine.permissions.state, leader.engine.permissions.state);

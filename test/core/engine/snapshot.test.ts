@@ -37,7 +37,7 @@ test('installing a snapshot deletes the databases that it does not contain', asy
   const client = leader.connect('new');
   leader.exec(client, 'CREATE TABLE u (a)');
   // The follower has heard nothing of all that when it gets the snapshot.
-  const installer = follower.engine.installer();
+  const installer = follower.engine.beginInstall();
   copySnapshot(leader, installer);
   follower.engine.snapshotInstalled(installer);
   assert.deepEqual(names(follower), ['kept', 'new']);

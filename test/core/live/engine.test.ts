@@ -210,7 +210,7 @@ test('a live query updates only after a snapshot is completely installed', async
   const watcher = new Watcher(follower, 'SELECT a FROM t');
   follower.turn();
   leader.exec(client, 'INSERT INTO t VALUES (1)');
-  const installer = follower.engine.installer();
+  const installer = follower.engine.beginInstall();
   copySnapshot(leader, installer);
   follower.turn();
   assert.deepEqual(watcher.rows, []);

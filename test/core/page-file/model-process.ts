@@ -98,8 +98,8 @@ export class ModelProcess {
   }
 
   #newDatabase(key: string): ReplicatedDatabase {
-    const engine = { pool: this.pool, clock: CLOCK, options: defaultEngineOptions, unfinished: new Set() };
-    const idle = { flusher: { consider() {} }, guard() {}, dropIfUnused() {} };
+    const engine = { pool: this.pool, clock: CLOCK, options: defaultEngineOptions, splitTransactions: new Set() };
+    const idle = { flusher: { flushIfNeeded() {} }, guard() {}, dropIfUnused() {} };
     const database = new ReplicatedDatabase(key, { ...engine, ...idle } as never);
     const { store } = database;
     const evict = store.evict.bind(store);

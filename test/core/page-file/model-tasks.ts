@@ -173,7 +173,7 @@ export class ModelTasks {
     if (pages.trim()) history.count('truncations');
     if (random.chance(0.6)) return;
     const limit = random.below(pages.file.slots.count);
-    const [key, base] = random.pick(catalog.bases()) ?? [];
+    const [key, base] = random.pick(catalog.baseVersions()) ?? [];
     if (key === undefined || base === undefined) return;
     const tables = Array.from({ length: base.root.length / 2 }, (_, table) => table);
     const moved = tables.flatMap(table => pagesBeyond(pages.file, base, table, limit).slice(0, 20));

@@ -219,7 +219,7 @@ class Run {
     for (const database of catalog.active.values()) checkNow(process, database);
     const { complete } = inventoryOf(DIRECTORY, await this.#files.list(DIRECTORY));
     const roots = complete.flatMap(snapshot => snapshots.storedIn(snapshot) ?? []).map(({ stored }) => stored);
-    this.#assertRetained([...roots, ...catalog.bases().map(([, base]) => base)]);
+    this.#assertRetained([...roots, ...catalog.baseVersions().map(([, base]) => base)]);
     for (const { store } of catalog.active.values()) assert.equal(store.retainedImages, 0, 'old images have leaked');
     for (const database of catalog.active.values()) catalog.remove(database);
     assert.deepEqual([pool.slabs.used, pool.databasePages], [0, 0], 'images have leaked');

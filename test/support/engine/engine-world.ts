@@ -198,7 +198,7 @@ export class EngineClient {
     return this.#parser.peek();
   }
 
-  regulate(): void {}
+  updateFlowControl(): void {}
 
   blockedOnReader(): void {}
   takeOver(): void {}
@@ -261,19 +261,19 @@ export class EngineWorld implements Replicator {
       receivesLog: () => true,
       knowsThisLeader: () => true,
       clusterId: () => undefined,
-      change() {},
+      changeMembership() {},
       transfer() {},
       peerConnected: () => ({ received() {}, close() {} }),
       httpConnected: () => ({ received() {}, close() {} }),
-      administered(): void {},
+      logAdminRequest(): void {},
       permissionObstacles: () => Promise.resolve([]),
-      greeted(): void {},
+      clientIdentified(): void {},
       addLocalReader: () => () => {},
-      found(): void {},
+      handleBootstrap(): void {},
       report: () => '{}',
       weight: 0n,
       failureDomain: 0n,
-      prove: finished => finished(undefined, 'no archive'),
+      verifyArchive: finished => finished(undefined, 'no archive'),
       doubleQuotedStrings: true,
     };
     engine.start(this);
@@ -442,7 +442,9 @@ export class EngineWorld implements Replicator {
     for (;;) {
       this.turn();
       // An append may be waiting for more lock holders.
-      if ([...this.engine.databases.values()].some(({ expectsMore, hasBatch }) => expectsMore && hasBatch)) {
+      if (
+        [...this.engine.databases.values()].some(({ expectsMoreWrites, hasBatch }) => expectsMoreWrites && hasBatch)
+      ) {
         this.clock.pass(HOLD_MS);
         this.turn();
       }

@@ -426,7 +426,8 @@ export class Interleaving {
   /** Waits for writes on other threads, which the reference runs at once. */
   #endLongWrites(): void {
     const { lock } = this.#world.database(NAME);
-    const isMoved = ({ session }: Client): boolean => session.client.long !== undefined && session.isInLongWrite;
+    const isMoved = ({ session }: Client): boolean =>
+      session.client.longTransaction !== undefined && session.isInLongWrite;
     for (let round = 0; lock.owner instanceof LongWrite || this.#clients.some(isMoved); round++) {
       // Another thread may have to start.
       if (round > 0) this.#world.clock.pass(10);

@@ -43,7 +43,7 @@ export function obstacleOf(shrinks: boolean, isPart: boolean): ObstacleKind | un
  * Returns the batch with its pages in ascending order, except that page 1, which holds the database size, comes last. In this
  * order no part has pages far beyond the earlier parts, or declares a size that includes later pages.
  */
-export function inPartOrder(batch: PageBatch): PageBatch {
+export function orderPagesForParts(batch: PageBatch): PageBatch {
   const pages = sortedPages(batch.pages);
   if (pages[0] === 1) pages.copyWithin(0, 1).fill(1, -1);
   return { ...batch, pages };

@@ -44,14 +44,14 @@ export class DatabaseCatalog {
   readonly #pool: PagePool;
   readonly #create: (key: string) => ReplicatedDatabase;
   /** Whether a database must never be dormant. */
-  readonly #isEssential: (key: string) => boolean;
+  readonly #mustStayActive: (key: string) => boolean;
   readonly #active = new Map<string, ReplicatedDatabase>();
   readonly #dormant = new Map<string, DormantDatabase>();
 
-  constructor(pool: PagePool, create: (key: string) => ReplicatedDatabase, isEssential: (key: string) => boolean) {
+  constructor(pool: PagePool, create: (key: string) => ReplicatedDatabase, mustStayActive: (key: string) => boolean) {
     this.#pool = pool;
     this.#create = create;
-    this.#isEssential = isEssential;
+    this.#mustStayActive = mustStayActive;
   }
 
   get active(): ReadonlyMap<string, ReplicatedDatabase> {
@@ -79,13 +79,13 @@ export class DatabaseCatalog {
   }
 
   /** Returns the size in pages, with the parts of a transaction that are applied so far; 0 if there is no database. */
-  growingSizeOf(key: string): number {
+  sizeWithPartsOf(key: string): number {
     const dormant = this.#dormant.get(key);
-    return this.#active.get(key)?.growingSize ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;
+    return this.#active.get(key)?.sizeWithParts ?? (dormant?.pending?.write ?? dormant?.stored)?.size ?? 0;
   }
 
   /** Returns, for each database, the version in the page file that holds its cold (evicted) pages. */
-  bases(): [key: string, base: StoredVersion][] {
+  baseVersions(): [key: string, base: StoredVersion][] {
     const bases: [string, StoredVersion][] = [];
     for (const [key, { store }] of this.#active) bases.push([key, store.baseAt(store.committed)]);
     for (const [key, { stored }] of this.#dormant) bases.push([key, stored]);
@@ -112,7 +112,7 @@ export class DatabaseCatalog {
     if (dormant?.pending !== undefined) throw new SqlError(SQLITE_IOERR_READ, 'page 1 of the database is unreadable');
     let content: StoredChange | undefined;
     try {
-      content = dormant && this.#changeTo(dormant.stored, Int32Array.of(1));
+      content = dormant && this.#storedChangeFor(dormant.stored, Int32Array.of(1));
     } catch (error) {
       throw pageFileError(error);
     }
@@ -136,7 +136,7 @@ export class DatabaseCatalog {
   }
 
   /** Like `ReplicatedDatabase.apply`, for a database that `tryOpen` cannot open. Throws like `DormantWrite.add`. */
-  applyDormant(index: number, command: FramesCommand, unfinished: Set<SplitDatabase>): ObstacleKind | undefined {
+  applyDormant(index: number, command: FramesCommand, splitTransactions: Set<SplitDatabase>): ObstacleKind | undefined {
     const key = bytesKey(command.name);
     const dormant = this.#dormant.get(key)!;
     if ((command.part?.pagesBefore ?? 0) === 0) dormant.pending?.dropParts();
@@ -144,11 +144,11 @@ export class DatabaseCatalog {
       write: new DormantWrite(this.#pool.file!, dormant.stored),
       dropParts: () => {
         pending.write.close();
-        unfinished.delete(pending);
+        splitTransactions.delete(pending);
         delete dormant.pending;
       },
     });
-    unfinished.add(pending);
+    splitTransactions.add(pending);
     const stored = pending.write.add(command);
     if (stored === undefined) return 'part';
     this.dropDormant(key);
@@ -156,7 +156,7 @@ export class DatabaseCatalog {
     return obstacleOf(stored.size < dormant.stored.size || stored.size === 1, command.part !== undefined);
   }
 
-  #changeTo(stored: StoredVersion, pages: Int32Array): StoredChange {
+  #storedChangeFor(stored: StoredVersion, pages: Int32Array): StoredChange {
     const firstPage = new Uint8Array(PAGE_SIZE);
     this.#pool.file!.read(stored, 1, firstPage, 0);
     return { stored, firstPage, pages };
@@ -170,9 +170,9 @@ export class DatabaseCatalog {
     const allPages = new Int32Array(stored.size).map((_, i) => i + 1);
     let content: StoredChange;
     try {
-      content = this.#changeTo(stored, allPages);
+      content = this.#storedChangeFor(stored, allPages);
     } catch (error) {
-      if (!(error instanceof DamagedSlot) || this.#active.has(key) || this.#isEssential(key)) throw error;
+      if (!(error instanceof DamagedSlot) || this.#active.has(key) || this.#mustStayActive(key)) throw error;
       return this.#addDormant(key, { name, stored }, 0);
     }
     return this.open(key).replace(content);
@@ -180,7 +180,7 @@ export class DatabaseCatalog {
 
   /** A database of one page is never dormant, because that page may be a deletion marker. */
   #mayBeDormant(key: string, stored: StoredVersion): boolean {
-    return stored.size > 1 && !this.#isEssential(key);
+    return stored.size > 1 && !this.#mustStayActive(key);
   }
 
   /** Makes a database dormant if nothing uses it, and all its pages are in the page file. */
@@ -288,7 +288,7 @@ export function nameError(name: Uint8Array): string | undefined {
 export function commandError(
   data: Uint8Array,
   pendingBytes: number,
-  databases: { growingSizeOf(key: string): number },
+  databases: { sizeWithPartsOf(key: string): number },
 ): string | undefined {
   let command;
   try {
@@ -302,6 +302,6 @@ export function commandError(
   const stated = firstPageIndex === -1 ? undefined : statedSize(command.pageData(firstPageIndex));
   const size = Math.max(lastPage, stated ?? 0);
   const maxGrowth = MAX_UNWRITTEN_PAGES + (pendingBytes + data.length) / PAGE_SIZE;
-  if (size <= maxGrowth || size <= maxGrowth + databases.growingSizeOf(bytesKey(command.name))) return undefined;
+  if (size <= maxGrowth || size <= maxGrowth + databases.sizeWithPartsOf(bytesKey(command.name))) return undefined;
   return `it would grow a database to ${size} pages without writing them`;
 }

@@ -37,7 +37,7 @@ export class ChangeHub {
     this.#listeners.push(listener);
   }
 
-  ignore(listener: ChangeListener): void {
+  unlisten(listener: ChangeListener): void {
     this.#listeners.splice(this.#listeners.indexOf(listener), 1);
   }
 
@@ -54,17 +54,17 @@ export class ChangeHub {
 
   /** Commits and returns the oldest batch in flight, once a quorum has stored it. */
   commit(): PageBatch {
-    return this.#committing(() => this.#store.commit());
+    return this.#commitAndNotify(() => this.#store.commit());
   }
 
   /** Publishes and commits pages from the log or from a snapshot. Returns them as a batch. */
   apply(change: WriteSet | StoredChange): PageBatch {
-    return this.#committing(() => this.#store.apply(change));
+    return this.#commitAndNotify(() => this.#store.apply(change));
   }
 
   /** Like `apply`, for a fork. */
   applyCopy(source: PageMapping, firstPage: Uint8Array): PageBatch {
-    return this.#committing(() => this.#store.applyCopy(source, firstPage));
+    return this.#commitAndNotify(() => this.#store.applyCopy(source, firstPage));
   }
 
   /** Evicts pages with `PageStore.evict` and notifies the listeners. */
@@ -83,13 +83,13 @@ export class ChangeHub {
     for (const listener of this.#listeners) listener.restored?.(index);
   }
 
-  #committing(move: () => PageBatch): PageBatch {
+  #commitAndNotify(commit: () => PageBatch): PageBatch {
     const store = this.#store;
-    const mark = store.pin(store.committed);
-    const batch = move();
-    const change = { store, before: mark.version, batch };
+    const pinned = store.pin(store.committed);
+    const batch = commit();
+    const change = { store, before: pinned.version, batch };
     for (const listener of this.#listeners) listener.committed?.(change);
-    store.unpin(mark);
+    store.unpin(pinned);
     return batch;
   }
 }

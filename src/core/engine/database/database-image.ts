@@ -4,21 +4,21 @@ import { SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { Flush, PAGE_SIZE, plainFirstPage, withStatedSize } from '../../pages/index.ts';
 import type { VersionHold, SharedVersion, StoredVersion, WriteSet } from '../../pages/index.ts';
 import { pageFileError, SqlError } from '../../sqlite/index.ts';
-import type { OldReader, StreamEngine } from '../interfaces.ts';
+import type { VersionHolder, StreamEngine } from '../interfaces.ts';
 import type { ReplicatedDatabase } from './database.ts';
 
 /** The caller must call `release`. */
-export class DatabaseImage implements OldReader {
+export class DatabaseImage implements VersionHolder {
   readonly #database: ReplicatedDatabase;
   /** Set if the engine may terminate this read when old versions use too much memory. */
   readonly #engine: StreamEngine | undefined;
-  readonly readsSinceMs: number | undefined;
+  readonly readStartMs: number | undefined;
   readonly heapBytes = 0;
   readonly #hold: VersionHold;
   readonly pageCount: number;
   #isReleased = false;
-  #terminated: SqlError | undefined = undefined;
-  readonly #refusal: () => SqlError | undefined;
+  #terminationError: SqlError | undefined = undefined;
+  readonly #permissionError: () => SqlError | undefined;
 
   /** Holds the committed version, or an older pinned version. `refusal` returns an error once the reader has lost its permission. */
   constructor(
@@ -27,10 +27,10 @@ export class DatabaseImage implements OldReader {
     version: number = database.store.committed,
     refusal: () => SqlError | undefined = () => undefined,
   ) {
-    this.#refusal = refusal;
+    this.#permissionError = refusal;
     this.#database = database;
     this.#engine = engine;
-    this.readsSinceMs = engine?.clock.monotonicMs();
+    this.readStartMs = engine?.clock.monotonicMs();
     engine?.streams.add(this);
     this.#hold = database.store.hold(version);
     database.use();
@@ -65,7 +65,7 @@ export class DatabaseImage implements OldReader {
 
   /** Returns a page, which is valid until `release`. Throws SqlError if the page is unreadable or the read was terminated. */
   page(page: number): Uint8Array {
-    const error = this.#terminated ?? this.#refusal();
+    const error = this.#terminationError ?? this.#permissionError();
     if (error !== undefined) throw error;
     try {
       return this.#database.store.page(page, this.#hold.version);
@@ -94,8 +94,8 @@ export class DatabaseImage implements OldReader {
     return this.#hold.retainBase();
   }
 
-  endRead(cause: string): void {
-    this.#terminated = new SqlError(SQLITE_ERROR, cause);
+  cancelRead(cause: string): void {
+    this.#terminationError = new SqlError(SQLITE_ERROR, cause);
     this.release();
   }
 

@@ -30,7 +30,7 @@ import {
 import type {
   DoneCallback,
   DatabaseEngine,
-  DatabaseUser,
+  DatabaseSession,
   GroupDatabase,
   ObstacleKind,
   ClosableDatabase,
@@ -39,11 +39,11 @@ import { BATCH_BYTES, MAX_SEALED_BYTES } from '../options.ts';
 import { SlowWrites } from '../text/statement-cache.ts';
 import { ChangeHub } from './changes.ts';
 import { LockBarrier } from './lock-barrier.ts';
-import { inPartOrder, isLast, isPartial, obstacleOf, type BatchSlice } from './batch-slice.ts';
-import { Readers } from './readers.ts';
+import { orderPagesForParts, isLast, isPartial, obstacleOf, type BatchSlice } from './batch-slice.ts';
+import { ReaderPool } from './readers.ts';
 import { PendingReceipts } from './receipts.ts';
 import { SchemaSize } from './schema-size.ts';
-import { Shadow } from './shadow.ts';
+import { ShadowConnection } from './shadow.ts';
 import { SharedReaders } from './shared-readers.ts';
 import { keyBytes } from '../text/sql-text.ts';
 import { WriteGroup } from './write-group.ts';
@@ -58,7 +58,7 @@ interface WaitingResponse {
 }
 
 /** An append waits for more transactions only if more than this many are queued: they run for about as long as a commit takes. */
-const QUEUE_RESERVE = 4;
+const DELAY_QUEUE_LENGTH = 4;
 
 /** Holds a cold page while it is copied into a log entry. */
 const scratch = new Uint8Array(PAGE_SIZE);
@@ -73,26 +73,26 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   readonly lock: WriteLock;
   readonly barrier: LockBarrier;
   /** Repeats reads on the version that `barrier` pins. */
-  readonly barrierShadow: Shadow;
+  readonly barrierShadow: ShadowConnection;
   /** Repeats the lock holder's statements on the committed version. */
-  readonly committedShadow: Shadow;
+  readonly committedShadow: ShadowConnection;
   readonly schemaSize: SchemaSize = new SchemaSize();
   readonly slowWrites: SlowWrites = new SlowWrites();
   readonly receipts: PendingReceipts = new PendingReceipts();
-  readonly sessions: Set<DatabaseUser> = new Set();
+  readonly sessions: Set<DatabaseSession> = new Set();
   readonly #engine: DatabaseEngine<ReplicatedDatabase>;
   /** In the order of their versions. */
   readonly #waitingResponses = new Queue<WaitingResponse>();
   /** Batches that are full, and wait until the log has room. */
-  readonly #sealed = new Queue<PageBatch>();
+  readonly #sealedBatches = new Queue<PageBatch>();
   #sealedBytes = 0;
   /** The batch that is being proposed in parts. `from` counts its pages that are already proposed. */
-  #split: { readonly batch: PageBatch; readonly from: number } | undefined = undefined;
+  #splitProgress: { readonly batch: PageBatch; readonly from: number } | undefined = undefined;
   /** The newest committed part of the oldest batch in flight. */
   #committedPart: BatchSlice | undefined = undefined;
   /** The applied parts of an incomplete split transaction that this node did not execute. */
-  #parts: WriteSet | undefined = undefined;
-  #readers: Readers | undefined = undefined;
+  #appliedParts: WriteSet | undefined = undefined;
+  #readers: ReaderPool | undefined = undefined;
   #readersSqlite: Sqlite | undefined = undefined;
   #group: WriteGroup | undefined = undefined;
   /** The newest version that was handed to raft. */
@@ -109,7 +109,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   /** The newest version whose commit is awaited by a request that did not create it. */
   #awaitedVersion = 0;
   /** The number of open images and uploads. */
-  #uses = 0;
+  #useCount = 0;
 
   constructor(key: string, engine: DatabaseEngine<ReplicatedDatabase>) {
     this.key = key;
@@ -117,20 +117,20 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.#engine = engine;
     this.store = new PageStore(engine.pool);
     this.changes = new ChangeHub(this.store);
-    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#committedChanged() });
+    this.changes.listen({ published: () => this.#proposeLater(), committed: () => this.#afterCommit() });
     this.sharedReaders = new SharedReaders(this.store, this.changes, () => engine.dropIfUnused(this));
     this.lock = new WriteLock(engine.clock, engine.options.busyTimeoutMs, engine.pause, () => engine.observer);
-    this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#hurry(version));
-    this.barrierShadow = new Shadow(this.store, this.barrier);
-    this.committedShadow = new Shadow(this.store, 'committed');
+    this.barrier = new LockBarrier(this.store, engine.lockBarriers, version => this.#proposeWithoutDelay(version));
+    this.barrierShadow = new ShadowConnection(this.store, this.barrier);
+    this.committedShadow = new ShadowConnection(this.store, 'committed');
   }
 
   /** Returns the connections for autocommit reads of all clients, which are opened at first use. */
-  readers(sqlite: Sqlite): Readers {
+  readers(sqlite: Sqlite): ReaderPool {
     this.#engine.databaseUsed(this);
     if (this.#readers === undefined || this.#readersSqlite !== sqlite) {
       this.#readersSqlite = sqlite;
-      this.#readers = new Readers(sqlite, this.store, this.#engine.options.maxRowBytes);
+      this.#readers = new ReaderPool(sqlite, this.store, this.#engine.options.maxRowBytes);
     }
     return this.#readers;
   }
@@ -157,17 +157,17 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Whether large changes are waiting for the log, so that the newest version may not be committed soon. */
   get hasBacklog(): boolean {
-    return this.#split !== undefined || this.#sealed.length > 0;
+    return this.#splitProgress !== undefined || this.#sealedBatches.length > 0;
   }
 
   /** Whether the open batch should wait for the transactions in the lock's queue (design rules, "Shared commits"). */
-  get expectsMore(): boolean {
-    const isBusy = this.respondsEarly && this.lock.waiting > QUEUE_RESERVE;
+  get expectsMoreWrites(): boolean {
+    const isBusy = this.respondsEarly && this.lock.waiting > DELAY_QUEUE_LENGTH;
     return isBusy && this.#awaitedVersion <= this.proposedVersion && !this.hasBacklog;
   }
 
   /** Proposes a version without waiting for more transactions. */
-  #hurry(version: number): void {
+  #proposeWithoutDelay(version: number): void {
     if (version <= this.#awaitedVersion || version <= this.proposedVersion) return;
     this.#awaitedVersion = version;
     this.#engine.proposer.add(this);
@@ -184,26 +184,26 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   get hasBatch(): boolean {
-    return this.#split !== undefined || this.#sealed.length > 0 || this.store.hasOpenBatch;
+    return this.#splitProgress !== undefined || this.#sealedBatches.length > 0 || this.store.hasOpenBatch;
   }
 
   /** Whether some parts of a batch were proposed, but not the last one. */
   get isSplit(): boolean {
-    return this.#split !== undefined;
+    return this.#splitProgress !== undefined;
   }
 
   /** Whether the next slice to be proposed is a part of a batch. */
   get hasPart(): boolean {
-    if (this.#split !== undefined) return true;
+    if (this.#splitProgress !== undefined) return true;
     if (!this.hasBatch) return false;
-    const pages = this.#sealed.peek()?.pages.length ?? this.store.openBatchPages;
+    const pages = this.#sealedBatches.peek()?.pages.length ?? this.store.openBatchPages;
     const { maxWholePages } = this.store.limits;
     return pages > (maxWholePages === Infinity ? this.#engine.options.divideBytes / PAGE_SIZE : maxWholePages);
   }
 
   /** The size of the database in pages, with the parts of a transaction that are applied so far. */
-  get growingSize(): number {
-    return this.#parts?.size ?? this.store.size;
+  get sizeWithParts(): number {
+    return this.#appliedParts?.size ?? this.store.size;
   }
 
   /** Whether nothing was ever written, or the database was deleted (wire spec section 5.12). */
@@ -232,32 +232,32 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
 
   /** Whether nothing reads or writes the database, or has it open. */
   get isIdle(): boolean {
-    const hasUsers = this.sessions.size + this.#uses + this.sharedReaders.size > 0;
-    return !hasUsers && this.#parts === undefined && !this.hasUncommitted;
+    const hasUsers = this.sessions.size + this.#useCount + this.sharedReaders.size > 0;
+    return !hasUsers && this.#appliedParts === undefined && !this.hasUncommitted;
   }
 
-  addSession(session: DatabaseUser): void {
+  addSession(session: DatabaseSession): void {
     this.sessions.add(session);
     this.unusedSinceMs = undefined;
   }
 
-  closeShared(): void {
+  closeSharedConnections(): void {
     const hasShadow = this.barrierShadow.isOpen || this.committedShadow.isOpen;
     const isOpen = hasShadow || (this.#readers ?? this.#group) !== undefined;
-    if (isOpen && !this.hasGroup) this.#retireShared();
+    if (isOpen && !this.hasGroup) this.#retireSharedConnections();
   }
 
   /** Prevents the engine from dropping this database until the matching `unuse`. */
   use(): void {
-    this.#uses++;
+    this.#useCount++;
   }
 
   unuse(): void {
-    this.#uses--;
+    this.#useCount--;
     this.#engine.dropIfUnused(this);
   }
 
-  removeSession(session: DatabaseUser): void {
+  removeSession(session: DatabaseSession): void {
     this.sessions.delete(session);
     if (this.sessions.size === 0) this.unusedSinceMs = this.#engine.clock.monotonicMs();
     this.#engine.dropIfUnused(this);
@@ -267,7 +267,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   #proposeLater(): void {
     if (this.store.openBatchPages * PAGE_SIZE >= BATCH_BYTES) {
       const batch = this.store.seal();
-      this.#sealed.push(batch);
+      this.#sealedBatches.push(batch);
       this.#sealedBytes += batch.pages.length * PAGE_SIZE;
       if (this.#sealedBytes > MAX_SEALED_BYTES) this.lock.pause('backlog');
     }
@@ -281,7 +281,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   whenSendable(version: number, isCreator: boolean, callback: DoneCallback): void {
     if (version <= this.store.committed) return this.#engine.whenSendable(callback);
     this.#waitingResponses.push({ version, isCreator, callback });
-    if (!isCreator) this.#hurry(version);
+    if (!isCreator) this.#proposeWithoutDelay(version);
   }
 
   /** Calls back, possibly synchronously, when everything executed so far is committed or has failed. */
@@ -293,25 +293,25 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   whenCommitted(version: number, callback: DoneCallback): void {
     if (version <= this.store.committed) return callback(undefined);
     this.whenSendable(version, true, callback);
-    this.#hurry(version);
+    this.#proposeWithoutDelay(version);
   }
 
   /** Removes and returns the next slice to propose: a whole batch or, if `hasPart`, up to `partPages` of its pages. */
-  takeNext(partPages: number): BatchSlice {
+  takeNextSlice(partPages: number): BatchSlice {
     const isPart = this.hasPart;
-    const split = this.#split;
+    const split = this.#splitProgress;
     const taken = split?.batch ?? this.#takeBatch();
-    const batch = isPart && split === undefined ? inPartOrder(taken) : taken;
+    const batch = isPart && split === undefined ? orderPagesForParts(taken) : taken;
     const from = split?.from ?? 0;
     const to = isPart ? Math.min(from + partPages, batch.pages.length) : batch.pages.length;
-    this.#split = to < batch.pages.length ? { batch, from: to } : undefined;
+    this.#splitProgress = to < batch.pages.length ? { batch, from: to } : undefined;
     this.proposedVersion = batch.version;
-    const receipts = this.#split === undefined ? this.receipts.takeUpTo(batch.version) : [];
+    const receipts = this.#splitProgress === undefined ? this.receipts.takeUpTo(batch.version) : [];
     return { batch, from, to, receipts, size: framesSize(this.name, to - from) + receiptsSize(receipts) };
   }
 
   #takeBatch(): PageBatch {
-    const sealed = this.#sealed.shift();
+    const sealed = this.#sealedBatches.shift();
     if (sealed === undefined) return this.store.seal();
     this.#sealedBytes -= sealed.pages.length * PAGE_SIZE;
     if (this.#sealedBytes <= MAX_SEALED_BYTES) this.lock.resume('backlog');
@@ -337,10 +337,10 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
    * waited for the batch also need a leadership check. Returns why some members could not apply the slice, or
    * undefined.
    */
-  committed(slice: BatchSlice): ObstacleKind | undefined {
+  commitSlice(slice: BatchSlice): ObstacleKind | undefined {
     if (!isLast(slice)) {
       this.#committedPart = slice;
-      this.#engine.unfinished.add(this);
+      this.#engine.splitTransactions.add(this);
       return 'part';
     }
     const { shrinks } = this.changes.commit();
@@ -359,7 +359,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       if (response.isCreator) response.callback(undefined);
       else this.#engine.whenSendable(response.callback);
     }
-    this.barrier.committed();
+    this.barrier.afterCommit();
     return obstacleOf(shrinks, isPartial(slice));
   }
 
@@ -373,7 +373,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const { part } = command;
     assert(!this.hasUncommitted, 'an entry from elsewhere on top of uncommitted versions');
     if (part === undefined || part.pagesBefore === 0) this.dropParts();
-    const set = this.#parts ?? store.begin();
+    const set = this.#appliedParts ?? store.begin();
     if (part !== undefined && set.pageCount !== part.pagesBefore) {
       throw new DecodeError(
         `a transaction part starts after ${part.pagesBefore} pages, but ${set.pageCount} were received`,
@@ -386,18 +386,18 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       if (page !== LOCK_BYTE_PAGE) set.write(page, command.pageData(i));
     }
     if (part?.isLast === false) {
-      this.#parts = set;
-      this.#engine.unfinished.add(this);
+      this.#appliedParts = set;
+      this.#engine.splitTransactions.add(this);
       return 'part';
     }
-    this.#parts = undefined;
+    this.#appliedParts = undefined;
     this.dropParts();
     const bytes = set.firstPage;
     if (bytes !== undefined) {
       // A size field of 0 in a single page 1 deletes the database.
       const isDeletion = sizeField(bytes) === 0 && set.pageCount === 1;
       // The leader may have dropped the deleted database and restarted its schema cookie at 0.
-      if (isDeletion || store.size === 1) this.#dropShared();
+      if (isDeletion || store.size === 1) this.#invalidateSchema();
       set.truncate(isDeletion ? 1 : (statedSize(bytes) ?? set.size));
     }
     const { shrinks } = this.changes.apply(set);
@@ -405,42 +405,42 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
   }
 
   dropParts(): void {
-    this.#parts?.discard();
-    this.#parts = undefined;
-    this.#engine.unfinished.delete(this);
+    this.#appliedParts?.discard();
+    this.#appliedParts = undefined;
+    this.#engine.splitTransactions.delete(this);
   }
 
   /** Replaces all content by that of a snapshot. */
   replace(content: WriteSet | StoredChange): void {
     assert(!this.hasUncommitted, 'a snapshot on top of uncommitted versions');
     this.dropParts();
-    this.#dropShared();
+    this.#invalidateSchema();
     this.changes.apply(content);
   }
 
   /** Like `replace`, for a fork. */
   replaceByCopy(source: PageMapping, firstPage: Uint8Array): ObstacleKind {
     this.dropParts();
-    this.#dropShared();
+    this.#invalidateSchema();
     return this.changes.applyCopy(source, firstPage).shrinks ? 'shrink' : 'fork';
   }
 
   /** Deletes all content. Called when an installed snapshot does not contain this database, which means that it was deleted. */
-  empty(): void {
+  clearContent(): void {
     this.dropParts();
-    if (!this.isEmpty) this.replace(this.#deletion());
+    if (!this.isEmpty) this.replace(this.#deletionWriteSet());
   }
 
   /**
    * Closes the shared connections, and makes all other connections reload the schema even if its cookie is unchanged (design
    * rules, "Deleted databases").
    */
-  #dropShared(): void {
+  #invalidateSchema(): void {
     this.changes.forgetSchema();
-    this.#retireShared();
+    this.#retireSharedConnections();
   }
 
-  #retireShared(): void {
+  #retireSharedConnections(): void {
     const readers = this.#readers;
     const group = this.#group;
     this.#readers = undefined;
@@ -458,20 +458,20 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.committedShadow.close();
   }
 
-  #committedChanged(): void {
+  #afterCommit(): void {
     const readers = this.#readers;
-    if (readers !== undefined) this.#engine.guard(() => readers.committedChanged());
-    this.#engine.flusher.consider();
+    if (readers !== undefined) this.#engine.guard(() => readers.afterCommit());
+    this.#engine.flusher.flushIfNeeded();
   }
 
   /** Publishes a deletion marker (one page whose size field is 0) and returns its version. The caller holds the write lock. */
   deleteContent(): number {
-    this.changes.publish(this.#deletion());
+    this.changes.publish(this.#deletionWriteSet());
     for (const session of this.sessions) session.databaseDeleted();
     return this.store.newest;
   }
 
-  #deletion(): WriteSet {
+  #deletionWriteSet(): WriteSet {
     const { store } = this;
     const set = store.begin();
     set.truncate(1);
@@ -495,7 +495,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     this.lock.resume('backlog');
     for (const session of this.sessions) session.connectionLost(proposed());
     this.receipts.drain();
-    this.#sealed.drain();
+    this.#sealedBatches.drain();
     this.#sealedBytes = 0;
     const members = this.#group?.dispose() ?? [];
     this.#group = undefined;
@@ -507,7 +507,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
       callback(version <= this.proposedVersion ? proposed() : executed());
     }
     for (const waiter of waiters) waiter.expired();
-    this.barrier.undone();
+    this.barrier.afterUndo();
   }
 
   /** Discards uncommitted versions. Keeps the pages up to and including the `committed` part, as a follower would. */
@@ -515,12 +515,12 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const { store } = this;
     const parts = committed && store.beginWith(committed.batch.pages.slice(0, committed.to), committed.batch.version);
     store.undo();
-    this.#split = undefined;
+    this.#splitProgress = undefined;
     this.#committedPart = undefined;
     this.dropParts();
     if (parts === undefined) return;
-    this.#parts = parts;
-    this.#engine.unfinished.add(this);
+    this.#appliedParts = parts;
+    this.#engine.splitTransactions.add(this);
   }
 
   /** Drops the shared connections of a broken SQLite instance. Writes in the open group fail with `error`. */

@@ -7,9 +7,9 @@ const MIN_GRANULARITY = 4096;
 
 export class EntryBuffers {
   /** Unused buffers by their size. */
-  readonly #spare = new Map<number, ArrayBuffer[]>();
+  readonly #freeBuffers = new Map<number, ArrayBuffer[]>();
   /** Buffers in use. The set is weak so that buffers that are never returned can be garbage-collected. */
-  readonly #lent = new WeakSet<ArrayBuffer>();
+  readonly #buffersInUse = new WeakSet<ArrayBuffer>();
   readonly #maxSpareBytes: number;
   #spareBytes = 0;
 
@@ -19,28 +19,28 @@ export class EntryBuffers {
   }
 
   /** Returns an uninitialized buffer of `size` bytes. */
-  take(size: number): Uint8Array {
+  allocate(size: number): Uint8Array {
     const capacity = capacityFor(size);
-    let buffer = this.#spare.get(capacity)?.pop();
+    let buffer = this.#freeBuffers.get(capacity)?.pop();
     if (buffer === undefined) buffer = new ArrayBuffer(capacity);
     else this.#spareBytes -= capacity;
-    this.#lent.add(buffer);
+    this.#buffersInUse.add(buffer);
     return new Uint8Array(buffer, 0, size);
   }
 
-  /** Returns memory to the pool. Ignores memory that did not come from `take`. */
-  give(bytes: Uint8Array): void {
+  /** Returns memory to the pool. Ignores memory that did not come from `allocate`. */
+  release(bytes: Uint8Array): void {
     const { buffer } = bytes;
-    if (!(buffer instanceof ArrayBuffer) || !this.#lent.delete(buffer)) return;
+    if (!(buffer instanceof ArrayBuffer) || !this.#buffersInUse.delete(buffer)) return;
     const capacity = buffer.byteLength;
     if (capacity > this.#maxSpareBytes) return;
     if (this.#spareBytes + capacity > this.#maxSpareBytes) {
       // Empty the pool. Otherwise buffers of sizes that are no longer needed would fill it permanently.
-      this.#spare.clear();
+      this.#freeBuffers.clear();
       this.#spareBytes = 0;
     }
-    const same = this.#spare.get(capacity);
-    if (same === undefined) this.#spare.set(capacity, [buffer]);
+    const same = this.#freeBuffers.get(capacity);
+    if (same === undefined) this.#freeBuffers.set(capacity, [buffer]);
     else same.push(buffer);
     this.#spareBytes += capacity;
   }

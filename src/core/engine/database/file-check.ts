@@ -12,15 +12,15 @@ const MAX_ERRORS = 20;
 /** The heading that SQLite puts above structural errors. Row-level errors, such as a failed CHECK, are harmless. */
 const STRUCTURE_HEADING = '*** in database main ***';
 /** SQLite can still use a database that has leaked free pages. */
-const HARMLESS = /never used$/;
+const LEAKED_PAGE_ERROR = /never used$/;
 
 /** Calls back with SqlError if the file is corrupt or cannot be checked. For `wallMs`, see `ReadJob`. */
-export function checkContent(runners: LongReads, file: SharedVersion, wallMs: number, checked: DoneCallback): void {
+export function checkFileIntegrity(runners: LongReads, file: SharedVersion, wallMs: number, done: DoneCallback): void {
   // SQLite checks the structure, then the rows. The row check can fail on a healthy file, as when a virtual column
   // reads malformed JSON. That failure discards all findings, so retry with a limit of one error.
   quickCheck(runners, file, wallMs, MAX_ERRORS, error => {
-    if (error?.code !== SQLITE_ERROR) return checked(error);
-    return quickCheck(runners, file, wallMs, 1, first => checked(first?.code === SQLITE_ERROR ? undefined : first));
+    if (error?.code !== SQLITE_ERROR) return done(error);
+    return quickCheck(runners, file, wallMs, 1, first => done(first?.code === SQLITE_ERROR ? undefined : first));
   });
 }
 
@@ -29,7 +29,7 @@ function quickCheck(
   file: SharedVersion,
   wallMs: number,
   maxErrors: number,
-  checked: DoneCallback,
+  done: DoneCallback,
 ): void {
   const text = { sql: encodeUtf8(`PRAGMA quick_check(${maxErrors})`), key: '', strictNames: false };
   const job = { ...text, parameters: undefined, form: undefined, storedValues: false, wallMs, checksFile: true };
@@ -39,7 +39,7 @@ function quickCheck(
   let isReleased = false;
   // The caller may reuse the pages only after the runner has stopped reading them.
   const settle = (): void => {
-    if (isOver && isReleased) checked(error);
+    if (isOver && isReleased) done(error);
   };
   const release = (): void => {
     if (isReleased) return;
@@ -73,7 +73,7 @@ function firstCorruption(bytes: Uint8Array): SqlError | undefined {
     for (let row = reader.row(); row !== undefined; row = reader.row()) {
       const [value] = row;
       const [first, ...lines] = value?.type === valueType.text ? value.value.split('\n') : [];
-      const problem = first === STRUCTURE_HEADING ? lines.find(line => !HARMLESS.test(line)) : undefined;
+      const problem = first === STRUCTURE_HEADING ? lines.find(line => !LEAKED_PAGE_ERROR.test(line)) : undefined;
       if (problem === undefined) continue;
       return new SqlError(
         SQLITE_CORRUPT,

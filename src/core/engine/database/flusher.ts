@@ -14,7 +14,7 @@ const STEP_PAGES = 256;
 /** The file is synced after this many pages, because one large sync would delay the writes of the log. */
 const SYNC_PAGES = 1024;
 /** Pages in memory may exceed `flushBytes` by this factor while a snapshot is in progress. */
-const SLACK = 1.25;
+const SLACK_FACTOR = 1.25;
 /** With little memory, pages are flushed before a snapshot is due, but only if the databases exceed this size. */
 const MIN_BYTES = 32 * 2 ** 20;
 /** The number of tables that `relocate` examines in one turn of the event loop. */
@@ -31,9 +31,9 @@ export class Flusher {
   #isFlushingAll = false;
   #isStopped = false;
   /** The lowest number of page images in use since the last flush of all databases. */
-  #floor = 0;
+  #minUsedImages = 0;
   /** The number of page images in use after the previous flush step. */
-  #usedBefore = Infinity;
+  #usedAfterStep = Infinity;
   #pagesInTurn = 0;
   #unsyncedPages = 0;
 
@@ -45,17 +45,17 @@ export class Flusher {
   get maxBytes(): number {
     const { options } = this.#engine;
     // A small cache means that memory is scarce.
-    return Math.min(SLACK * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
+    return Math.min(SLACK_FACTOR * options.flushBytes, Math.max(2 * bufferBytesOf(options), options.cacheBytes));
   }
 
   /** Starts a flush if changed pages use too much memory. Must be called after each commit. */
-  consider(): void {
+  flushIfNeeded(): void {
     const { maxBytes } = this;
     const { pool, options } = this.#engine;
     const { used } = pool.slabs;
-    this.#floor = Math.min(this.#floor, used);
-    if (Math.min(used - this.#floor, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
-    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK * options.flushBytes)) return;
+    this.#minUsedImages = Math.min(this.#minUsedImages, used);
+    if (Math.min(used - this.#minUsedImages, pool.databasePages) * PAGE_SIZE <= maxBytes) return;
+    if (pool.databasePages * PAGE_SIZE <= Math.min(MIN_BYTES, SLACK_FACTOR * options.flushBytes)) return;
     if (!this.#isFlushingAll && pool.file !== undefined) void this.#flushAll();
   }
 
@@ -70,7 +70,7 @@ export class Flusher {
     } catch (error) {
       if (!this.#isStopped) this.#engine.logError('changed pages stay in memory because the page file failed', error);
     }
-    this.#floor = pool.slabs.used;
+    this.#minUsedImages = pool.slabs.used;
     this.#isFlushingAll = false;
   }
 
@@ -87,12 +87,12 @@ export class Flusher {
 
   async #write(flush: Flush): Promise<void> {
     const { slabs } = this.#engine.pool;
-    this.#usedBefore = slabs.used;
+    this.#usedAfterStep = slabs.used;
     while (flush.remainingPages > 0) {
       // Write twice as fast as new changes arrive, so that their memory stays bounded.
-      const count = Math.min(flush.remainingPages, STEP_PAGES + 2 * Math.max(0, slabs.used - this.#usedBefore));
+      const count = Math.min(flush.remainingPages, STEP_PAGES + 2 * Math.max(0, slabs.used - this.#usedAfterStep));
       flush.step(count);
-      this.#usedBefore = slabs.used;
+      this.#usedAfterStep = slabs.used;
       this.#pagesInTurn += count;
       this.#unsyncedPages += count;
       if (this.#pagesInTurn >= Math.min(STEP_PAGES, this.#engine.options.flushBytes / PAGE_SIZE)) await this.#pause();
@@ -118,7 +118,7 @@ export class Flusher {
     const { catalog, pool } = this.#engine;
     let count = 0;
     let tables = 0;
-    for (const [key, base] of catalog.bases()) {
+    for (const [key, base] of catalog.baseVersions()) {
       const moved: number[] = [];
       for (let table = 0; 2 * table < base.root.length && count + moved.length < maxPages; table++) {
         moved.push(...pagesBeyond(pool.file!, base, table, limit).slice(0, maxPages - count - moved.length));

@@ -32,7 +32,7 @@ export interface ForkRequest {
   readonly target: string;
   readonly user: string;
   /** Returns the error if the client's epoch has ended. */
-  readonly fenced: () => SqlError | undefined;
+  readonly fencingError: () => SqlError | undefined;
   /** Receives the index of the committed entry, or 0 if nothing was changed and the client must copy the pages. */
   readonly finished: (outcome: number | SqlError) => void;
 }
@@ -41,14 +41,14 @@ interface Fork extends ForkRequest, LockOwner {
   readonly database: ReplicatedDatabase;
 }
 
-const LOCK_OWNER = { idleSince: undefined, isOrdinary: false, abort() {}, describe: () => 'a fork has been running' };
+const LOCK_OWNER = { idleSince: undefined, isShortLived: false, abort() {}, describe: () => 'a fork has been running' };
 
 export class Forks {
   readonly #engine: ForkEngine;
   /** Whether all members that receive the log can apply forks. */
-  areAccepted = true;
+  areSupported = true;
   /** The forks that this leader has proposed, by log index. */
-  readonly #proposed = new Map<number, Fork>();
+  readonly #proposedForks = new Map<number, Fork>();
 
   constructor(engine: ForkEngine) {
     this.#engine = engine;
@@ -76,9 +76,9 @@ export class Forks {
     if (lock.request({ owner: fork, deadlineMs: 0, granted, expired })) granted();
   }
 
-  #checkAllowed({ source, target, user, fenced }: ForkRequest): void {
+  #checkAllowed({ source, target, user, fencingError }: ForkRequest): void {
     const { permissions } = this.#engine;
-    const refusal = this.#engine.writeRefusal() ?? fenced();
+    const refusal = this.#engine.writeRefusal() ?? fencingError();
     if (refusal !== undefined) throw refusal;
     permissions.check(user, source, 'read');
     const denial = permissions.replacementRefusal(user, target);
@@ -97,13 +97,13 @@ export class Forks {
     }
     if (outcome === undefined || outcome instanceof SqlError) {
       this.#engine.whenSendable(error => this.#finish(fork, error ?? outcome ?? 0));
-    } else this.#proposed.set(replicator.propose([outcome]), fork);
+    } else this.#proposedForks.set(replicator.propose([outcome]), fork);
   }
 
   /** Returns the log command for a fork, or undefined if the client must copy the pages instead. Throws SqlError. */
   #commandFor({ source: key, database: target }: Fork): ProposedCommand | undefined {
     const { catalog, proposer } = this.#engine;
-    if (!this.areAccepted) return undefined;
+    if (!this.areSupported) return undefined;
     const source = catalog.find(key);
     if (source === undefined || source.isEmpty) {
       throw new SqlError(SQLITE_CANTOPEN, 'the database to copy does not exist');
@@ -116,8 +116,11 @@ export class Forks {
     if (isSchemaEmpty(firstPage) || !isSchemaEmpty(store.firstPage(store.newest))) return undefined;
     const shrinks = size < store.size;
     if (shrinks && !store.mayShrink) return undefined;
-    const promised = [...this.#proposed.values()].reduce((sum, other) => sum + catalog.growingSizeOf(other.source), 0);
-    if (!store.mayHave(size + promised)) throw new SqlError(SQLITE_FULL, databasesFull(store));
+    const pendingPages = [...this.#proposedForks.values()].reduce(
+      (sum, other) => sum + catalog.sizeWithPartsOf(other.source),
+      0,
+    );
+    if (!store.mayHave(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFull(store));
     setValidSize(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);
@@ -132,8 +135,8 @@ export class Forks {
 
   /** Fails the proposed forks. The queues for the write locks must be empty, or their writes must be rejected. */
   failAll(error: () => SqlError): void {
-    const forks = [...this.#proposed.values()];
-    this.#proposed.clear();
+    const forks = [...this.#proposedForks.values()];
+    this.#proposedForks.clear();
     for (const fork of forks) this.#finish(fork, error());
   }
 
@@ -149,8 +152,8 @@ export class Forks {
     const target = catalog.open(key);
     target.changedIndex = index;
     const obstacle = this.#withinMemoryLimit(source, pages => target.replaceByCopy(pages, firstPage));
-    const fork = this.#proposed.get(index);
-    this.#proposed.delete(index);
+    const fork = this.#proposedForks.get(index);
+    this.#proposedForks.delete(index);
     if (fork !== undefined) this.#finish(fork, index);
     return obstacle;
   }

@@ -71,7 +71,7 @@ export class GroupStatements {
     mayMove: boolean,
     meter: StatementMeter,
   ): GroupOutcome | undefined {
-    const statement = this.#compileAlone(request);
+    const statement = this.#compileAutocommit(request);
     if (statement === undefined) return undefined;
     const connection = this.connection;
     const { sqlite } = connection;
@@ -86,7 +86,7 @@ export class GroupStatements {
       refusal: mayMove ? 'pages' : undefined,
     });
     const { lastInsertId, changes, totalChanges } = connection;
-    meter.ran(statement, request.key);
+    meter.recordRun(statement, request.key);
     statement.finish(this.#cache.accepts(request.key));
     const isLong = sqlite.timedOut;
     if (isLong) this.#database.slowWrites.add(request.key);
@@ -113,7 +113,7 @@ export class GroupStatements {
   }
 
   /** Returns undefined if the statement cannot run in a group. */
-  #compileAlone(request: ExecutionRequest): SqlStatement | undefined {
+  #compileAutocommit(request: ExecutionRequest): SqlStatement | undefined {
     const { key } = request;
     const cached = this.#cache.get(key, this.#cookie);
     if (cached !== undefined) return cached;

@@ -9,20 +9,20 @@ import type { PageStore, Pin } from '../../pages/index.ts';
 export class LockBarrier {
   readonly #store: PageStore;
   /** All raised barriers of the engine, shared between its databases. */
-  readonly #raised: Set<LockBarrier>;
+  readonly #raisedBarriers: Set<LockBarrier>;
   /** Called with a version that a read waits for. */
-  readonly #awaited: (version: number) => void;
+  readonly #onAwaited: (version: number) => void;
   #pin: Pin | undefined = undefined;
   /** The reads that wait at the barrier, in version order. */
   readonly #waiting = new Queue<{ readonly version: number; readonly proceed: () => void }>();
 
-  constructor(store: PageStore, raised: Set<LockBarrier>, awaited: (version: number) => void) {
+  constructor(store: PageStore, raised: Set<LockBarrier>, onAwaited: (version: number) => void) {
     this.#store = store;
-    this.#raised = raised;
-    this.#awaited = awaited;
+    this.#raisedBarriers = raised;
+    this.#onAwaited = onAwaited;
   }
 
-  get isUp(): boolean {
+  get isRaised(): boolean {
     return this.version > this.#store.committed;
   }
 
@@ -35,21 +35,21 @@ export class LockBarrier {
   raise(): void {
     const store = this.#store;
     if (store.newest === this.version) return;
-    if (this.#pin === undefined) this.#raised.add(this);
+    if (this.#pin === undefined) this.#raisedBarriers.add(this);
     else store.unpin(this.#pin);
     this.#pin = store.pin(store.newest);
   }
 
   /** Calls back, possibly synchronously, when the current `version` is committed or undone. */
   whenPassed(proceed: () => void): void {
-    if (!this.isUp) return proceed();
+    if (!this.isRaised) return proceed();
     this.#waiting.push({ version: this.version, proceed });
-    this.#awaited(this.version);
+    this.#onAwaited(this.version);
   }
 
   /** Resumes the reads whose version is committed. Must be called after each commit. */
-  committed(): void {
-    if (!this.isUp) this.lower();
+  afterCommit(): void {
+    if (!this.isRaised) this.lower();
     const waiting = this.#waiting;
     while (waiting.length > 0 && waiting.peek()!.version <= this.#store.committed) waiting.shift()!.proceed();
   }
@@ -59,11 +59,11 @@ export class LockBarrier {
     if (this.#pin === undefined) return;
     this.#store.unpin(this.#pin);
     this.#pin = undefined;
-    this.#raised.delete(this);
+    this.#raisedBarriers.delete(this);
   }
 
   /** Resumes all waiting reads. Must be called after an undo. */
-  undone(): void {
+  afterUndo(): void {
     for (const { proceed } of this.#waiting.drain()) proceed();
   }
 }

@@ -13,21 +13,21 @@ export class Pause {
   readonly #clock: Clock;
   #timer: Timer | undefined = undefined;
   #waiting: (() => void)[] = [];
-  #longMs = 0;
+  #longStepsMs = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  get isOn(): boolean {
+  get isActive(): boolean {
     return this.#timer !== undefined;
   }
 
   /** Records the end of a step that began at `startMs` on the monotonic clock. Begins a pause if it was long. */
-  stepped(startMs: number): void {
+  recordStep(startMs: number): void {
     const tookMs = this.#clock.monotonicMs() - startMs;
     if (tookMs < LONG_STEP_MS) return;
-    this.#longMs += tookMs;
+    this.#longStepsMs += tookMs;
     this.#timer?.cancel();
     const endSoon = (): void => {
       // If this timer fires late, the heartbeat timer may be due in the same turn. The Raft tick runs two turns after
@@ -42,14 +42,14 @@ export class Pause {
 
   /** Calls back in a later turn of the event loop, when no pause is active. */
   whenOver(callback: () => void): void {
-    if (this.isOn) this.#waiting.push(callback);
+    if (this.isActive) this.#waiting.push(callback);
     else this.#clock.defer(callback);
   }
 
   /** Returns the total duration of the long steps since the last call, and resets it. */
   takeLongMs(): number {
-    const longMs = this.#longMs;
-    this.#longMs = 0;
+    const longMs = this.#longStepsMs;
+    this.#longStepsMs = 0;
     return longMs;
   }
 
@@ -60,7 +60,7 @@ export class Pause {
     const waiting = this.#waiting;
     this.#waiting = [];
     // A slow callback starts the next pause, and the remaining ones then wait for its end.
-    while (waiting.length > 0 && !this.isOn) waiting.shift()!();
+    while (waiting.length > 0 && !this.isActive) waiting.shift()!();
     this.#waiting.unshift(...waiting);
   }
 }

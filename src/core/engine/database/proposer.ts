@@ -17,9 +17,9 @@ import type { ReplicatedDatabase } from './database.ts';
 import { isLast, isPartial, type BatchSlice } from './batch-slice.ts';
 
 /** The maximum size of a part, as a fraction of the largest unsplit batch. Two parts fit in one log segment. */
-const PART_SHARE = 0.49;
+const MAX_PART_FRACTION = 0.49;
 /** The longest time that an append waits for more lock holders (design rules, "Shared commits"). */
-const MAX_HOLD_MS = 4;
+const MAX_DELAY_MS = 4;
 
 interface Proposal {
   readonly index: number;
@@ -43,48 +43,50 @@ export class Proposer {
   /** Whether a proposal is running, or is scheduled within two event loop turns. */
   #isProposing = false;
   /** The number of responses since the last proposal that did not wait for a commit, such as responses to reads. */
-  #otherResponses = 0;
-  #lastServed: object | undefined = undefined;
+  #nonCommitResponses = 0;
+  #lastServedSession: object | undefined = undefined;
   /** Whether more than one session got a response since the last proposal. */
   #hasSeveralClients = false;
   /** Whether every client served before the last proposal is waiting for its commit. */
   allClientsWait = false;
-  readonly #pace: PartSizer;
+  readonly #partSizer: PartSizer;
   /** Whether a part of a split transaction is uncommitted. The next part waits for its commit. */
   #isPartInFlight = false;
   /** Whether the last append was a part of a split transaction. */
-  #wasPart = false;
+  #lastWasPart = false;
   /** If other databases have writes, the next part waits until this time, on the monotonic clock. */
-  #othersUntilMs = 0;
+  #nextPartAtMs = 0;
   #timer: Timer | undefined = undefined;
   /** The timer that delays the next append to collect more transactions, or `over` once the delay has expired. */
-  #hold: Timer | 'over' | undefined = undefined;
+  #delayTimer: Timer | 'over' | undefined = undefined;
 
   constructor(engine: ProposerEngine) {
     this.#engine = engine;
-    this.#pace = new PartSizer(Math.max(1, Math.floor((engine.options.divideBytes * PART_SHARE) / PAGE_SIZE)));
+    this.#partSizer = new PartSizer(
+      Math.max(1, Math.floor((engine.options.divideBytes * MAX_PART_FRACTION) / PAGE_SIZE)),
+    );
   }
 
   /** Records that a database has something to propose. If no append is in progress, proposes it soon. */
   add(database: ReplicatedDatabase): void {
     this.#waiting.add(database);
-    if (!this.#isAppending && !this.#holds()) this.#proposeSoon();
+    if (!this.#isAppending && !this.#delayAppend()) this.#proposeSoon();
   }
 
   /** Delays the next append if every database in it expects more transactions. Returns whether the append is delayed. */
-  #holds(): boolean {
-    if (this.#hold === 'over') return false;
-    for (const database of this.#waiting) if (!database.expectsMore) return false;
-    this.#hold ??= this.#engine.clock.setTimer(MAX_HOLD_MS, () => {
-      this.#hold = 'over';
+  #delayAppend(): boolean {
+    if (this.#delayTimer === 'over') return false;
+    for (const database of this.#waiting) if (!database.expectsMoreWrites) return false;
+    this.#delayTimer ??= this.#engine.clock.setTimer(MAX_DELAY_MS, () => {
+      this.#delayTimer = 'over';
       this.resume();
     });
     return true;
   }
 
-  #endHold(): void {
-    if (this.#hold !== 'over') this.#hold?.cancel();
-    this.#hold = undefined;
+  #endDelay(): void {
+    if (this.#delayTimer !== 'over') this.#delayTimer?.cancel();
+    this.#delayTimer = undefined;
   }
 
   remove(database: ReplicatedDatabase): void {
@@ -98,7 +100,7 @@ export class Proposer {
    */
   appendStored(): void {
     this.#isAppending = false;
-    if (this.#waiting.size === 0 || this.#holds()) return;
+    if (this.#waiting.size === 0 || this.#delayAppend()) return;
     if (this.#lastAppendBytes < SMALL_APPEND_BYTES) this.#proposeSoon();
     else this.#propose();
   }
@@ -114,7 +116,7 @@ export class Proposer {
     this.#waiting.clear();
     this.#proposals.drain();
     this.#isPartInFlight = false;
-    this.#endHold();
+    this.#endDelay();
     this.#timer?.cancel();
     this.#timer = undefined;
   }
@@ -129,11 +131,11 @@ export class Proposer {
     const nowMs = clock.monotonicMs();
     const ms = nowMs - proposal.startMs;
     observer?.entryCommitted(ms);
-    if (proposal.isQuick) this.#pace.quickCommitted(ms);
+    if (proposal.isQuick) this.#partSizer.recordSmallCommit(ms);
     if (isPartial(proposal.slice)) {
-      this.#pace.partCommitted(ms);
+      this.#partSizer.recordPartCommit(ms);
       this.#isPartInFlight = false;
-      this.#othersUntilMs = nowMs + ms;
+      this.#nextPartAtMs = nowMs + ms;
       this.resume();
     }
     return proposal;
@@ -149,18 +151,18 @@ export class Proposer {
   }
 
   responseSent(session: object): void {
-    this.#otherResponses++;
-    if (session === this.#lastServed) return;
-    this.#lastServed = session;
+    this.#nonCommitResponses++;
+    if (session === this.#lastServedSession) return;
+    this.#lastServedSession = session;
     this.#hasSeveralClients = true;
   }
 
   /**
-   * Must be called before `responseSent` for a response that has waited for a commit, so that `#otherResponses` does
+   * Must be called before `responseSent` for a response that has waited for a commit, so that `#nonCommitResponses` does
    * not count it.
    */
   responseWaitedForCommit(): void {
-    this.#otherResponses--;
+    this.#nonCommitResponses--;
   }
 
   /**
@@ -196,7 +198,7 @@ export class Proposer {
     this.#isProposing = false;
     const commands: ProposedCommand[] = [];
     const slices: { readonly database: ReplicatedDatabase; readonly slice: BatchSlice }[] = [];
-    const later: ReplicatedDatabase[] = [];
+    const requeued: ReplicatedDatabase[] = [];
     let bytes = 0;
     const part = this.#nextPart();
     for (const database of part === undefined ? this.#waiting : [part]) {
@@ -204,11 +206,11 @@ export class Proposer {
       if (part === undefined && database.hasPart) continue;
       this.#waiting.delete(database);
       if (!database.hasBatch) {
-        if (database.hasGroup) later.push(database);
+        if (database.hasGroup) requeued.push(database);
         continue;
       }
-      const slice = database.takeNext(this.#pace.pages);
-      const data = this.#engine.entryBuffers.take(slice.size);
+      const slice = database.takeNextSlice(this.#partSizer.pages);
+      const data = this.#engine.entryBuffers.allocate(slice.size);
       try {
         database.encode(slice, data);
       } catch (error) {
@@ -219,25 +221,25 @@ export class Proposer {
       commands.push({ data, shrinks: isLast(slice) && slice.batch.shrinks });
       slices.push({ database, slice });
       bytes += slice.size;
-      if (database.hasBatch || database.hasGroup) later.push(database);
+      if (database.hasBatch || database.hasGroup) requeued.push(database);
     }
     // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
     // opened while the previous one was closing also waits: it holds new requests from clients that were just answered.
-    for (const database of later) this.#waiting.add(database);
+    for (const database of requeued) this.#waiting.add(database);
     if (commands.length === 0) {
-      if (later.length > 0) this.#proposeSoon();
+      if (requeued.length > 0) this.#proposeSoon();
       return;
     }
     this.#isAppending = true;
-    this.#endHold();
-    this.#wasPart = slices.some(({ slice }) => isPartial(slice));
+    this.#endDelay();
+    this.#lastWasPart = slices.some(({ slice }) => isPartial(slice));
     this.#lastAppendBytes = bytes;
-    this.allClientsWait = (this.#otherResponses === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
-    this.#otherResponses = 0;
+    this.allClientsWait = (this.#nonCommitResponses === 0 || !this.#hasSeveralClients) && !this.#hasRowsToSend;
+    this.#nonCommitResponses = 0;
     this.#hasSeveralClients = false;
     const startMs = this.#engine.clock.monotonicMs();
-    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartInFlight && !this.#wasPart;
-    if (this.#wasPart) this.#isPartInFlight = true;
+    const isQuick = bytes < SMALL_APPEND_BYTES && !this.#isPartInFlight && !this.#lastWasPart;
+    if (this.#lastWasPart) this.#isPartInFlight = true;
     const first = replicator.propose(commands);
     for (const [position, proposed] of slices.entries()) {
       this.#proposals.push({ index: first + position, ...proposed, startMs, isQuick });
@@ -256,9 +258,9 @@ export class Proposer {
       if (!database.hasPart) isOtherWaiting ||= database.hasBatch;
       else if (next === undefined || database.isSplit) next = database;
     }
-    if (next === undefined || this.#wasPart) return isOtherWaiting ? undefined : next;
+    if (next === undefined || this.#lastWasPart) return isOtherWaiting ? undefined : next;
     const { clock } = this.#engine;
-    const leftMs = this.#othersUntilMs - clock.monotonicMs();
+    const leftMs = this.#nextPartAtMs - clock.monotonicMs();
     if (leftMs <= 0) return next;
     this.#timer ??= clock.setTimer(Math.ceil(leftMs), () => {
       this.#timer = undefined;
@@ -283,7 +285,7 @@ class PartSizer {
   readonly #maxPages: number;
   readonly #minPages: number;
   /** The moving average of the commit time of small entries that did not queue behind a part. */
-  #quickMs: number | undefined = undefined;
+  #smallCommitMs: number | undefined = undefined;
   /** The size of the next part, in pages. */
   pages: number;
 
@@ -294,15 +296,16 @@ class PartSizer {
   }
 
   /** Records the commit time of a small entry that did not queue behind a part. */
-  quickCommitted(ms: number): void {
-    this.#quickMs = this.#quickMs === undefined ? ms : this.#quickMs + (ms - this.#quickMs) * SMOOTHING;
+  recordSmallCommit(ms: number): void {
+    this.#smallCommitMs =
+      this.#smallCommitMs === undefined ? ms : this.#smallCommitMs + (ms - this.#smallCommitMs) * SMOOTHING;
   }
 
   /** Records how long the last part took to be committed. */
-  partCommitted(ms: number): void {
-    if (this.#quickMs === undefined || this.pages === this.#minPages) this.quickCommitted(ms);
-    const goodMs = 2 * this.#quickMs! + GRACE_MS;
-    if (ms <= goodMs) this.pages = Math.min(this.pages * 2, this.#maxPages);
-    else if (ms > 1.5 * goodMs) this.pages = Math.max(this.pages >> 1, this.#minPages);
+  recordPartCommit(ms: number): void {
+    if (this.#smallCommitMs === undefined || this.pages === this.#minPages) this.recordSmallCommit(ms);
+    const targetMs = 2 * this.#smallCommitMs! + GRACE_MS;
+    if (ms <= targetMs) this.pages = Math.min(this.pages * 2, this.#maxPages);
+    else if (ms > 1.5 * targetMs) this.pages = Math.max(this.pages >> 1, this.#minPages);
   }
 }

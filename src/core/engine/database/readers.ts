@@ -20,7 +20,7 @@ import {
   type SqlStatement,
 } from '../../sqlite/index.ts';
 import { compile } from '../text/compile.ts';
-import { maxValueOf } from '../rows/fast-read.ts';
+import { maxValueBytesOf } from '../rows/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { hasStatement, statementKind, type SqlSource } from '../text/sql-text.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -52,8 +52,8 @@ export interface ReadStatement {
 
 export type SharedStatement =
   | { readonly kind: 'read'; readonly read: ReadStatement }
-  /** A write. `mayJoin` is true for a single INSERT, UPDATE or DELETE without RETURNING, which can run in a write group. */
-  | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoin: boolean }
+  /** A write. `mayJoinGroup` is true for a single INSERT, UPDATE or DELETE without RETURNING, which can run in a write group. */
+  | { readonly kind: 'write'; readonly parameterCount: number; readonly tail: number; readonly mayJoinGroup: boolean }
   /** A statement that needs the client's dedicated connection. */
   | { readonly kind: 'session' }
   /** An SQL string that contains no statement. */
@@ -62,7 +62,7 @@ export type SharedStatement =
 
 export class ReadConnection {
   readonly connection: SqlConnection;
-  readonly #keeper: SqlStatement;
+  readonly #keepOpenStatement: SqlStatement;
   readonly #maxRowBytes: number;
   /** The version that the open transaction reads, 0 if none is open. */
   version = 0;
@@ -77,17 +77,17 @@ export class ReadConnection {
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
     this.connection = new SqlConnection(sqlite, store, 'shared');
     this.#maxRowBytes = maxRowBytes;
-    this.#keeper = this.connection.prepareInternal(KEEP_OPEN_SQL);
+    this.#keepOpenStatement = this.connection.prepareInternal(KEEP_OPEN_SQL);
   }
 
   /** Restarts the read transaction at the newest committed version. No result may be open. Throws SqlError. */
-  renew(): void {
+  advanceToCommitted(): void {
     const { store } = this.connection.file;
     if (this.version === store.committed) return;
     this.release();
-    const code = this.#keeper.step();
+    const code = this.#keepOpenStatement.step();
     if (code !== SQLITE_ROW) {
-      this.#keeper.reset();
+      this.#keepOpenStatement.reset();
       throw this.connection.error(code);
     }
     this.version = store.committed;
@@ -97,13 +97,13 @@ export class ReadConnection {
   /** Ends the read transaction, so that its version can be recycled. */
   release(): void {
     if (this.version === 0) return;
-    this.#keeper.reset();
+    this.#keepOpenStatement.reset();
     this.version = 0;
   }
 
   compile(text: SqlSource): SharedStatement {
-    const present = this.#cache.get(text.key, this.#cookie);
-    if (present !== undefined) return { kind: 'read', read: present };
+    const cachedRead = this.#cache.get(text.key, this.#cookie);
+    if (cachedRead !== undefined) return { kind: 'read', read: cachedRead };
     try {
       return this.#compile(text);
     } catch (error) {
@@ -119,14 +119,14 @@ export class ReadConnection {
     if (!statement.isReadOnly) {
       const { parameterCount, columnCount } = statement;
       statement.finalize();
-      const mayJoin = columnCount === 0 && !hasStatement(sql, tail) && statementKind(sql) === 'change';
-      return { kind: 'write', parameterCount, tail, mayJoin };
+      const mayJoinGroup = columnCount === 0 && !hasStatement(sql, tail) && statementKind(sql) === 'change';
+      return { kind: 'write', parameterCount, tail, mayJoinGroup };
     }
     const cached = this.#cache.accepts(key) && (statement.sqlFlags & STMT_CHECK) === 0;
     const encoder = new RowEncoder(statement, this.#maxRowBytes);
     const isAlwaysLong = (statement.sqlFlags & STMT_LONG) !== 0;
-    const how = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueOf(statement) };
-    const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...how };
+    const limits = { isLong: isAlwaysLong, isAlwaysLong, maxValueBytes: maxValueBytesOf(statement) };
+    const read: ReadStatement = { reader: this, statement, encoder, key, tail, cached, ...limits };
     if (cached) this.#cache.set(key, read);
     return { kind: 'read', read };
   }
@@ -150,13 +150,13 @@ export class ReadConnection {
   }
 }
 
-export class Readers {
+export class ReaderPool {
   readonly #sqlite: Sqlite;
   readonly #store: PageStore;
   readonly #maxRowBytes: number;
   readonly #readers: ReadConnection[] = [];
   /** Caches the kinds of statements that cannot run as shared reads. */
-  readonly #others = new StatementCache<SharedStatement>(() => {});
+  readonly #nonReadStatements = new StatementCache<SharedStatement>(() => {});
 
   constructor(sqlite: Sqlite, store: PageStore, maxRowBytes: number) {
     this.#sqlite = sqlite;
@@ -170,11 +170,11 @@ export class Readers {
    */
   compile(text: SqlSource): SharedStatement {
     const { key } = text;
-    const other = this.#others.get(key, this.#store.schemaCookieAt(this.#store.committed));
+    const other = this.#nonReadStatements.get(key, this.#store.schemaCookieAt(this.#store.committed));
     if (other !== undefined) return other;
     const compiled = this.acquire().compile(text);
     const isKnown = compiled.kind === 'write' || compiled.kind === 'session';
-    if (isKnown && this.#others.accepts(key)) this.#others.set(key, compiled);
+    if (isKnown && this.#nonReadStatements.accepts(key)) this.#nonReadStatements.set(key, compiled);
     return compiled;
   }
 
@@ -190,12 +190,12 @@ export class Readers {
       idle = new ReadConnection(this.#sqlite, this.#store, this.#maxRowBytes);
       this.#readers.push(idle);
     }
-    idle.renew();
+    idle.advanceToCommitted();
     return idle;
   }
 
   /** After a commit, ends the read transactions of idle readers and closes surplus readers. Busy readers keep their version. */
-  committedChanged(): void {
+  afterCommit(): void {
     let idle = 0;
     for (let i = this.#readers.length - 1; i >= 0; i--) {
       const reader = this.#readers[i]!;

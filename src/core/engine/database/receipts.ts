@@ -36,13 +36,13 @@ export class PendingReceipt {
     writeResult(this.#response, lastInsertId, changes);
   }
 
-  /** Records the rows of RETURNING. Like `failed`, it must be called in the event loop turn that created the version. */
-  returned(rows: Uint8Array): void {
+  /** Records the rows of RETURNING. Like `recordFailure`, it must be called in the event loop turn that created the version. */
+  recordRows(rows: Uint8Array): void {
     if (rows.length <= MAX_ROW_BYTES) this.#response.raw(rows);
     else writeFailure(this.#response, SQLITE_TOOBIG, ROWS_LOST, true);
   }
 
-  failed({ code, message, keptRows }: SqlError): void {
+  recordFailure({ code, message, keptRows }: SqlError): void {
     writeFailure(this.#response, code, message, keptRows);
   }
 
@@ -75,7 +75,7 @@ interface StoredReceipt extends LoggedReceipt {
 /** The latest committed receipt of each writer, for all databases of a node. */
 export class CommittedReceipts {
   /** The receipts by writer id, oldest first. */
-  readonly #kept = new Map<bigint, StoredReceipt>();
+  readonly #byWriter = new Map<bigint, StoredReceipt>();
   readonly #maxBytes: number;
   #bytes = 0;
   /** Receipts of entries up to this one may be missing. */
@@ -89,36 +89,36 @@ export class CommittedReceipts {
     for (const { writer, sequence, tail, response } of receipts) {
       this.#remove(writer);
       // Copy the response, because a view would keep the whole log entry in memory.
-      this.#kept.set(writer, { writer, sequence, tail, response: new Uint8Array(response), database, index });
+      this.#byWriter.set(writer, { writer, sequence, tail, response: new Uint8Array(response), database, index });
       this.#bytes += OVERHEAD_BYTES + response.length;
     }
     while (this.#bytes > this.#maxBytes) {
-      const [oldest] = this.#kept.values();
+      const [oldest] = this.#byWriter.values();
       this.#horizon = oldest!.index;
       this.#remove(oldest!.writer);
     }
   }
 
   #remove(writer: bigint): void {
-    const kept = this.#kept.get(writer);
-    if (kept === undefined) return;
-    this.#kept.delete(writer);
-    this.#bytes -= OVERHEAD_BYTES + kept.response.length;
+    const stored = this.#byWriter.get(writer);
+    if (stored === undefined) return;
+    this.#byWriter.delete(writer);
+    this.#bytes -= OVERHEAD_BYTES + stored.response.length;
   }
 
   /** Must be called when a snapshot has replaced the entries up to `index`. Snapshots have no receipts. */
   restored(index: number): void {
     // The snapshot may cover later statements of a script whose first ones have a receipt here.
-    this.#kept.clear();
+    this.#byWriter.clear();
     this.#bytes = 0;
     this.#horizon = index;
   }
 
   /** Looks up a request that was sent after the entry `since` was committed. */
   find(database: string, { writer, sequence }: RequestTag, since: number): LoggedReceipt | 'absent' | 'forgotten' {
-    const kept = this.#kept.get(writer);
-    if (kept?.database !== database) return since >= this.#horizon ? 'absent' : 'forgotten';
-    if (kept.sequence === sequence) return kept;
-    return kept.sequence < sequence ? 'absent' : 'forgotten';
+    const stored = this.#byWriter.get(writer);
+    if (stored?.database !== database) return since >= this.#horizon ? 'absent' : 'forgotten';
+    if (stored.sequence === sequence) return stored;
+    return stored.sequence < sequence ? 'absent' : 'forgotten';
   }
 }

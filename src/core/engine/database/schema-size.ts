@@ -12,14 +12,14 @@ const BYTES_PER_CHARACTER = 8;
 export class SchemaSize {
   #bytes = 0;
   /** The bytes of new definitions that may be added before the schema is measured again. Measuring costs as much as CREATE TABLE. */
-  #unmeasured = 0;
+  #bytesUntilCheck = 0;
 
   /** Returns an error if the schema is too large for a new object. `length` is the size of the object's definition. */
   refusal(connection: SqlConnection, length: number, maxBytes: number): SqlError | undefined {
-    this.#unmeasured -= length;
-    if (this.#unmeasured <= 0) {
+    this.#bytesUntilCheck -= length;
+    if (this.#bytesUntilCheck <= 0) {
       this.#bytes = connection.schemaBytes;
-      this.#unmeasured = (maxBytes - this.#bytes) / BYTES_PER_CHARACTER;
+      this.#bytesUntilCheck = (maxBytes - this.#bytes) / BYTES_PER_CHARACTER;
     }
     if (this.#bytes <= maxBytes) return undefined;
     const message = `the database schema uses more than ${maxBytes} bytes of memory (maxSchemaBytes): drop unused schema objects, or split the database`;

@@ -18,7 +18,7 @@ import type { EngineOptions } from '../options.ts';
 import type { ExecutionRequest } from '../request.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
-import { maxValueOf, tryFastRead } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryFastRead } from '../rows/fast-read.ts';
 import { countersOf, runRequest, type RequestClient } from '../rows/run-statement.ts';
 import { compile } from '../text/compile.ts';
 import { StatementCache } from '../text/statement-cache.ts';
@@ -54,11 +54,11 @@ export function readForComparison(
   bindParameters(statement, request);
   const cursor = new RowCursor(statement, rowWriter(statement, maxRowBytes, request.form), maxStepMs, storedValues);
   const rows = new Writer(256);
-  const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueOf(statement), keepsTransaction };
+  const limits = { maxMs: Math.min(maxFastMs, maxMs), maxValueBytes: maxValueBytesOf(statement), keepsTransaction };
   return tryFastRead(cursor, rows, limits) ? rows : undefined;
 }
 
-export class Shadow {
+export class ShadowConnection {
   readonly #store: PageStore;
   readonly #view: View;
   #connection: SqlConnection | undefined = undefined;
@@ -71,9 +71,9 @@ export class Shadow {
   }
 
   /** Repeats a read on this connection, and returns whether it produces the same `rows`. */
-  reads(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
-    const ours = this.#run(request, client, statement => readForComparison(statement, request, client));
-    return ours !== undefined && sameRows(rows, ours);
+  returnsSameRows(rows: Writer, request: ExecutionRequest, client: ShadowClient): boolean {
+    const shadowRows = this.#run(request, client, statement => readForComparison(statement, request, client));
+    return shadowRows !== undefined && sameRows(rows, shadowRows);
   }
 
   /** Begins a transaction whose writes stay on private pages. `inTransaction` shows whether that has succeeded. */
@@ -109,7 +109,7 @@ export class Shadow {
     } as const;
     const written = this.#run(request, client, statement => {
       const { connection } = statement;
-      connection.limitValues(maxValueOf(statement));
+      connection.limitValues(maxValueBytesOf(statement));
       const before = { ...countersOf(connection), storedValues: client.storedValues };
       const { result, error } = runRequest(statement, request, undefined, before, rules);
       connection.limitValues();

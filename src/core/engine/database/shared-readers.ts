@@ -10,7 +10,7 @@ import type { ChangeListener, ChangeHub } from './changes.ts';
 export class SharedReaders {
   readonly #store: PageStore;
   readonly #changes: ChangeHub;
-  readonly #left: () => void;
+  readonly #onLastRemoved: () => void;
   readonly #ports = new Set<ReaderPort>();
   #table: SharedTable | undefined = undefined;
   readonly #listener: ChangeListener = {
@@ -19,11 +19,11 @@ export class SharedReaders {
     schemaForgotten: () => this.#table!.forgetSchema(),
   };
 
-  /** `left` is called when the last reader disconnects. */
-  constructor(store: PageStore, changes: ChangeHub, left: () => void) {
+  /** `onLastRemoved` is called when the last reader disconnects. */
+  constructor(store: PageStore, changes: ChangeHub, onLastRemoved: () => void) {
     this.#store = store;
     this.#changes = changes;
-    this.#left = left;
+    this.#onLastRemoved = onLastRemoved;
   }
 
   get size(): number {
@@ -49,11 +49,11 @@ export class SharedReaders {
   remove(port: ReaderPort): void {
     if (!this.#ports.delete(port) || this.#ports.size > 0) return;
     this.#stop();
-    this.#left();
+    this.#onLastRemoved();
   }
 
   #stop(): void {
-    this.#changes.ignore(this.#listener);
+    this.#changes.unlisten(this.#listener);
     this.#table = undefined;
   }
 

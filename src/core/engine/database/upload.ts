@@ -40,7 +40,7 @@ import {
 import { databasesFull, pageFileError, sizeRefusal, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrink, clientClosed, databaseLocked } from '../failure.ts';
-import { checkContent } from './file-check.ts';
+import { checkFileIntegrity } from './file-check.ts';
 import type { DoneCallback } from '../interfaces.ts';
 import type { LongReads } from '../runners/remote-read.ts';
 import { DatabaseImage } from './database-image.ts';
@@ -70,23 +70,23 @@ export interface FileUploadOptions {
 
 export class Upload implements LockOwner {
   readonly idleSince = undefined;
-  readonly isOrdinary = false;
+  readonly isShortLived = false;
   readonly #options: FileUploadOptions;
   /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
-  readonly #held = new Map<number, Uint8Array>();
+  readonly #heldBackPages = new Map<number, Uint8Array>();
   /** The pages of the upload's final transaction. With `replaces`, they are the whole file. */
   #staged: WriteSet | undefined = undefined;
   /** The version that the final transaction builds on. Undefined if `#staged` holds the whole file. */
   #base: DatabaseImage | undefined = undefined;
-  #isWhole = false;
+  #isComplete = false;
   /** The number of pages that have arrived, and the total that the file header specifies. */
   #size = 0;
   #statedSize = 0;
   /** The newest trunk page of the free list, and the number of free pages. */
-  #trunk = 0;
-  #free = 0;
+  #trunkPage = 0;
+  #freePageCount = 0;
   /** The database, and its version after the chunk that was written last. */
-  #left: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
+  #lastWritten: { readonly database: ReplicatedDatabase; readonly version: number } | undefined = undefined;
   #isBusy = false;
   #isClosed = false;
   /** Whether the uploaded file is in WAL mode, in which case its newest pages may be missing from it. */
@@ -104,7 +104,7 @@ export class Upload implements LockOwner {
     this.#isBusy = true;
     const done: DoneCallback = error => {
       this.#isBusy = false;
-      if (this.#isClosed) this.#clean();
+      if (this.#isClosed) this.#cleanUp();
       finished(error);
     };
     let next = (): void => done(undefined);
@@ -113,9 +113,9 @@ export class Upload implements LockOwner {
       const refusal = this.#validate(chunk, isLast) ?? this.#refusal(database, this.#size + chunk.length / PAGE_SIZE);
       if (refusal !== undefined) throw refusal;
       if (isLast || this.#options.replaces) this.#stage(database, chunk);
-      const file = isLast ? this.#complete() : undefined;
+      const file = isLast ? this.#finishFile() : undefined;
       if (file !== undefined) next = () => this.#check(file, done);
-      else if (!this.#options.replaces) next = () => this.#publishFree(chunk, done);
+      else if (!this.#options.replaces) next = () => this.#publishAsFreePages(chunk, done);
     } catch (error) {
       return done(clientErrorOf(error));
     }
@@ -125,18 +125,18 @@ export class Upload implements LockOwner {
   /** Ends the upload. If it is incomplete and no other client has written since, deletes its pages. */
   close(): void {
     this.#isClosed = true;
-    if (!this.#isBusy) this.#clean();
+    if (!this.#isBusy) this.#cleanUp();
   }
 
-  #clean(): void {
-    this.#held.clear();
+  #cleanUp(): void {
+    this.#heldBackPages.clear();
     this.#staged?.discard();
     this.#base?.release();
-    if (this.#left === undefined) return;
-    const { database, version } = this.#left;
+    if (this.#lastWritten === undefined) return;
+    const { database, version } = this.#lastWritten;
     const { lock, store } = database;
-    this.#left = undefined;
-    if (this.#isWhole) return database.unuse();
+    this.#lastWritten = undefined;
+    if (this.#isComplete) return database.unuse();
     const remove = (): void => {
       if (version === store.newest && store.mayShrink && this.#options.refusal() === undefined) {
         database.deleteContent();
@@ -158,22 +158,23 @@ export class Upload implements LockOwner {
 
   /** Returns why the file cannot be stored, or undefined. */
   #validate(chunk: Uint8Array, isLast: boolean): SqlError | undefined {
-    const refused = (reason: string): SqlError => new SqlError(SQLITE_NOTADB, reason);
+    const invalidFile = (reason: string): SqlError => new SqlError(SQLITE_NOTADB, reason);
     if (this.#size === 0) {
-      if (chunk.length < PAGE_SIZE) return refused('the file is not an SQLite database: it is shorter than one page');
+      if (chunk.length < PAGE_SIZE)
+        return invalidFile('the file is not an SQLite database: it is shorter than one page');
       const problem = headerError(chunk);
       if (problem !== undefined) {
-        return refused(`the file cannot be used: ${problem}. Use "dqlite-node import" for other page sizes`);
+        return invalidFile(`the file cannot be used: ${problem}. Use "dqlite-node import" for other page sizes`);
       }
       if (isUtf16(chunk))
-        return refused('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
+        return invalidFile('the database file is encoded in UTF-16: convert it with "dqlite-node import"');
       this.isWalMode = isWalMode(chunk);
     }
     const size = this.#size + chunk.length / PAGE_SIZE;
-    const stated = statedSize(this.#held.get(1) ?? this.#staged?.firstPage ?? chunk) ?? size;
+    const stated = statedSize(this.#heldBackPages.get(1) ?? this.#staged?.firstPage ?? chunk) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
-      return refused(
+      return invalidFile(
         `the file size does not match its header: ${present}, but the header specifies ${stated} pages of ${PAGE_SIZE} bytes`,
       );
     }
@@ -183,7 +184,7 @@ export class Upload implements LockOwner {
       const large = `the file is ${stated * PAGE_SIZE} bytes, but the limit for replacing a database is ${maxBytes}`;
       return new SqlError(SQLITE_TOOBIG, `${large}: load it into a new database, which can be any size`);
     }
-    if (replaces || !isLast || this.#held.size * PAGE_SIZE + chunk.length <= maxBytes) return undefined;
+    if (replaces || !isLast || this.#heldBackPages.size * PAGE_SIZE + chunk.length <= maxBytes) return undefined;
     const message = `the file is too large: its last transaction would exceed ${maxBytes} bytes. Use "dqlite-node import"`;
     return new SqlError(SQLITE_TOOBIG, message);
   }
@@ -198,8 +199,8 @@ export class Upload implements LockOwner {
     if (!store.mayHave(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFull(store));
     if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
     if (replaces) return undefined;
-    if (this.#left !== undefined) {
-      if (this.#left.database === database && this.#left.version === store.newest) return undefined;
+    if (this.#lastWritten !== undefined) {
+      if (this.#lastWritten.database === database && this.#lastWritten.version === store.newest) return undefined;
       return new SqlError(SQLITE_BUSY, 'another client wrote to the database during the upload');
     }
     if (isSchemaEmpty(store.firstPage(store.newest))) return undefined;
@@ -214,9 +215,9 @@ export class Upload implements LockOwner {
   /** Adds a chunk to the upload's final transaction. Throws SqlError. */
   #stage(database: ReplicatedDatabase, chunk: Uint8Array): void {
     const { pool } = this.#options;
-    if (this.#left !== undefined) this.#base = new DatabaseImage(database);
+    if (this.#lastWritten !== undefined) this.#base = new DatabaseImage(database);
     const set = (this.#staged ??= this.#base === undefined ? new WriteSet(pool) : database.store.begin());
-    for (const [page, content] of [...this.#held, ...this.#pagesOf(chunk)]) {
+    for (const [page, content] of [...this.#heldBackPages, ...this.#pagesOf(chunk)]) {
       const refusal = sizeRefusal(set, pool.limits, Infinity);
       if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
       set.write(page, content);
@@ -225,7 +226,7 @@ export class Upload implements LockOwner {
   }
 
   /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
-  #complete(): SharedVersion {
+  #finishFile(): SharedVersion {
     const set = this.#staged!;
     set.truncate(this.#size);
     toStored(set.firstPage!, 0);
@@ -245,7 +246,7 @@ export class Upload implements LockOwner {
     const { runners, clock } = this.#options;
     if (runners?.isAvailable !== true) return this.#publishAll(done);
     const checked: DoneCallback = error => (error === undefined ? this.#publishAll(done) : done(error));
-    checkContent(runners, file, clock.wallMs(), checked);
+    checkFileIntegrity(runners, file, clock.wallMs(), checked);
   }
 
   // --- Transactions ---------------------------------------------------------------------------------------------
@@ -269,7 +270,7 @@ export class Upload implements LockOwner {
         lock.release(this);
         return done(clientErrorOf(error));
       }
-      return this.#published(database, done);
+      return this.#afterPublish(database, done);
     };
     const waiter: LockWaiter = {
       owner: this,
@@ -281,10 +282,10 @@ export class Upload implements LockOwner {
     if (lock.request(waiter)) granted();
   }
 
-  #published(database: ReplicatedDatabase, done: DoneCallback): void {
+  #afterPublish(database: ReplicatedDatabase, done: DoneCallback): void {
     const version = database.store.newest;
-    if (this.#left === undefined) database.use();
-    this.#left = { database, version };
+    if (this.#lastWritten === undefined) database.use();
+    this.#lastWritten = { database, version };
     database.lock.release(this);
     database.whenSendable(version, true, done);
   }
@@ -296,46 +297,46 @@ export class Upload implements LockOwner {
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
       setSchemaCookie(this.#staged!.firstPage!, store.schemaCookieAt(store.newest) + 1);
       changes.publish(this.#staged!);
-      this.#isWhole = true;
+      this.#isComplete = true;
     });
   }
 
-  #publishFree(chunk: Uint8Array, done: DoneCallback): void {
+  #publishAsFreePages(chunk: Uint8Array, done: DoneCallback): void {
     this.#whenLocked(this.#size + CHUNK_PAGES, done, database => {
       const { store } = database;
       const set = store.begin();
       set.keepInMemory();
-      this.#writeFree(set, store, chunk);
+      this.#writeAsFreePages(set, store, chunk);
       set.truncate(this.#size);
       database.changes.publish(set);
     });
   }
 
   /** Writes a chunk as free pages. Holds back the pages that the free list needs. */
-  #writeFree(set: WriteSet, store: PageStore, chunk: Uint8Array): void {
+  #writeAsFreePages(set: WriteSet, store: PageStore, chunk: Uint8Array): void {
     let trunk: number | undefined;
     const free: number[] = [];
     for (const [page, content] of this.#pagesOf(chunk)) {
       if (page === 1 || trunk === undefined) {
-        this.#held.set(page, new Uint8Array(content));
+        this.#heldBackPages.set(page, new Uint8Array(content));
         if (page > 1) trunk = page;
       } else {
         set.write(page, content);
         free.push(page);
       }
     }
-    const previous = this.#trunk;
-    this.#trunk = trunk!;
-    this.#free += free.length + 1;
+    const previous = this.#trunkPage;
+    this.#trunkPage = trunk!;
+    this.#freePageCount += free.length + 1;
     this.#size += CHUNK_PAGES;
     const content = new Uint8Array(PAGE_SIZE);
     writeFreeTrunk(content, previous, free);
-    set.write(this.#trunk, content);
+    set.write(this.#trunkPage, content);
     set.write(1, content);
     const first = set.firstPage!;
     writeTemplate(first, 0);
     setSchemaCookie(first, store.schemaCookieAt(store.newest));
-    setFreePages(first, this.#trunk, this.#free);
+    setFreePages(first, this.#trunkPage, this.#freePageCount);
     setValidSize(first, this.#size);
   }
 }

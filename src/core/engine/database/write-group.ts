@@ -46,7 +46,7 @@ const MAX_MEMBERS = 1000;
 
 export class WriteGroup implements LockOwner {
   readonly idleSince = undefined;
-  readonly isOrdinary = true;
+  readonly isShortLived = true;
   readonly #database: GroupDatabase;
   readonly #sqlite: Sqlite;
   readonly #options: EngineOptions;
@@ -55,9 +55,9 @@ export class WriteGroup implements LockOwner {
   readonly #commit: SqlStatement;
   readonly #rollback: SqlStatement;
   readonly #statements: GroupStatements;
-  #ran: MemberResult[] = [];
+  #results: MemberResult[] = [];
   /** Newest version when the group began. */
-  #base = 0;
+  #baseVersion = 0;
   isOpen = false;
 
   /** Throws SqlError. */
@@ -82,10 +82,11 @@ export class WriteGroup implements LockOwner {
     const connection = this.#connection;
     const outcome = member.run(this.#statements);
     if (outcome === undefined) return false;
-    this.#ran.push({ member, outcome });
-    if (this.#ran.length === 1) this.#database.groupBegan();
+    this.#results.push({ member, outcome });
+    if (this.#results.length === 1) this.#database.groupBegan();
     const { set } = connection.file;
-    const isFull = this.#ran.length >= MAX_MEMBERS || (set !== undefined && set.pageCount * PAGE_SIZE >= BATCH_BYTES);
+    const isFull =
+      this.#results.length >= MAX_MEMBERS || (set !== undefined && set.pageCount * PAGE_SIZE >= BATCH_BYTES);
     if (outcome.isUncertain || connection.autocommit || connection.hasDeferredViolations) this.#rollBack();
     else if (isFull) this.close();
     return true;
@@ -104,10 +105,10 @@ export class WriteGroup implements LockOwner {
       return;
     }
     const isCreator = file.published > 0;
-    const version = isCreator ? file.published : this.#base;
-    const ran = this.#end();
+    const version = isCreator ? file.published : this.#baseVersion;
+    const results = this.#end();
     if (isCreator) this.#database.changes.published();
-    for (const { member, outcome } of ran) member.groupCommitted(outcome, version, isCreator);
+    for (const { member, outcome } of results) member.groupCommitted(outcome, version, isCreator);
     this.#database.lock.release(this);
   }
 
@@ -128,8 +129,8 @@ export class WriteGroup implements LockOwner {
 
   #open(): boolean {
     const { lock, store } = this.#database;
-    if (!lock.take(this)) return false;
-    this.#base = store.newest;
+    if (!lock.tryAcquire(this)) return false;
+    this.#baseVersion = store.newest;
     this.#statements.groupBegins();
     this.#connection.file.hasWritePermit = true;
     const code = this.#begin.step();
@@ -149,16 +150,16 @@ export class WriteGroup implements LockOwner {
       this.#rollback.reset();
     }
     this.#connection.endAccess();
-    const ran = this.#end();
+    const results = this.#end();
     this.#database.lock.release(this);
-    for (const { member } of ran) member.groupRolledBack();
+    for (const { member } of results) member.groupRolledBack();
   }
 
   #end(): MemberResult[] {
-    const ran = this.#ran;
-    this.#ran = [];
+    const results = this.#results;
+    this.#results = [];
     this.isOpen = false;
     this.#connection.file.hasWritePermit = false;
-    return ran;
+    return results;
   }
 }

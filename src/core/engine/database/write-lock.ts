@@ -19,7 +19,7 @@ export interface LockOwner {
    */
   readonly idleSince: number | undefined;
   /** Whether the owner is a client transaction or similarly short-lived. C dqlite has only such owners. */
-  readonly isOrdinary: boolean;
+  readonly isShortLived: boolean;
   /** The owner may stay idle indefinitely unless another writer wants the lock. */
   readonly keepsIdleLock?: boolean;
   /** Makes the owner release the lock. An owner that is about to release it anyway may ignore the call. */
@@ -79,8 +79,8 @@ export class WriteLock {
     const nowMs = this.#clock.monotonicMs();
     const seconds = (sinceMs: number): string => `for ${Math.round((nowMs - sinceMs) / 1000)} s`;
     const { idleSince } = owner;
-    const silence = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
-    return `${owner.describe()} ${seconds(this.#sinceMs)}${silence}`;
+    const idleText = idleSince === undefined ? '' : `, and idle ${seconds(idleSince)}`;
+    return `${owner.describe()} ${seconds(this.#sinceMs)}${idleText}`;
   }
 
   /**
@@ -108,15 +108,15 @@ export class WriteLock {
 
   /** Takes the lock, or puts the waiter into the queue. Returns whether its owner has the lock now. */
   request(waiter: LockWaiter): boolean {
-    if (this.#owner === waiter.owner || this.take(waiter.owner)) return true;
+    if (this.#owner === waiter.owner || this.tryAcquire(waiter.owner)) return true;
     waiter.deadlineMs = this.#clock.monotonicMs() + this.#timeoutMs;
     this.#queue.push(waiter);
-    this.#arm();
+    this.#armTimer();
     return false;
   }
 
   /** Takes the lock if it is free and the queue is empty. Returns whether it did. */
-  take(owner: LockOwner): boolean {
+  tryAcquire(owner: LockOwner): boolean {
     if (this.#owner !== undefined || this.#queue.length > 0 || this.#pauseReasons.size > 0) return false;
     this.#setOwner(owner);
     return true;
@@ -143,7 +143,7 @@ export class WriteLock {
   }
 
   /** Passes the lock to another owner, bypassing the queue. */
-  pass(from: LockOwner, to: LockOwner): void {
+  transfer(from: LockOwner, to: LockOwner): void {
     assert(this.#owner === from, 'the lock is passed on by its owner');
     this.#setOwner(to);
   }
@@ -177,14 +177,14 @@ export class WriteLock {
     this.#isGranting = true;
     try {
       while (this.#owner === undefined && this.#pauseReasons.size === 0 && this.#queue.length > 0) {
-        if (this.#pause.isOn) {
+        if (this.#pause.isActive) {
           this.#postpone();
           break;
         }
         const waiter = this.#queue.shift()!;
         this.#setOwner(waiter.owner);
         this.grants++;
-        this.#waited(waiter);
+        this.#reportWait(waiter);
         waiter.granted();
       }
     } finally {
@@ -193,7 +193,7 @@ export class WriteLock {
   }
 
   /** Reports how long a waiter was in the queue, even if it did not get the lock. */
-  #waited({ deadlineMs }: LockWaiter): void {
+  #reportWait({ deadlineMs }: LockWaiter): void {
     this.#observer()?.lockWaited(this.#clock.monotonicMs() - deadlineMs + this.#timeoutMs);
   }
 
@@ -207,7 +207,7 @@ export class WriteLock {
   }
 
   /** Sets the timer for the first waiter. One timer is enough, because the queue is ordered by deadline. */
-  #arm(): void {
+  #armTimer(): void {
     const first = this.#queue.peek();
     if (first === undefined || this.#timer !== undefined) return;
     this.#timer = this.#clock.setTimer(Math.max(1, first.deadlineMs - this.#clock.monotonicMs()), () => {
@@ -219,10 +219,10 @@ export class WriteLock {
         waiter = this.#queue.peek()
       ) {
         this.#queue.shift();
-        this.#waited(waiter);
+        this.#reportWait(waiter);
         waiter.expired();
       }
-      this.#arm();
+      this.#armTimer();
     });
   }
 }

@@ -12,7 +12,7 @@ import type { ReplicatedDatabase } from '../database/database.ts';
 import { executionRequest, type ExecutionRequest } from '../request.ts';
 import { bytesKey, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
-import { rejectClock, runLocally, runRemotely, type LiveRunEngine, type LiveResult } from './run.ts';
+import { rejectClockUse, runLocally, runRemotely, type LiveRunEngine, type LiveResult } from './run.ts';
 
 const MIB = 1024 * 1024;
 /** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
@@ -85,10 +85,10 @@ export class LiveQueries {
   readonly #engine: LiveEngine;
   readonly #groups = new Map<ReplicatedDatabase, DatabaseQueries>();
   /** The queries that must run, in order. */
-  readonly #due = new Set<LiveQuery>();
+  readonly #dueQueries = new Set<LiveQuery>();
   /** The queries that wait for a runner. Live queries use one runner at a time, so that ordinary reads can use the second. */
-  readonly #dueRemotely = new Set<LiveQuery>();
-  #remote: RemoteRun | undefined = undefined;
+  readonly #runnerQueue = new Set<LiveQuery>();
+  #remoteRun: RemoteRun | undefined = undefined;
   #isScheduled = false;
   #subscriptionBytes = 0;
   #resultBytes = 0;
@@ -116,7 +116,7 @@ export class LiveQueries {
     const values = parameters.bytes.subarray(parameters.start);
     const key = `${Number(strictNames)}${parameters.schema}${bytesKey(sql)}\0${bytesKey(values)}`;
     let query = this.#groups.get(database)?.queries.get(key);
-    if (query === undefined) rejectClock(sql);
+    if (query === undefined) rejectClockUse(sql);
     const bytes = SUBSCRIBER_BYTES + (query === undefined ? queryBytes(key) : 0);
     if (this.#subscriptionBytes + bytes > MAX_BYTES) {
       const message = `the live queries of this node would exceed ${MAX_BYTES} bytes: end some, or use another node`;
@@ -150,10 +150,10 @@ export class LiveQueries {
   #next(query: LiveQuery, subscriber: LiveSubscriber): void {
     if (!query.subscribers.has(subscriber)) return;
     const { current } = query;
-    const isKnown = current?.digest === subscriber.digest;
-    if (!isKnown && current?.rows !== undefined) return subscriber.changed(current.rows, current.digest);
+    const isUnchanged = current?.digest === subscriber.digest;
+    if (!isUnchanged && current?.rows !== undefined) return subscriber.changed(current.rows, current.digest);
     query.waiting.set(subscriber, query.group.database.store.committed);
-    if (!isKnown) this.#invalidate(query);
+    if (!isUnchanged) this.#invalidate(query);
   }
 
   #unsubscribe(query: LiveQuery, subscriber: LiveSubscriber): void {
@@ -163,17 +163,17 @@ export class LiveQueries {
     if (query.subscribers.size > 0) return;
     this.#invalidate(query);
     this.#subscriptionBytes -= queryBytes(query.key);
-    this.#due.delete(query);
-    this.#dueRemotely.delete(query);
-    if (this.#remote?.query === query) {
-      this.#remote.cancel();
-      this.#remote = undefined;
+    this.#dueQueries.delete(query);
+    this.#runnerQueue.delete(query);
+    if (this.#remoteRun?.query === query) {
+      this.#remoteRun.cancel();
+      this.#remoteRun = undefined;
       this.#schedule();
     }
     const { database, queries, listener } = query.group;
     queries.delete(query.key);
     if (queries.size > 0) return;
-    database.changes.ignore(listener);
+    database.changes.unlisten(listener);
     this.#groups.delete(database);
   }
 
@@ -183,8 +183,8 @@ export class LiveQueries {
     if (store.schemaCookieAt(before) !== store.schemaCookieAt(batch.version)) return this.#invalidateAll(group);
     // Page 1 changes with the size of the database. Queries use only its schema, which the cookie covers.
     const pages = Array.from(batch.pages).filter(page => page !== 1);
-    for (const query of group.watchers.of(pages)) this.#invalidate(query);
-    const remote = this.#remote;
+    for (const query of group.watchers.watchersOf(pages)) this.#invalidate(query);
+    const remote = this.#remoteRun;
     if (remote?.query.group !== group || remote.changed === undefined) return;
     if (remote.changed.size + pages.length > MAX_CHANGED_PAGES) remote.changed = undefined;
     else for (const page of pages) remote.changed.add(page);
@@ -192,7 +192,7 @@ export class LiveQueries {
 
   #invalidateAll(group: DatabaseQueries): void {
     for (const query of group.queries.values()) this.#invalidate(query);
-    if (this.#remote?.query.group === group) this.#remote.changed = undefined;
+    if (this.#remoteRun?.query.group === group) this.#remoteRun.changed = undefined;
   }
 
   /** Drops the query's result, and schedules a run if a subscriber is waiting. */
@@ -200,8 +200,8 @@ export class LiveQueries {
     query.group.watchers.delete(query);
     this.#resultBytes -= query.current?.bytes ?? 0;
     query.current = undefined;
-    if (query.waiting.size === 0 || this.#remote?.query === query || this.#dueRemotely.has(query)) return;
-    this.#due.add(query);
+    if (query.waiting.size === 0 || this.#remoteRun?.query === query || this.#runnerQueue.has(query)) return;
+    this.#dueQueries.add(query);
     this.#schedule();
   }
 
@@ -222,24 +222,24 @@ export class LiveQueries {
     const { clock, sqlite } = this.#engine;
     this.#isScheduled = false;
     if (this.#engine.isInstalling) return;
-    const [waiting] = this.#dueRemotely;
+    const [waiting] = this.#runnerQueue;
     // Validate the queued query again, because the schema may have changed while it waited.
-    if (waiting !== undefined && this.#remote === undefined) this.#run(waiting);
+    if (waiting !== undefined && this.#remoteRun === undefined) this.#run(waiting);
     const endMs = clock.monotonicMs() + SLICE_MS;
-    for (const query of this.#due) {
+    for (const query of this.#dueQueries) {
       if (sqlite.broken !== undefined) break;
       this.#run(query);
       if (clock.monotonicMs() >= endMs) break;
     }
-    if (this.#due.size > 0 || (this.#dueRemotely.size > 0 && this.#remote === undefined)) this.#schedule();
+    if (this.#dueQueries.size > 0 || (this.#runnerQueue.size > 0 && this.#remoteRun === undefined)) this.#schedule();
   }
 
   #run(query: LiveQuery): void {
     const engine = this.#engine;
     const { database } = query.group;
     const version = database.store.committed;
-    const isNext = this.#dueRemotely.delete(query) || this.#dueRemotely.size === 0;
-    this.#due.delete(query);
+    const isNext = this.#runnerQueue.delete(query) || this.#runnerQueue.size === 0;
+    this.#dueQueries.delete(query);
     let outcome = new SqlError(SQLITE_ERROR, 'the SQL engine failed in a live query') as Outcome | undefined;
     engine.guard(() => {
       try {
@@ -251,17 +251,17 @@ export class LiveQueries {
     });
     if (outcome !== undefined) return this.#finish(query, outcome, version, []);
     query.isLong = true;
-    if (this.#remote !== undefined || !isNext) {
-      this.#dueRemotely.add(query);
+    if (this.#remoteRun !== undefined || !isNext) {
+      this.#runnerQueue.add(query);
       return;
     }
     const cancel = runRemotely(engine, database, query.request, result => {
-      const { changed } = this.#remote!;
-      this.#remote = undefined;
+      const { changed } = this.#remoteRun!;
+      this.#remoteRun = undefined;
       this.#finish(query, result, version, changed && [...changed]);
       this.#schedule();
     });
-    this.#remote = { query, changed: new Set(), cancel };
+    this.#remoteRun = { query, changed: new Set(), cancel };
   }
 
   /** Delivers the outcome of a run at `version`. `changed` has the pages that changed since, if they are known. */
@@ -276,7 +276,7 @@ export class LiveQueries {
     this.runs++;
     query.isLong = outcome.isLong;
     const isCurrent = changed !== undefined && !changed.some(page => hasPage(pages, page));
-    if (isCurrent) this.#keep(query, outcome);
+    if (isCurrent) this.#cacheResult(query, outcome);
     const served = [...query.waiting].filter(
       ([subscriber, oldest]) => subscriber.digest !== digest && (isCurrent || oldest <= version),
     );
@@ -286,14 +286,14 @@ export class LiveQueries {
   }
 
   /** Caches a result's rows and page list if they fit in memory. Without them the query stays correct but runs more often. */
-  #keep(query: LiveQuery, { rows, digest, pages }: LiveResult): void {
-    const hasShippedPages = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
+  #cacheResult(query: LiveQuery, { rows, digest, pages }: LiveResult): void {
+    const hasPageList = this.#resultBytes + watchBytes(pages) <= MAX_BYTES;
     // Page lists save more runs per byte, so rows may use only half of the memory.
-    const hasRows = hasShippedPages && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
-    const bytes = (hasShippedPages ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
+    const hasRows = hasPageList && this.#resultBytes + watchBytes(pages) + rows.length <= MAX_BYTES / 2;
+    const bytes = (hasPageList ? watchBytes(pages) : 0) + (hasRows ? rows.length : 0);
     this.#resultBytes += bytes;
     query.current = { digest, rows: hasRows ? rows : undefined, bytes };
-    query.group.watchers.add(query, hasShippedPages ? pages : undefined);
+    query.group.watchers.add(query, hasPageList ? pages : undefined);
   }
 }
 

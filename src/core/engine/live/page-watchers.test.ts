@@ -9,6 +9,6 @@ test('the cost of a large commit does not scale with the number of live queries'
   let reads = 0;
   const pages = Array.from({ length: 5000 }, (_, i) => 1000 + i);
   const changed = new Proxy(pages, { get: (target, key) => (reads++, Reflect.get(target, key) as unknown) });
-  assert.deepEqual([...watchers.of(changed)], [7]);
+  assert.deepEqual([...watchers.watchersOf(changed)], [7]);
   assert.ok(reads < 10 * pages.length, `${reads} reads`);
 });

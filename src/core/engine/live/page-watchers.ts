@@ -50,7 +50,7 @@ export class PageWatchers<Watcher> {
   }
 
   /** Returns the watchers of any of these pages. */
-  of(changed: readonly number[]): Set<Watcher> {
+  watchersOf(changed: readonly number[]): Set<Watcher> {
     const found = new Set<Watcher>();
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
     // After a large commit, iterate over each query's pages. A search for every changed page would block the node.

@@ -41,21 +41,21 @@ export interface LiveResult {
   readonly isLong: boolean;
 }
 
-const rejected = (reason: string): SqlError => new SqlError(SQLITE_ERROR, `a live query ${reason}`);
-const usesClock = (): SqlError =>
-  rejected('cannot use the current time, because time passes without a commit: pass the time as a parameter');
+const liveQueryError = (reason: string): SqlError => new SqlError(SQLITE_ERROR, `a live query ${reason}`);
+const clockUseError = (): SqlError =>
+  liveQueryError('cannot use the current time, because time passes without a commit: pass the time as a parameter');
 
-const CLOCK =
+const CLOCK_PATTERN =
   / current_(?:date|time|timestamp) | (?:date|time|datetime|julianday|unixepoch|timediff) \( (?:\)|'now'|'subsec(?:ond)?') | strftime \( '[^']*' (?:\)|, 'now') /;
 
 /**
  * Throws SqlError if the SQL text refers to the current time. Other uses of the clock are detected at run time, but only when a
  * row evaluates them, which may be long after the application was tested.
  */
-export function rejectClock(sql: Uint8Array): void {
+export function rejectClockUse(sql: Uint8Array): void {
   const text = bytesKey(sql).toLowerCase();
   const words = Array.from(tokensOf(text), ({ start, end }) => text.slice(start, end).replaceAll(' ', '_'));
-  if (CLOCK.test(` ${words.join(' ')} `)) throw usesClock();
+  if (CLOCK_PATTERN.test(` ${words.join(' ')} `)) throw clockUseError();
 }
 
 /**
@@ -70,8 +70,9 @@ export function runLocally(
 ): LiveResult | undefined {
   const compiled = database.readers(sqlite).compile(request);
   if (compiled.kind === 'error') throw compiled.error;
-  if (compiled.kind === 'write') throw rejected('cannot write: use a SELECT statement');
-  if (compiled.kind !== 'read') throw rejected('must be a SELECT statement that uses no PRAGMA or connection state');
+  if (compiled.kind === 'write') throw liveQueryError('cannot write: use a SELECT statement');
+  if (compiled.kind !== 'read')
+    throw liveQueryError('must be a SELECT statement that uses no PRAGMA or connection state');
   const { read } = compiled;
   const { statement, reader, encoder, maxValueBytes, isAlwaysLong } = read;
   const mayMove = readRunners?.isAvailable === true;
@@ -91,7 +92,7 @@ export function runLocally(
     const maxMs = mayMove ? options.maxFastMs : options.maxStepMs || Infinity;
     if (!tryFastRead(cursor, writer, { maxMs, maxValueBytes })) {
       if (mayMove) return undefined;
-      throw rejected('that is this slow or large needs worker threads, which this node cannot start');
+      throw liveQueryError('that is this slow or large needs worker threads, which this node cannot start');
     }
     hasFailed = false;
     hasEnded = true;
@@ -105,7 +106,7 @@ export function runLocally(
   } finally {
     sqlite.vfs.readSet = undefined;
     if (sqlite.broken === undefined) {
-      meter.ran(statement, read.key);
+      meter.recordRun(statement, read.key);
       reader.finish(read, hasFailed);
     }
     // If the query moves to a runner, `runRemotely` records its statistics instead.
@@ -115,9 +116,9 @@ export function runLocally(
 
 function validate({ statement: { sqlFlags }, tail }: ReadStatement, request: ExecutionRequest): void {
   rejectTail(request, tail);
-  if ((sqlFlags & STMT_CHECK) !== 0) throw rejected('cannot run an integrity check');
+  if ((sqlFlags & STMT_CHECK) !== 0) throw liveQueryError('cannot run an integrity check');
   if ((sqlFlags & STMT_RANDOM) !== 0) {
-    throw rejected('cannot use random() or randomblob(), because its rows would change without a commit');
+    throw liveQueryError('cannot use random() or randomblob(), because its rows would change without a commit');
   }
 }
 
@@ -166,7 +167,7 @@ export function runRemotely(
 
 /** Joins the messages of a result, because a runner splits them by time, and equal rows must have equal digests. */
 function resultOf(messages: Uint8Array, { pages, usedClock }: Dependencies, isLong: boolean): LiveResult {
-  if (usedClock) throw usesClock();
+  if (usedClock) throw clockUseError();
   const parser = new FrameParser(Infinity);
   parser.push(messages);
   const writer = new Writer(messages.length);

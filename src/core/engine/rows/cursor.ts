@@ -13,7 +13,7 @@ import type { JsonForm } from './form.ts';
 import { JsonRows } from './json/rows.ts';
 
 /** A message ends with the row that reaches this size, including the header. This matches C dqlite byte for byte. */
-const FULL_MESSAGE = 4096;
+const FULL_MESSAGE_BYTES = 4096;
 
 /** Returns a ROWS message without columns. */
 export function noRows(): Writer {
@@ -29,21 +29,21 @@ export class RowCursor {
   readonly statement: SqlStatement;
   readonly #encoder: RowWriter;
   readonly #maxStepMs: number;
-  readonly #isStored: boolean;
+  readonly #storedValues: boolean;
   /** The result code of the first step, until its row is written. The columns are read after that step, because it can change them. */
-  #ahead: number | undefined = undefined;
+  #firstStepCode: number | undefined = undefined;
   #started = false;
   /** The number of rows written or skipped so far. */
   rows = 0;
   /** Whether a slow query ends a message early. If not, equal rows always have equal bytes. */
-  cutsByTime = true;
+  splitsByTime = true;
 
-  /** `isStored` requests values as SQLite stores them. */
-  constructor(statement: SqlStatement, encoder: RowWriter, maxStepMs: number, isStored: boolean) {
+  /** `storedValues` requests values as SQLite stores them. */
+  constructor(statement: SqlStatement, encoder: RowWriter, maxStepMs: number, storedValues: boolean) {
     this.statement = statement;
     this.#encoder = encoder;
     this.#maxStepMs = maxStepMs;
-    this.#isStored = isStored;
+    this.#storedValues = storedValues;
   }
 
   /**
@@ -56,7 +56,7 @@ export class RowCursor {
     const readSlice = (startMs: number): boolean => {
       const sliceEndMs = startMs + SLICE_MS;
       for (;;) {
-        const done = this.#message(writer, this.cutsByTime ? sliceEndMs : Infinity);
+        const done = this.#writeMessage(writer, this.splitsByTime ? sliceEndMs : Infinity);
         if (done) return true;
         if (writer.offset >= size || sqlite.clockCheckedMs > sliceEndMs) return false;
       }
@@ -76,7 +76,7 @@ export class RowCursor {
     const readAll = (): boolean => {
       try {
         // Apply the size limit only from the second message on, because a single row may have any size.
-        for (let messages = 1; !this.#message(writer, Infinity); messages++) {
+        for (let messages = 1; !this.#writeMessage(writer, Infinity); messages++) {
           if (messages > 1 && writer.offset - start >= FAST_READ_BYTES) return false;
         }
       } catch (error) {
@@ -94,7 +94,7 @@ export class RowCursor {
   restart(): void {
     this.statement.reset();
     this.#started = false;
-    this.#ahead = undefined;
+    this.#firstStepCode = undefined;
     this.rows = 0;
   }
 
@@ -110,20 +110,20 @@ export class RowCursor {
   }
 
   /** Writes one message, with at least one row if any remain. Returns whether the result is complete. */
-  #message(writer: Writer, sliceEndMs: number): boolean {
+  #writeMessage(writer: Writer, sliceEndMs: number): boolean {
     const { sqlite } = this.statement.connection;
     if (!this.#started) {
-      this.#ahead = this.statement.step();
+      this.#firstStepCode = this.statement.step();
       this.#started = true;
-      this.#encoder.refresh(this.#isStored, this.rows);
+      this.#encoder.refresh(this.#storedValues, this.rows);
     }
     const start = this.#encoder.begin(writer);
     let rows = 0;
     for (; ; rows++) {
-      const full = writer.offset - start >= FULL_MESSAGE || sqlite.clockCheckedMs > sliceEndMs;
+      const full = writer.offset - start >= FULL_MESSAGE_BYTES || sqlite.clockCheckedMs > sliceEndMs;
       if (full && rows > 0) break;
-      const code = rows > 0 ? this.statement.stepAgain() : (this.#ahead ?? this.statement.step());
-      this.#ahead = undefined;
+      const code = rows > 0 ? this.statement.stepAgain() : (this.#firstStepCode ?? this.statement.step());
+      this.#firstStepCode = undefined;
       if (code !== SQLITE_ROW) {
         if (code !== SQLITE_DONE) {
           writer.offset = start;

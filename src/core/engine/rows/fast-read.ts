@@ -16,11 +16,11 @@ import type { RowCursor } from './cursor.ts';
  */
 const MAX_WORK = 64 * 1024 * 1024;
 /** The value size limit for most statements, given that SQLite checks the clock every 1,000 instructions. */
-const SMALL_VALUE = MAX_WORK / 1000;
+const SMALL_VALUE_BYTES = MAX_WORK / 1000;
 
 /** Returns the size limit for values in the first attempt to run a statement, in bytes. */
-export function maxValueOf({ programSize }: SqlStatement): number {
-  return Math.floor(Math.min(SMALL_VALUE, MAX_WORK / programSize));
+export function maxValueBytesOf({ programSize }: SqlStatement): number {
+  return Math.floor(Math.min(SMALL_VALUE_BYTES, MAX_WORK / programSize));
 }
 
 /**

@@ -49,16 +49,16 @@ import {
 const CONVERTED_FLOAT = -1;
 
 /** Texts up to this length are copied in a loop, which is faster than creating a view for a native copy. */
-const SHORT_TEXT = 48;
+const SHORT_TEXT_BYTES = 48;
 
 /** Encodes the rows of a running statement in one protocol, chunk by chunk. */
 export interface RowWriter {
   readonly columnCount: number;
   /**
-   * Must be called after the first step, when SQLite has detected any schema change. `isStored` requests values as they
+   * Must be called after the first step, when SQLite has detected any schema change. `storedValues` requests values as they
    * are stored. `rows` is the number of rows that the client already has.
    */
-  refresh(isStored: boolean, rows: number): void;
+  refresh(storedValues: boolean, rows: number): void;
   /** Begins a chunk of the result. Returns its offset. */
   begin(writer: Writer): number;
   /** Writes the current row of the statement. Throws SqlError if it is too large. */
@@ -75,9 +75,9 @@ export class RowEncoder implements RowWriter {
   #generation = -1;
   #columnCount = 0;
   /** Whether the client wants values as SQLite stores them. */
-  #isStored = false;
+  #storedValues = false;
   /** How the declared type of each column changes its values. */
-  #declared: DeclaredKind[] = [];
+  #declaredKinds: DeclaredKind[] = [];
   /** The encoded columns, with which every message begins. */
   #columns: Uint8Array = new Uint8Array(0);
 
@@ -94,21 +94,22 @@ export class RowEncoder implements RowWriter {
     return this.#columnCount;
   }
 
-  refresh(isStored: boolean): void {
+  refresh(storedValues: boolean): void {
     const { generation, columnCount } = this.#statement;
-    const isSame = generation === this.#generation && columnCount === this.#columnCount && isStored === this.#isStored;
+    const isSame =
+      generation === this.#generation && columnCount === this.#columnCount && storedValues === this.#storedValues;
     if (isSame) return;
     this.#generation = generation;
     this.#columnCount = columnCount;
-    this.#isStored = isStored;
+    this.#storedValues = storedValues;
     const names: Uint8Array[] = [];
     const types: Uint8Array[] = [];
-    this.#declared = [];
+    this.#declaredKinds = [];
     for (let column = 0; column < columnCount; column++) {
       const type = this.#statement.columnDeclaredType(column);
       names.push(this.#statement.columnName(column));
-      if (isStored) types.push(encodeUtf8(type ?? ''));
-      this.#declared.push(isStored ? declaredKind.other : declaredKindOf(type));
+      if (storedValues) types.push(encodeUtf8(type ?? ''));
+      this.#declaredKinds.push(storedValues ? declaredKind.other : declaredKindOf(type));
     }
     const writer = new Writer();
     writeColumns(writer, names, types);
@@ -116,7 +117,7 @@ export class RowEncoder implements RowWriter {
   }
 
   begin(writer: Writer): number {
-    const start = beginMessage(writer, responseType.rows, this.#isStored ? STORED_ROWS_SCHEMA : 0);
+    const start = beginMessage(writer, responseType.rows, this.#storedValues ? STORED_ROWS_SCHEMA : 0);
     writer.raw(this.#columns);
     return start;
   }
@@ -134,8 +135,8 @@ export class RowEncoder implements RowWriter {
     let { words } = heap;
     for (let column = 0; column < this.#columnCount; column++, value += size) {
       let kind = words[(value + flags) >> 2]! & VALUE_FLAGS;
-      if (!isPlain(kind)) {
-        kind = this.#settle(column);
+      if (!isSingleTypeFlag(kind)) {
+        kind = this.#loadValue(column);
         // The heap may have grown.
         ({ words } = heap);
       }
@@ -149,7 +150,7 @@ export class RowEncoder implements RowWriter {
   /** Writes a value and returns its type on the wire. `words` is SQLite's heap. */
   #writeValue(writer: Writer, column: number, words: Int32Array, value: Pointer, kind: number): ValueType {
     const { number, pointer, length } = this.#layout;
-    const declared = this.#declared[column]!;
+    const declared = this.#declaredKinds[column]!;
     switch (kind) {
       case VALUE_INTEGER:
         writer.words(words[(value + number) >> 2]!, words[(value + number + 4) >> 2]!);
@@ -164,7 +165,7 @@ export class RowEncoder implements RowWriter {
         const start = writer.offset;
         const [text, size] = [words[(value + pointer) >> 2]!, words[(value + length) >> 2]!];
         const isWhole = writeText(writer, this.#sqlite.heap, text, size);
-        if (isWhole || !this.#isStored) return declared === declaredKind.date ? valueType.iso8601 : valueType.text;
+        if (isWhole || !this.#storedValues) return declared === declaredKind.date ? valueType.iso8601 : valueType.text;
         writer.offset = start;
         writeBlob(writer, this.#sqlite.heap, text, size);
         return valueType.countedText;
@@ -181,7 +182,7 @@ export class RowEncoder implements RowWriter {
   }
 
   /** Makes SQLite load a value that is held in two representations or only partly loaded. Returns its kind. */
-  #settle(column: number): number {
+  #loadValue(column: number): number {
     const { exports } = this.#sqlite;
     const { pointer, connection } = this.#statement;
     switch (exports.sqlite3_column_type(pointer, column)) {
@@ -205,14 +206,14 @@ export class RowEncoder implements RowWriter {
 }
 
 /** Whether `kind` is exactly one type flag that `#writeValue` can handle. */
-function isPlain(kind: number): boolean {
+function isSingleTypeFlag(kind: number): boolean {
   return kind <= VALUE_BLOB && kind > 0 && (kind & (kind - 1)) === 0;
 }
 
 /** Writes text up to its first NUL, which terminates it on the wire. Returns whether the whole text was written. */
 function writeText(writer: Writer, heap: Heap, text: Pointer, size: number): boolean {
   const { bytes: source, view } = heap;
-  if (size > SHORT_TEXT) {
+  if (size > SHORT_TEXT_BYTES) {
     const end = source.subarray(text, text + size).indexOf(0);
     writer.textBytes(source.subarray(text, end < 0 ? text + size : text + end));
     return end < 0;

@@ -136,7 +136,7 @@ function bufferRows(
   const { sqlite } = statement.connection;
   const cursor = new RowCursor(statement, rowWriter(statement, maxSpoolBytes, form), maxStepMs, storedValues);
   // Keep message boundaries independent of timing, because a replay compares these bytes.
-  cursor.cutsByTime = false;
+  cursor.splitsByTime = false;
   const endMs = maxStepMs === 0 ? Infinity : sqlite.clockCheckedMs + maxStepMs;
   const rows = new Writer(512);
   while (!cursor.fill(rows, maxSpoolBytes, maxStepMs, grantedMs)) {

@@ -45,7 +45,7 @@ import { beginStatement, setQuerying } from './write-meter.ts';
 /** SQLite's default cache size. Only the first transaction on a thread gets the large cache, so that all fit in the thread's heap. */
 const SMALL_CACHE_KIB = 2000;
 
-const CANNOT_RETURN = 'this transaction has moved to a worker thread because of a long statement';
+const MOVED_TO_WORKER = 'this transaction has moved to a worker thread because of a long statement';
 
 const NO_COUNTERS = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
 
@@ -98,7 +98,7 @@ export class HostedTransaction {
     const reply: Reply = {};
     sqlite.vfs.traffic = this.#meter;
     this.#maxMs = maxMs;
-    if (this.#isUnlimited) this.#liftLimit();
+    if (this.#isUnlimited) this.#liftTimeLimit();
     if (action.kind !== 'more') this.#endQuery();
     try {
       sqlite.limited({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
@@ -118,8 +118,8 @@ export class HostedTransaction {
     // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
     if (Number.isFinite(ms)) this.#computedMs += ms;
-    const nothing = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
-    return { ...nothing, ...reply, counters, flags, isOpen, changed, computedMs: this.#computedMs };
+    const defaults = { failure: undefined, isRefused: false, tail: 0, parameterCount: 0, rows: undefined };
+    return { ...defaults, ...reply, counters, flags, isOpen, changed, computedMs: this.#computedMs };
   }
 
   #perform(action: TransactionAction, reply: Reply): void {
@@ -127,7 +127,7 @@ export class HostedTransaction {
       case 'replay':
         if (action.opens !== undefined) this.#open(action.opens.needsBegin);
         for (const recorded of action.statements) {
-          this.#considerMaintenance(recorded.job.sql, recorded.offset);
+          this.#exemptMaintenance(recorded.job.sql, recorded.offset);
           replay(this.#connection!, recorded, this.#limits);
         }
         return;
@@ -153,14 +153,15 @@ export class HostedTransaction {
     return { maxStepMs: this.#maxMs, maxSpoolBytes, maxRowBytes };
   }
 
-  #considerMaintenance(sql: Uint8Array, offset: number): void {
-    if (!this.#isUnlimited && this.#host.settings.exemptsMaintenance && isMaintenance(sql, offset)) this.#liftLimit();
+  #exemptMaintenance(sql: Uint8Array, offset: number): void {
+    if (!this.#isUnlimited && this.#host.settings.exemptsMaintenance && isMaintenance(sql, offset))
+      this.#liftTimeLimit();
   }
 
-  #liftLimit(): void {
+  #liftTimeLimit(): void {
     this.#isUnlimited = true;
     this.#maxMs = 0;
-    this.#host.clock.liftLimit();
+    this.#host.clock.liftTimeLimit();
   }
 
   /** Compiles and runs the client's next statement. Throws SqlError. */
@@ -179,7 +180,7 @@ export class HostedTransaction {
       const isRead = isReadOnly && (sqlFlags & STMT_MAY_WRITE) === 0 && kind !== 'pragma';
       const isQuery = isRead && mode === 'query' && columnCount > 0;
       Object.assign(reply, { traits: { sqlFlags, isReadOnly, isQuery }, tail: compiled.tail, parameterCount });
-      reply.isRefused = needsDedicatedConnection(statement) && !this.#mayStay(statement, action, job);
+      reply.isRefused = needsDedicatedConnection(statement) && !this.#mayRunOnRunner(statement, action, job);
       if (reply.isRefused) return;
       if ((sqlFlags & STMT_JOURNAL_MODE) !== 0) {
         statement.finalize();
@@ -199,13 +200,13 @@ export class HostedTransaction {
    * Handles a statement that leaves state on the connection, which closes with this transaction. Returns true if it may run here,
    * or false if the transaction should return to the client's dedicated connection. Throws SqlError if neither is possible.
    */
-  #mayStay({ sqlFlags }: SqlStatement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
+  #mayRunOnRunner({ sqlFlags }: SqlStatement, { mayReturn, offset }: RunAction, { sql }: ReadJob): boolean {
     if (mayReturn) return false;
     const name = statementName(sql, offset);
     if ((sqlFlags & STMT_DELETE_DATABASE) !== 0 || mayActWhenCompiled(sql, offset) || /^(?:AT|DE)TACH/.test(name)) {
       // A pragma may already have taken effect during compilation, so the transaction cannot continue.
       this.#isDoomed = true;
-      throw new SqlError(SQLITE_ERROR, `${CANNOT_RETURN}, where this ${name} cannot run. Run it after the COMMIT`);
+      throw new SqlError(SQLITE_ERROR, `${MOVED_TO_WORKER}, where this ${name} cannot run. Run it after the COMMIT`);
     }
     this.#usesTemporaryObjects = true;
     return true;
@@ -222,7 +223,7 @@ export class HostedTransaction {
       denial ??= this.#schemaSize.refusal(connection, reply.tail! - offset, this.#host.settings.maxSchemaBytes);
     }
     if (denial !== undefined) throw denial;
-    if (needsLock) this.#considerMaintenance(job.sql, offset);
+    if (needsLock) this.#exemptMaintenance(job.sql, offset);
     // A failed allocation or page read would roll back the transaction, which only a write may do.
     const limits = { ...this.#limits, refusal: needsLock || !statement.isReadOnly ? 'pages' : 'nothing' } as const;
     const { result, error } = runInTransaction(statement, { ...action, job }, limits);
@@ -233,16 +234,16 @@ export class HostedTransaction {
     if (this.#isDoomed) throw new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     reply.hasNoEffect = settleFailedWrite(statement, error);
     if (error !== undefined) throw error;
-    if (connection.autocommit && this.#usesTemporaryObjects) this.#refuseTemporaryObjects(connection);
+    if (connection.autocommit && this.#usesTemporaryObjects) this.#rejectTemporaryObjects(connection);
   }
 
   /** Throws SqlError if temporary objects outlive the transaction. They would be lost, and their names could resolve to other tables. */
-  #refuseTemporaryObjects(connection: SqlConnection): void {
+  #rejectTemporaryObjects(connection: SqlConnection): void {
     this.#isDoomed = true;
     const probe = connection.prepareInternal("SELECT name FROM sqlite_temp_master WHERE name NOT GLOB 'sqlite_*'");
     if (probe.step() === SQLITE_ROW) {
       const advice = `Drop "${probe.text(0)}" before the COMMIT, or create it afterwards`;
-      throw new SqlError(SQLITE_ERROR, `${CANNOT_RETURN}, where temporary objects cannot outlive it. ${advice}`);
+      throw new SqlError(SQLITE_ERROR, `${MOVED_TO_WORKER}, where temporary objects cannot outlive it. ${advice}`);
     }
     this.#isDoomed = false;
   }

@@ -8,7 +8,7 @@ import type { ParameterTuple } from '../../../protocol/wire/index.ts';
 import { STMT_CHECK, STMT_LONG, SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
 import { bindParameters } from '../rows/bind.ts';
 import { RowCursor } from '../rows/cursor.ts';
-import { maxValueOf, tryFastRead } from '../rows/fast-read.ts';
+import { maxValueBytesOf, tryFastRead } from '../rows/fast-read.ts';
 import { RowEncoder } from '../rows/row-encoder.ts';
 import { compile } from '../text/compile.ts';
 import { hasStatement, sqlText, type SqlSource } from '../text/sql-text.ts';
@@ -19,7 +19,7 @@ const MAX_MS = 10;
 /** Must differ from `MAX_MS`, so that `Sqlite.limited` counts CPU time rather than wall time. */
 const MAX_STEP_MS = 2 * MAX_MS;
 /** The row buffer is reused unless it has grown beyond this size. */
-const KEPT_BYTES = 1024 * 1024;
+const MAX_KEPT_BUFFER_BYTES = 1024 * 1024;
 /** Statements with larger rows run on the node instead. */
 const MAX_ROW_BYTES = 1024 * 1024;
 
@@ -56,7 +56,8 @@ export class InProcessReader {
     try {
       let outcome = run();
       if (outcome === 'new') {
-        if (this.#statements.compile(text.key, connection => examine(connection, text)) === undefined) return undefined;
+        if (this.#statements.compile(text.key, connection => compileRead(connection, text)) === undefined)
+          return undefined;
         outcome = run();
       }
       return outcome === 'done' ? this.#writer.written() : undefined;
@@ -69,13 +70,13 @@ export class InProcessReader {
 
   /** Encodes the rows of a statement, if it is cached. Throws SqlError. */
   #run(connection: SqlConnection, key: string, parameters: ParameterTuple): 'done' | 'new' | 'elsewhere' {
-    const known = this.#statements.get(key, connection.file.schemaCookie);
-    if (known === undefined) return 'new';
-    const { statement, read } = known;
+    const cached = this.#statements.get(key, connection.file.schemaCookie);
+    if (cached === undefined) return 'new';
+    const { statement, read } = cached;
     if (statement === undefined || read === undefined) return 'elsewhere';
     const { encoder, maxValueBytes } = read;
     const writer = this.#writer;
-    if (writer.bytes.length > KEPT_BYTES) writer.renew();
+    if (writer.bytes.length > MAX_KEPT_BUFFER_BYTES) writer.renew();
     writer.clear();
     try {
       bindParameters(statement, { parameters, form: undefined, mode: 'query' });
@@ -91,14 +92,14 @@ export class InProcessReader {
   }
 }
 
-function examine(connection: SqlConnection, text: SqlSource): CachedRead {
+function compileRead(connection: SqlConnection, text: SqlSource): CachedRead {
   let statement: SqlStatement | undefined;
   try {
     const compiled = compile(connection, text, 0, true);
     ({ statement } = compiled);
     const isSingle = statement !== undefined && !hasStatement(text.sql, compiled.tail);
     if (isSingle && isShortRead(statement!)) {
-      const read = { encoder: new RowEncoder(statement!, MAX_ROW_BYTES), maxValueBytes: maxValueOf(statement!) };
+      const read = { encoder: new RowEncoder(statement!, MAX_ROW_BYTES), maxValueBytes: maxValueBytesOf(statement!) };
       return { connection, statement, read };
     }
   } catch (error) {

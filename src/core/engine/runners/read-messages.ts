@@ -40,13 +40,13 @@ export interface ReadStart extends ReadJob {
 /** Slots in the memory that a runner shares with its node, for signals that cannot wait until a statement ends. */
 export const CONTROL = {
   /** Written by the node: the number of the job that must stop now. */
-  stopped: 0,
+  stoppedJob: 0,
   /** Written by the runner: the number of its current job. */
-  present: 1,
+  currentJob: 1,
   /** Written by the runner: the number of times it has read its clock. */
   clockReads: 2,
   /** Written by the runner: the number of a job that has no time limit. */
-  unlimited: 3,
+  unlimitedJob: 3,
   size: 4,
 } as const;
 

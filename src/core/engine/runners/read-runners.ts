@@ -32,7 +32,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   /** The result that the runner is working on. */
   running: RemoteRead | undefined = undefined;
   /** The result that each unanswered message refers to, in order. */
-  readonly #asked = new Queue<RemoteRead>();
+  readonly #pendingReplies = new Queue<RemoteRead>();
 
   constructor(threads: Threads, owner: ReadRunners) {
     super(threads, PROGRAM, owner.clock);
@@ -53,7 +53,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
     const isNew = !this.results.has(result);
     const start = isNew ? { ...job, version: result.version.shared(), skippedRows: rows } : undefined;
     this.results.add(result);
-    this.#asked.push(result);
+    this.#pendingReplies.push(result);
     result.meter?.runnerStarted();
     this.post({ kind: 'run', job: number, maxMs, start });
     this.watch(number, maxMs === 0 ? Infinity : maxMs);
@@ -61,7 +61,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
 
   /** Tells the runner to close a result's statement, and interrupts the statement if it is running. */
   drop(result: RemoteRead): void {
-    this.#asked.push(result);
+    this.#pendingReplies.push(result);
     this.post({ kind: 'drop', job: result.number });
     if (this.running === result) this.interrupt(result.number);
   }
@@ -71,7 +71,7 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
   }
 
   protected received(message: FromReadRunner): void {
-    const result = this.#asked.shift();
+    const result = this.#pendingReplies.shift();
     assert(result !== undefined, 'a runner answers what it was asked');
     if (message.kind !== 'dropped') {
       this.running = undefined;
@@ -84,22 +84,22 @@ class ReadRunner extends RunnerThread<ToReadRunner, FromReadRunner> {
         result.computedMs += message.computedMs;
         result.isRepeatable = message.isRepeatable;
         result.dependencies = message.dependencies;
-        if (message.isLast) this.#forget(result);
+        if (message.isLast) this.#releaseResult(result);
         result.received(message.bytes, message.isLast);
         break;
       case 'failed':
-        this.#forget(result);
+        this.#releaseResult(result);
         result.failed(new SqlError(message.code, message.message, message.offset));
         break;
       case 'dropped':
-        this.#forget(result);
+        this.#releaseResult(result);
         break;
     }
     this.#owner.runnerFree();
   }
 
   /** Releases the version of a result, because the runner no longer reads its pages. */
-  #forget(result: RemoteRead): void {
+  #releaseResult(result: RemoteRead): void {
     this.results.delete(result);
     result.version.release();
   }
@@ -123,11 +123,11 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   start(job: ReadJob, version: PinnedVersion, meter?: StatementMeter): RemoteRead {
     const result = new RemoteRead(this.nextNumber(), job, version, this);
     result.meter = meter;
-    result.want();
+    result.requestChunk();
     return result;
   }
 
-  wants(result: RemoteRead): void {
+  scheduleChunk(result: RemoteRead): void {
     this.#waiting.add(result);
     this.#dispatch();
   }
@@ -148,7 +148,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   runnerEnded(runner: ReadRunner, error: Error | undefined): void {
     if (this.isClosed) return;
     this.runners.delete(runner);
-    if (!runner.hasReplied && error !== undefined) this.#unavailable(error);
+    if (!runner.hasReplied && error !== undefined) this.#disable(error);
     else if (runner.running !== undefined) {
       this.logger.warn({}, 'terminated a worker thread because its statement did not stop');
     }
@@ -198,13 +198,13 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
       this.runners.add(started);
       return started;
     } catch (error) {
-      this.#unavailable(error);
+      this.#disable(error);
       return undefined;
     }
   }
 
-  #unavailable(error: unknown): void {
-    this.giveUp(error, 'statements', this.#waiting);
+  #disable(error: unknown): void {
+    this.disable(error, 'statements', this.#waiting);
     this.#waiting.clear();
   }
 }

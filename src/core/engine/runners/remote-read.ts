@@ -14,7 +14,7 @@ const MAX_CHUNKS = 2;
 /** After a chunk larger than this, the next one is produced only when the client has consumed this one. */
 const LARGE_CHUNK = 1024 * 1024;
 
-const UNREAD =
+const DISCARDED_MESSAGE =
   'the result was discarded because the client did not read it and other clients needed the memory (maxUnreadBytes)';
 
 /** A version of a database that stays readable until `release`. */
@@ -37,7 +37,7 @@ export interface ResultScheduler<Version = PinnedVersion> {
   /** Accounts for the memory of responses that clients have not read yet. */
   readonly unread: UnreadResponses;
   /** Produces the next chunk when a runner is free. */
-  wants(result: RemoteRead<Version>): void;
+  scheduleChunk(result: RemoteRead<Version>): void;
   drop(result: RemoteRead<Version>): void;
 }
 
@@ -55,7 +55,7 @@ export class RemoteRead<Version = PinnedVersion> {
   computedMs = 0;
   meter: StatementMeter | undefined = undefined;
   /** Called when the runner has produced the last chunk. */
-  completed: () => void = () => {};
+  onCompleted: () => void = () => {};
   /** Whether another runner would return the same rows in the same order. */
   isRepeatable = true;
   /** Set with the last chunk, if the job has `recordsReads`. */
@@ -64,18 +64,20 @@ export class RemoteRead<Version = PinnedVersion> {
   /** Accounts for the memory of the buffered chunks. */
   readonly #unread: UnreadResponse;
   /** Whether the next chunk has been requested. */
-  #isWanted = false;
+  #isChunkRequested = false;
   #isComplete = false;
   #failure: SqlError | undefined = undefined;
   #isClosed = false;
-  #waiting: (() => void) | undefined = undefined;
+  #onFilled: (() => void) | undefined = undefined;
 
   constructor(number: number, job: ReadJob, version: Version, scheduler: ResultScheduler<Version>) {
     this.number = number;
     this.job = job;
     this.version = version;
     this.#scheduler = scheduler;
-    this.#unread = new UnreadResponse(scheduler.unread, () => this.#refuse(new SqlError(SQLITE_NOMEM, UNREAD)));
+    this.#unread = new UnreadResponse(scheduler.unread, () =>
+      this.#discardAndFail(new SqlError(SQLITE_NOMEM, DISCARDED_MESSAGE)),
+    );
   }
 
   /** The error that ended the result, once the client has consumed all preceding chunks. */
@@ -91,8 +93,8 @@ export class RemoteRead<Version = PinnedVersion> {
   /** Calls back, possibly synchronously, once `isFilled` is true. */
   whenFilled(callback: () => void): void {
     if (this.isFilled) return callback();
-    this.#waiting = callback;
-    this.want();
+    this.#onFilled = callback;
+    this.requestChunk();
   }
 
   /** Writes the next chunk, if it has arrived. Returns whether the result is complete. Throws SqlError. */
@@ -102,17 +104,17 @@ export class RemoteRead<Version = PinnedVersion> {
       this.#unread.set(this.#unread.bytes - chunk.length);
       writer.raw(chunk);
     } else if (this.#failure !== undefined) throw this.#failure;
-    if (chunk === undefined || chunk.length <= LARGE_CHUNK) this.want();
+    if (chunk === undefined || chunk.length <= LARGE_CHUNK) this.requestChunk();
     return this.#isComplete && this.#chunks.length === 0;
   }
 
   /** Requests the next chunk, unless enough are already buffered. */
-  want(): void {
+  requestChunk(): void {
     const isOver = this.#isClosed || this.#isComplete || this.#failure !== undefined;
-    const isEnough = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK;
-    if (isOver || this.#isWanted || isEnough) return;
-    this.#isWanted = true;
-    this.#scheduler.wants(this);
+    const isBufferFull = this.#chunks.length >= MAX_CHUNKS || this.#unread.bytes > LARGE_CHUNK;
+    if (isOver || this.#isChunkRequested || isBufferFull) return;
+    this.#isChunkRequested = true;
+    this.#scheduler.scheduleChunk(this);
   }
 
   /** Discards the buffered rows and stops the read. */
@@ -134,23 +136,23 @@ export class RemoteRead<Version = PinnedVersion> {
 
   received(chunk: Uint8Array, isLast: boolean): void {
     if (this.#isClosed || this.#failure !== undefined) return;
-    this.#isWanted = false;
+    this.#isChunkRequested = false;
     this.#isComplete = isLast;
     this.bytes += chunk.length;
-    if (isLast) this.completed();
+    if (isLast) this.onCompleted();
     try {
       this.#unread.grow(this.#unread.bytes + chunk.length);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
-      return this.#refuse(error);
+      return this.#discardAndFail(error);
     }
     this.#chunks.push(chunk);
-    this.want();
+    this.requestChunk();
     this.#wake();
   }
 
   /** Queues a final chunk, if any, and then fails the result with `error`. */
-  failedAfter(chunk: Uint8Array | undefined, error: SqlError): void {
+  failAfterChunk(chunk: Uint8Array | undefined, error: SqlError): void {
     if (!this.#isClosed && chunk !== undefined && chunk.length > 0) {
       this.#unread.set(this.#unread.bytes + chunk.length);
       this.#chunks.push(chunk);
@@ -159,7 +161,7 @@ export class RemoteRead<Version = PinnedVersion> {
   }
 
   /** Discards the buffered chunks and fails the result. */
-  #refuse(error: SqlError): void {
+  #discardAndFail(error: SqlError): void {
     this.#chunks.drain();
     this.#unread.set(0);
     this.failed(error);
@@ -171,8 +173,8 @@ export class RemoteRead<Version = PinnedVersion> {
   }
 
   #wake(): void {
-    const waiting = this.#waiting;
-    this.#waiting = undefined;
+    const waiting = this.#onFilled;
+    this.#onFilled = undefined;
     waiting?.();
   }
 }

@@ -11,10 +11,10 @@ const { clock } = nodeHost();
 
 function start(unread: UnreadResponses): { readonly result: RemoteRead; readonly wanted: () => number } {
   let wanted = 0;
-  const scheduler = { clock, unread, wants: () => void wanted++, drop() {} };
+  const scheduler = { clock, unread, scheduleChunk: () => void wanted++, drop() {} };
   const version = { shared: () => assert.fail('it is not read'), release() {} };
   const result = new RemoteRead(1, {} as ReadJob, version, scheduler);
-  result.want();
+  result.requestChunk();
   return { result, wanted: () => wanted };
 }
 

@@ -38,10 +38,10 @@ export type RowsOutcome = StepOutcome<Writer | undefined>;
 /** The recorded result of a write that a replay skips (`settleFailedWrite`). */
 export const NO_EFFECT = 'no effect';
 
-const REPEATABLE: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
+const REPEATABLE_CODES: ReadonlySet<number> = new Set([SQLITE_ERROR, SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_RANGE]);
 
 /** Whether an error depends only on the statement and on the database contents. */
-export const isRepeatable = ({ code }: { readonly code: number }): boolean => REPEATABLE.has(code & 0xff);
+export const isRepeatable = ({ code }: { readonly code: number }): boolean => REPEATABLE_CODES.has(code & 0xff);
 
 /** Returns a digest of the client-visible result (error, change count and rows), without the last insert rowid. */
 export function digestOf({ result: rows, error }: RowsOutcome, { changes }: ClientCounters): string {
@@ -212,8 +212,8 @@ class RowDigest implements RowWriter {
     return this.#encoder.columnCount;
   }
 
-  refresh(isStored: boolean, rows: number): void {
-    this.#encoder.refresh(isStored, rows);
+  refresh(storedValues: boolean, rows: number): void {
+    this.#encoder.refresh(storedValues, rows);
   }
 
   begin(writer: Writer): number {

@@ -51,19 +51,19 @@ export class RunnerClock {
   /** Starts or resumes a job. Returns the CPU time so far. */
   begin(job: number): number {
     this.#job = job;
-    Atomics.store(this.#control, CONTROL.present, job);
+    Atomics.store(this.#control, CONTROL.currentJob, job);
     return this.#computedMs();
   }
 
   /** Tells the node's watchdog that the current job has no time limit. */
-  liftLimit(): void {
-    Atomics.store(this.#control, CONTROL.unlimited, this.#job);
+  liftTimeLimit(): void {
+    Atomics.store(this.#control, CONTROL.unlimitedJob, this.#job);
   }
 
   /** Returns the CPU time of this thread, or Infinity if the job must stop, so that SQLite sees its time limit as exceeded. */
   monotonicMs(): number {
     Atomics.add(this.#control, CONTROL.clockReads, 1);
-    return Atomics.load(this.#control, CONTROL.stopped) === this.#job ? Infinity : this.#computedMs();
+    return Atomics.load(this.#control, CONTROL.stoppedJob) === this.#job ? Infinity : this.#computedMs();
   }
 
   #computedMs(): number {

@@ -34,11 +34,11 @@ export class RunnerPool<Runner extends { stop(): void }> {
   /** Must be called whenever a runner starts or finishes its work. */
   protected updateIdle(isIdle: (runner: Runner) => boolean): void {
     if (![...this.runners].every(isIdle)) this.#cancelIdle();
-    else if (this.runners.size > 0) this.#idleTimer ??= this.clock.setTimer(IDLE_MS, () => this.endIdle());
+    else if (this.runners.size > 0) this.#idleTimer ??= this.clock.setTimer(IDLE_MS, () => this.stopIdleThreads());
   }
 
   /** Stops the threads now, unless one of them has work. */
-  endIdle(): void {
+  stopIdleThreads(): void {
     if (this.#idleTimer === undefined) return;
     this.#cancelIdle();
     for (const runner of this.runners) runner.stop();
@@ -51,10 +51,10 @@ export class RunnerPool<Runner extends { stop(): void }> {
   }
 
   /** Disables the pool and fails the waiting jobs, because a thread could not start. Retries then run on the main thread. */
-  protected giveUp(error: unknown, what: string, waiting: Iterable<{ failed(error: SqlError): void }>): void {
+  protected disable(error: unknown, jobKind: string, waiting: Iterable<{ failed(error: SqlError): void }>): void {
     this.isAvailable = false;
     const reason = `cannot start worker threads for long-running statements: ${messageOf(error)}`;
-    this.logger.error({}, `${reason}. Long-running ${what} will run on the node's main thread`);
+    this.logger.error({}, `${reason}. Long-running ${jobKind} will run on the node's main thread`);
     for (const job of waiting) job.failed(new SqlError(SQLITE_ERROR, `${reason}; try again`));
   }
 

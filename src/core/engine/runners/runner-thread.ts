@@ -10,11 +10,11 @@ import { SqlError } from '../../sqlite/index.ts';
 import { CONTROL, type BrokenMessage } from './read-messages.ts';
 
 /** The watchdog's interval. A runner counts as unresponsive if it has not read its clock since the last check. */
-const WATCH_MS = 500;
+const WATCHDOG_INTERVAL_MS = 500;
 /** How long a runner may keep running after its statement's time limit has expired. */
-const REACTION_MS = 3000;
+const STOP_GRACE_MS = 3000;
 /** The watchdog terminates a runner that has not started its statement after this time. */
-const BEGIN_MS = 60_000;
+const START_TIMEOUT_MS = 60_000;
 
 const DID_NOT_STOP =
   'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated';
@@ -71,31 +71,31 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
 
   /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */
   interrupt(job: number): void {
-    Atomics.store(this.control, CONTROL.stopped, job);
+    Atomics.store(this.control, CONTROL.stoppedJob, job);
     this.watch(job, 0);
   }
 
   /** Terminates the runner if it spends more than `limitMs` on a job and stops reading its clock. */
   protected watch(job: number, limitMs: number): void {
-    const askedMs = this.#clock.monotonicMs();
+    const requestedMs = this.#clock.monotonicMs();
     let beganMs: number | undefined;
     let clockReads = -1;
-    const look = (): void => {
-      const hasBegun = Atomics.load(this.control, CONTROL.present) === job;
+    const check = (): void => {
+      const hasBegun = Atomics.load(this.control, CONTROL.currentJob) === job;
       const computedMs = this.#thread.computedMs();
       if (hasBegun) beganMs ??= computedMs;
       // A limit of 0 means that the job was canceled.
-      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL.unlimited) === job;
+      const isExempt = limitMs > 0 && Atomics.load(this.control, CONTROL.unlimitedJob) === job;
       const isLate =
         beganMs === undefined
-          ? this.#clock.monotonicMs() - askedMs >= BEGIN_MS
-          : computedMs - beganMs >= limitMs + REACTION_MS;
-      const reacts = clockReads !== (clockReads = Atomics.load(this.control, CONTROL.clockReads));
-      if (isLate && !isExempt && !reacts) this.#terminate(new SqlError(SQLITE_INTERRUPT, DID_NOT_STOP));
-      else this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
+          ? this.#clock.monotonicMs() - requestedMs >= START_TIMEOUT_MS
+          : computedMs - beganMs >= limitMs + STOP_GRACE_MS;
+      const isResponsive = clockReads !== (clockReads = Atomics.load(this.control, CONTROL.clockReads));
+      if (isLate && !isExempt && !isResponsive) this.#terminate(new SqlError(SQLITE_INTERRUPT, DID_NOT_STOP));
+      else this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
     };
     this.unwatch();
-    this.#watchdog = this.#clock.setTimer(WATCH_MS, look);
+    this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
   }
 
   protected unwatch(): void {

@@ -19,10 +19,10 @@ const HEAD_BYTES = 200;
 
 /** Returns a read's time limit; 0 means none. If the node's `maxStatementMs` is below the default, a hint cannot exceed it. */
 export function timeLimitOf(sql: Uint8Array, maxStatementMs: number): number {
-  const asked = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
-  if (asked === undefined) return maxStatementMs;
-  const most = isAtLeastDefault(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
-  return Math.min(Math.max(1, Number(asked)), most);
+  const hintMs = TIME_HINT.exec(decodeUtf8(sql.subarray(0, HEAD_BYTES)))?.[1];
+  if (hintMs === undefined) return maxStatementMs;
+  const maxHintMs = isAtLeastDefault(maxStatementMs) ? Math.max(MAX_HINT_MS, maxStatementMs) : maxStatementMs;
+  return Math.min(Math.max(1, Number(hintMs)), maxHintMs);
 }
 
 /** Whether `maxStatementMs` is at least the default. A lower limit is deliberate, so neither hints nor maintenance may exceed it. */

@@ -183,7 +183,7 @@ export type ToWriteRunner =
 export type FromWriteRunner = { readonly kind: 'done' } & StepResult;
 
 /** A transaction that stays open on one thread. It occupies that thread only during its steps. */
-export interface Guest {
+export interface RunnerTransaction {
   /** Called when the thread has exited, which loses the transaction. */
   lost(error: SqlError): void;
 }
@@ -192,7 +192,7 @@ export interface Guest {
 export interface RemoteWrite {
   readonly number: number;
   /** The transaction that this step belongs to. All its steps run on the same thread. */
-  readonly guest?: Guest;
+  readonly transaction?: RunnerTransaction;
   /** The time limit, if it is not `maxStatementMs`. */
   readonly maxMs?: number;
   /** Called when a runner takes the write. Returns the message to send to the runner. */
@@ -213,5 +213,5 @@ export interface LongWrites {
   /** Interrupts a running write and returns true, or drops a queued write without a callback and returns false. */
   stop(write: RemoteWrite): boolean;
   /** Must be called when a thread has closed a transaction. */
-  leave(guest: Guest): void;
+  transactionClosed(transaction: RunnerTransaction): void;
 }

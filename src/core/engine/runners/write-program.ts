@@ -31,7 +31,7 @@ import { countersOf, runRequest } from '../rows/run-statement.ts';
 import { SchemaSize } from '../database/schema-size.ts';
 import { isMaintenance } from './time-limit.ts';
 import { statementKind } from '../text/sql-text.ts';
-import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
+import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import type { BrokenMessage, RunnerFailure } from './read-messages.ts';
 import { failureOf, RunnerClock } from './runner-clock.ts';
 import { HostedTransaction } from './hosted-transaction.ts';
@@ -168,7 +168,7 @@ class WriteProgram {
     if (refusal !== undefined) throw refusal;
     if (this.#settings.exemptsMaintenance && isMaintenance(sql, offset)) {
       this.#endMs = Infinity;
-      this.#clock.liftLimit();
+      this.#clock.liftTimeLimit();
     }
     // VACUUM needs no journal, which would be another full copy: if it fails, nothing is published and the connection
     // closes.

@@ -9,7 +9,7 @@ import { assert } from '../../../base/lib/assert.ts';
 import type { SqliteLimits } from '../../sqlite/index.ts';
 import { bufferBytesOf, type EngineOptions } from '../options.ts';
 import { RunnerPool } from './runner-pool.ts';
-import type { FromWriteRunner, Guest, LongWrites, RemoteWrite, ToWriteRunner } from './write-messages.ts';
+import type { FromWriteRunner, RunnerTransaction, LongWrites, RemoteWrite, ToWriteRunner } from './write-messages.ts';
 import { RunnerThread } from './runner-thread.ts';
 import { isAtLeastDefault } from './time-limit.ts';
 import { main } from './write-program.ts';
@@ -30,7 +30,7 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   readonly #slot: number;
   running: RemoteWrite | undefined = undefined;
   /** The transactions that are open on this thread. */
-  readonly guests: Set<Guest> = new Set();
+  readonly transactions: Set<RunnerTransaction> = new Set();
 
   constructor(threads: Threads, owner: WriteRunners, slot: number) {
     super(threads, PROGRAM, owner.clock);
@@ -46,8 +46,8 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
   run(write: RemoteWrite): void {
     assert(this.running === undefined, 'a thread runs one write at a time');
     this.running = write;
-    const { number, guest, maxMs = this.#owner.options.maxStatementMs } = write;
-    if (guest !== undefined) this.guests.add(guest);
+    const { number, transaction, maxMs = this.#owner.options.maxStatementMs } = write;
+    if (transaction !== undefined) this.transactions.add(transaction);
     this.post({ kind: 'run', job: number, maxMs, start: write.start() });
     this.watch(number, maxMs === 0 ? Infinity : maxMs);
   }
@@ -66,32 +66,32 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     const write = this.running;
     this.running = undefined;
     this.#owner.threadEnded(this, error);
-    if (write?.guest === undefined) write?.failed(this.failure(error));
-    for (const guest of this.guests) guest.lost(this.failure(error));
+    if (write?.transaction === undefined) write?.failed(this.failure(error));
+    for (const transaction of this.transactions) transaction.lost(this.failure(error));
   }
 }
 
 /** The maximum number of busy write runners. Together they may use as much memory as SQL on the main thread. */
 const MAX_THREADS = 4;
 /** The maximum number of threads, including those with idle transactions. At this limit, those also run other writes. */
-const MAX_THREADS_WITH_GUESTS = 8;
+const MAX_TOTAL_THREADS = 8;
 /** The size of `tempUsed`. */
 const THREAD_SLOTS = 16;
 
-const isIdle = ({ running, guests }: WriteRunner): boolean => running === undefined && guests.size === 0;
+const isIdle = ({ running, transactions }: WriteRunner): boolean => running === undefined && transactions.size === 0;
 
 export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites {
   readonly limits: SqliteLimits;
   /** The size of each thread's temporary files (`SharedBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
-  readonly #host: Threads;
+  readonly #threads: Threads;
   readonly #waiting = new Queue<RemoteWrite>();
   #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger) {
     super(clock, options, logger);
-    this.#host = threads;
+    this.#threads = threads;
     const { sqlite } = options;
     const heapBytes = sqlite.heapBytes / MAX_THREADS;
     const cacheBytes = Math.min(heapBytes / 4, Math.max(bufferBytesOf(options), options.cacheBytes / MAX_THREADS));
@@ -113,8 +113,8 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
     return thread !== undefined;
   }
 
-  leave(guest: Guest): void {
-    for (const { guests } of this.runners) guests.delete(guest);
+  transactionClosed(transaction: RunnerTransaction): void {
+    for (const { transactions } of this.runners) transactions.delete(transaction);
     if (!this.isClosed) this.updateIdle(isIdle);
   }
 
@@ -145,9 +145,9 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   threadEnded(thread: WriteRunner, error: Error | undefined): void {
     this.runners.delete(thread);
     // Drop the queued steps of the thread's transactions. `WriteRunner.ended` notifies those transactions.
-    this.#takeWaiting(({ guest }) => guest !== undefined && thread.guests.has(guest));
+    this.#takeWaiting(({ transaction }) => transaction !== undefined && thread.transactions.has(transaction));
     if (this.isClosed) return this.#settleClose();
-    if (!thread.hasReplied && error !== undefined) this.#giveUp(error);
+    if (!thread.hasReplied && error !== undefined) this.#disable(error);
     this.clock.defer(() => this.#dispatch());
   }
 
@@ -164,14 +164,14 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   #next(): { write: RemoteWrite; thread: WriteRunner } | undefined {
     if (this.isClosed) return undefined;
     for (const write of this.#waiting) {
-      const thread = this.#hostOf(write) ?? this.#freeThread();
+      const thread = this.#threadOf(write) ?? this.#freeThread();
       if (thread !== undefined && thread.running === undefined) return { write, thread };
     }
     return undefined;
   }
 
-  #hostOf({ guest }: RemoteWrite): WriteRunner | undefined {
-    return guest && [...this.runners].find(({ guests }) => guests.has(guest));
+  #threadOf({ transaction }: RemoteWrite): WriteRunner | undefined {
+    return transaction && [...this.runners].find(({ transactions }) => transactions.has(transaction));
   }
 
   #takeWaiting(isTaken: (write: RemoteWrite) => boolean): RemoteWrite[] {
@@ -181,30 +181,30 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   }
 
   /** Disables the pool and fails the waiting writes, except steps of transactions that are already open on a thread. */
-  #giveUp(error: unknown): void {
-    this.giveUp(
+  #disable(error: unknown): void {
+    this.disable(
       error,
       'writes',
-      this.#takeWaiting(write => this.#hostOf(write) === undefined),
+      this.#takeWaiting(write => this.#threadOf(write) === undefined),
     );
   }
 
   /** Returns a free thread, or starts one. Threads with open transactions are the last choice, because their next steps would wait. */
   #freeThread(): WriteRunner | undefined {
     const free = [...this.runners].filter(({ running }) => running === undefined);
-    const [emptiest] = free.sort((one, other) => one.guests.size - other.guests.size);
+    const [emptiest] = free.sort((one, other) => one.transactions.size - other.transactions.size);
     const busy = this.runners.size - free.length;
-    if (emptiest?.guests.size === 0 || this.runners.size >= MAX_THREADS_WITH_GUESTS) return emptiest;
+    if (emptiest?.transactions.size === 0 || this.runners.size >= MAX_TOTAL_THREADS) return emptiest;
     if (busy >= MAX_THREADS) return undefined;
     try {
       // There are more slots than threads, because a stopped thread keeps its slot until it exits. Slot 0 belongs to
       // the main thread.
       this.#lastSlot = (this.#lastSlot % (THREAD_SLOTS - 1)) + 1;
-      const started = new WriteRunner(this.#host, this, this.#lastSlot);
+      const started = new WriteRunner(this.#threads, this, this.#lastSlot);
       this.runners.add(started);
       return started;
     } catch (error) {
-      this.#giveUp(error);
+      this.#disable(error);
       return undefined;
     }
   }

@@ -44,7 +44,7 @@ const CACHEABLE_FLAGS = (STMT_SESSION | STMT_INTROSPECTS | STMT_DEFINES | HARMLE
 class TransactionState {
   /** `PRAGMA delete_database` was run in the open transaction. */
   deleteOnCommit = false;
-  /** The open transaction has tried to switch foreign keys off (`useless-pragma.ts`). */
+  /** The open transaction has tried to switch foreign keys off (`foreign-keys-pragma.ts`). */
   wantsForeignKeysOff = false;
   /** The client has shipped pages in the open transaction (`shipped-pages.ts`). */
   hasShippedPages = false;
@@ -77,9 +77,9 @@ export class ClientState implements ClientCounters {
   /** The open transaction may have changed the schema. */
   #schemaChanged = false;
   /** Whether the connection has client state, such as settings or temporary tables, that reopening it would lose. */
-  #isSticky = false;
+  #hasConnectionState = false;
   /** Some connection state cannot move to another thread: temporary objects, or settings outside `SqlConnection.flags`. */
-  #isBound = false;
+  #isThreadBound = false;
   /** Why the server aborted the transaction. Set until the client sends ROLLBACK. */
   #abortCause: string | undefined = undefined;
   /** Sent in every RESULT, as is `changes`, even after statements that do not set them (wire spec section 5.10). */
@@ -101,7 +101,7 @@ export class ClientState implements ClientCounters {
   /** The recorded statements of the open transaction, for a replay on a runner. Created with the first such statement. */
   record: TransactionRecord | undefined = undefined;
   /** Set while the open transaction is on a runner. */
-  long: LongTransaction | undefined = undefined;
+  longTransaction: LongTransaction | undefined = undefined;
   /** The client's permission level on the database (`LEVEL`). */
   level: number;
   /** How long a write waits for the lock; undefined means the engine's default. */
@@ -111,9 +111,9 @@ export class ClientState implements ClientCounters {
   /** Identifies the client's requests in receipts. Without a tag, they get no receipts. */
   tag: RequestTag | undefined = undefined;
   /** The client has half-closed the connection, so its writes do not wait for the lock. */
-  isLeaving = false;
+  isHalfClosed = false;
   /** The client can no longer receive responses. */
-  isGone = false;
+  isDisconnected = false;
   isClosed = false;
   /** Measures the running request. */
   meter: StatementMeter | undefined = undefined;
@@ -208,18 +208,18 @@ export class ClientState implements ClientCounters {
     return this.#abortCause;
   }
 
-  get isSticky(): boolean {
-    return this.#isSticky;
+  get hasConnectionState(): boolean {
+    return this.#hasConnectionState;
   }
 
   /** Whether the client's statements can run only on its dedicated connection, and never on a runner. */
-  get isBound(): boolean {
-    return this.#isBound;
+  get isThreadBound(): boolean {
+    return this.#isThreadBound;
   }
 
   /** Whether even reads must run on the client's dedicated connection. */
   get needsDedicated(): boolean {
-    return this.#isSticky || this.inTransaction || this.#abortCause !== undefined;
+    return this.#hasConnectionState || this.inTransaction || this.#abortCause !== undefined;
   }
 
   get inTransaction(): boolean {
@@ -257,8 +257,8 @@ export class ClientState implements ClientCounters {
     const { statement, tail } = compile(connection, text, offset, cacheable);
     if (statement === undefined) return undefined;
     if ((statement.sqlFlags & STMT_STICKY) !== 0) {
-      this.#isSticky = true;
-      if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isBound = true;
+      this.#hasConnectionState = true;
+      if ((statement.sqlFlags & STMT_SETTING) === 0) this.#isThreadBound = true;
     }
     const compiled = { statement, tail, cookie };
     // Do not cache a statement with any other STMT_* flag: it takes effect during compilation, or may compile
@@ -269,12 +269,12 @@ export class ClientState implements ClientCounters {
 
   /** Resets a statement that `compile` has returned, and frees it unless it is cached. */
   finish(key: string, compiled: CompiledSql): void {
-    this.meter?.ran(compiled.statement, key);
+    this.meter?.recordRun(compiled.statement, key);
     compiled.statement.finish(this.#cache.holds(key, compiled));
   }
 
   /** Copies the counters of a connection that has run a statement of the client. */
-  takeCounters({ lastInsertId, changes, totalChanges }: ClientCounters): void {
+  copyCounters({ lastInsertId, changes, totalChanges }: ClientCounters): void {
     this.lastInsertId = lastInsertId;
     this.changes = changes;
     this.totalChanges = totalChanges;
@@ -297,17 +297,17 @@ export class ClientState implements ClientCounters {
     } else if (this.inTransaction) {
       // A client ends its transaction with COMMIT, ROLLBACK, or a constraint violation under OR ROLLBACK. If the
       // transaction ends in any other way, the client must send ROLLBACK before it can continue.
-      const isWanted = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
-      this.#transactionEnded(isWanted ? undefined : error.message);
+      const isEndedByClient = error === undefined || kind === 'rollback' || (error.code & 0xff) === SQLITE_CONSTRAINT;
+      this.#transactionEnded(isEndedByClient ? undefined : error.message);
     }
     if (this.ownsWriteLock && !connection.isWriting) this.releaseLock();
   }
 
   #transactionEnded(abortCause: string | undefined): void {
     this.endOptimistic();
-    this.long?.close(abortCause);
+    this.longTransaction?.close(abortCause);
     this.record?.drop();
-    this.long = this.record = undefined;
+    this.longTransaction = this.record = undefined;
     this.#transactionSinceMs = undefined;
     this.#abortCause = abortCause;
     if (this.transaction.hasNewSchema) this.#connection?.forgetSchema();
@@ -318,7 +318,7 @@ export class ClientState implements ClientCounters {
    * Rejects statements until ROLLBACK. Used when a transaction fails while it is not open on this connection, because
    * the client may have pipelined further statements.
    */
-  refuseUntilRollback(cause: string): void {
+  rejectUntilRollback(cause: string): void {
     if (!this.inTransaction) this.#abortCause ??= cause;
   }
 
@@ -334,7 +334,7 @@ export class ClientState implements ClientCounters {
 
   passLock(owner: LockOwner): void {
     this.#leaveLock();
-    this.database.lock.pass(this.holder, owner);
+    this.database.lock.transfer(this.holder, owner);
   }
 
   #leaveLock(): void {

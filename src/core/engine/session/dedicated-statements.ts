@@ -25,7 +25,13 @@ import { noRows } from '../rows/cursor.ts';
 import { describeStatement } from '../rows/form.ts';
 import type { CompiledSql } from '../text/compile.ts';
 import { commitRefusal, deletionRefusal, permissionError, writeRefusal } from '../text/refusal.ts';
-import { concurrentBegin, hasStatement, isCachePragma, mayActWhenCompiled, statementKind } from '../text/sql-text.ts';
+import {
+  parseBeginConcurrent,
+  hasStatement,
+  isCachePragma,
+  mayActWhenCompiled,
+  statementKind,
+} from '../text/sql-text.ts';
 import type { ClientState } from './client-state.ts';
 import { LockWait, type LockedWork, type LockedWrite } from './lock-wait.ts';
 import { MovedWrite } from './moved-write.ts';
@@ -45,7 +51,7 @@ export class DedicatedStatements implements LockedWork {
   readonly #restart: () => void;
   readonly #position: SqlPosition;
   readonly #lock: LockWait;
-  readonly #moved: MovedWrite;
+  readonly #movedWrite: MovedWrite;
   readonly #running: RunningRequest;
   /** Created only if the client is in an optimistic transaction. */
   #optimisticStatements: OptimisticStatements | undefined = undefined;
@@ -57,20 +63,20 @@ export class DedicatedStatements implements LockedWork {
     this.#restart = restart;
     this.#position = new SqlPosition(request, response.meter);
     const resume = (): void => this.run();
-    this.#moved = new MovedWrite(client, request, response, this.#position, resume);
+    this.#movedWrite = new MovedWrite(client, request, response, this.#position, resume);
     this.#running = {
       client,
       request,
       response,
       position: this.#position,
-      moved: this.#moved,
+      moved: this.#movedWrite,
       resume,
       isSlowRead: false,
     };
     this.#lock = new LockWait(client, request, response, this);
   }
 
-  get #unlocked(): OptimisticStatements {
+  get #optimistic(): OptimisticStatements {
     return (this.#optimisticStatements ??= new OptimisticStatements(this.#running, () => this.run()));
   }
 
@@ -85,9 +91,9 @@ export class DedicatedStatements implements LockedWork {
     const { clock } = engine;
     if (this.#client.optimistic === undefined) {
       database.closeGroup();
-      this.#response.seesNewest();
+      this.#response.dependOnNewest();
     } else if (!this.hasBegun) {
-      this.#response.seesOnlyCommitted();
+      this.#response.dependOnCommitted();
     }
     const startMs = clock.monotonicMs();
     while (this.#runOne() === 'next') {
@@ -100,13 +106,13 @@ export class DedicatedStatements implements LockedWork {
 
   /** Stops a write that waits for the lock or runs on another thread. The caller must then complete or fail the request. */
   stop(): void {
-    this.#moved.cancel();
+    this.#movedWrite.cancel();
     this.#lock.stop();
   }
 
   /** Handles an INTERRUPT. Returns true if the caller may call `stop` now. */
   interrupt(): boolean {
-    return this.#moved.interrupt();
+    return this.#movedWrite.interrupt();
   }
 
   #runOne(): NextAction {
@@ -120,12 +126,12 @@ export class DedicatedStatements implements LockedWork {
       if (kind === 'rollback') return this.#acknowledgeAbort();
       throw abortedError(client, client.abortCause);
     }
-    if (client.long !== undefined && !isCachePragma(sql, offset)) {
-      this.#moved.interactive.run(kind);
+    if (client.longTransaction !== undefined && !isCachePragma(sql, offset)) {
+      this.#movedWrite.interactive.run(kind);
       return 'stop';
     }
-    if (this.#moved.mayCompileOnRunner) return this.#runUncompiled(kind);
-    if (client.engine.pause.isOn && !isTransactionControl({ kind })) {
+    if (this.#movedWrite.mayCompileOnRunner) return this.#runUncompiled(kind);
+    if (client.engine.pause.isActive && !isTransactionControl({ kind })) {
       // After the pause that lets other work run, resume on this connection. Restarting on a shared connection would
       // compile the long SQL string and block the thread again.
       response.retryAfterPause(() => response.guard(() => this.run()));
@@ -137,16 +143,17 @@ export class DedicatedStatements implements LockedWork {
     const connection = client.connection();
     const { inTransaction } = client;
     // A read-only client gets a deferred transaction instead of an optimistic one.
-    const isConcurrent = kind === 'begin' && client.level >= LEVEL.write && concurrentBegin(sql, offset) !== undefined;
-    const isBeforeBarrier = response.isBeforeBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
+    const isConcurrent =
+      kind === 'begin' && client.level >= LEVEL.write && parseBeginConcurrent(sql, offset) !== undefined;
+    const waitsForBarrier = response.mustWaitForBarrier && !isConcurrent && kind !== 'commit' && kind !== 'rollback';
     // An optimistic transaction takes its snapshot with its first statement, and can only read a committed version.
-    if (isBeforeBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
+    if (waitsForBarrier && client.optimistic !== undefined && connection.file.pin === undefined) {
       response.retryAfterBarrier(() => response.guard(() => this.run()));
       return 'stop';
     }
     // The whole script runs on the newest version, because its first write needs that version.
     const isBegin = (kind === 'begin' && !isConcurrent) || kind === 'savepoint';
-    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || isBeforeBarrier;
+    const onNewest = inTransaction || (mode === 'script' && !isConcurrent) || isBegin || waitsForBarrier;
     if (!inTransaction) connection.selectView(onNewest ? 'newest' : 'committed');
     const compiled = this.#compile(kind, onNewest);
     if (compiled === 'retry') return 'stop';
@@ -155,7 +162,7 @@ export class DedicatedStatements implements LockedWork {
       response.succeed(offset === 0);
       return 'stop';
     }
-    return mode === 'prepare' ? this.#prepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
+    return mode === 'prepare' ? this.#respondPrepared(compiled, kind) : this.#runCompiled(compiled, kind, onNewest);
   }
 
   /** Returns undefined if no statements remain, and `retry` if the request will restart. Throws SqlError. */
@@ -166,15 +173,15 @@ export class DedicatedStatements implements LockedWork {
     try {
       compiled = this.#client.compile(this.#request, this.#position.offset);
     } catch (error) {
-      if (error instanceof SqlError) this.#unlocked.rejected(kind, error);
+      if (error instanceof SqlError) this.#optimistic.recordCompileError(kind, error);
       if (!(error instanceof SqlError) || onNewest || !this.#response.mayRetry) throw error;
       this.#response.retryWhenCommitted(this.#restart);
       return 'retry';
     } finally {
-      pause.stepped(startMs);
+      pause.recordStep(startMs);
     }
     if (compiled === undefined) return compiled;
-    if (this.#moved.staysLocal && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
+    if (this.#movedWrite.staysLocal && kind === 'begin') return this.#replace(compiled, 'BEGIN IMMEDIATE');
     // Return "wal" to match C dqlite, which runs in WAL mode.
     return (compiled.statement.sqlFlags & STMT_JOURNAL_MODE) === 0
       ? compiled
@@ -196,10 +203,10 @@ export class DedicatedStatements implements LockedWork {
     throw error;
   }
 
-  #prepared(compiled: CompiledSql, kind: StatementKind): NextAction {
+  #respondPrepared(compiled: CompiledSql, kind: StatementKind): NextAction {
     const { parameterCount } = compiled.statement;
     // The response depends only on the schema.
-    if (this.#client.earlyResponses?.admits(compiled.statement, kind) === true) this.#response.seesOnlyCommitted();
+    if (this.#client.earlyResponses?.isEligible(compiled.statement, kind) === true) this.#response.dependOnCommitted();
     this.#request.form?.compiled?.(describeStatement(compiled.statement));
     this.#finish(compiled);
     rejectTail(this.#request, compiled.tail);
@@ -218,11 +225,11 @@ export class DedicatedStatements implements LockedWork {
       return this.#deleteDatabase(connection, tail);
     }
     const { optimistic } = client;
-    const progress = optimistic === undefined ? 'as usual' : this.#unlocked.run(optimistic, compiled, kind);
+    const progress = optimistic === undefined ? 'as usual' : this.#optimistic.run(optimistic, compiled, kind);
     if (progress === 'needs lock') return this.#takeLockEarly(kind);
     if (progress !== 'as usual') return progress;
     if (statement.needsLock) return this.#runWithLock(compiled, kind);
-    if (!onNewest) this.#response.seesOnlyCommitted();
+    if (!onNewest) this.#response.dependOnCommitted();
     // Read the schema before the transaction begins. Reading it inside the transaction would pin the current database
     // version, so a write that had to wait for the lock would fail.
     if (!client.inTransaction && (kind === 'begin' || kind === 'savepoint')) connection.readSchema();
@@ -263,30 +270,30 @@ export class DedicatedStatements implements LockedWork {
 
   /** Takes the lock for an optimistic transaction, which then replays its recorded statements. */
   #takeLockEarly(kind: StatementKind): NextAction {
-    return this.#takeLock({ compiled: undefined, kind, isTakeover: true });
+    return this.#takeLock({ compiled: undefined, kind, isConversion: true });
   }
 
   lockGranted(write: LockedWrite): void {
     if (this.#runGranted(write) === 'next') this.run();
   }
 
-  startAgain(): void {
+  restart(): void {
     this.#client.releaseLock();
     this.#response.whenReady(this.#restart);
   }
 
   /** Runs a write once the client holds the lock. */
-  #runGranted({ compiled, kind, isTakeover = false }: LockedWrite): NextAction {
-    if (isTakeover) return this.#unlocked.takeOver(kind);
+  #runGranted({ compiled, kind, isConversion = false }: LockedWrite): NextAction {
+    if (isConversion) return this.#optimistic.convertToLocked(kind);
     if (compiled === undefined) {
-      this.#moved.begin(kind);
+      this.#movedWrite.begin(kind);
       return 'stop';
     }
     const client = this.#client;
     const { connection } = compiled.statement;
     if (connection.closed) {
       // While this write waited, the engine closed the connection to discard uncommitted changes or to restart SQLite.
-      this.startAgain();
+      this.restart();
       return 'stop';
     }
     const refusal = writeRefusal(client, compiled.statement, kind, compiled.tail - this.#position.offset);
@@ -298,22 +305,22 @@ export class DedicatedStatements implements LockedWork {
     if (connection.autocommit) connection.selectView('newest');
     connection.file.hasWritePermit = true;
     // The previous lock owner may have created newer versions while this write waited.
-    this.#response.seesNewest();
+    this.#response.dependOnNewest();
     const isCurrent = compiled.cookie === connection.file.schemaCookie;
-    return stepStatement(this.#running, isCurrent ? compiled : this.#compileAgain(compiled, kind), kind);
+    return stepStatement(this.#running, isCurrent ? compiled : this.#recompile(compiled, kind), kind);
   }
 
   /**
    * Recompiles a write after a schema change. SQLite would do so itself, but it would treat a dropped column in double
    * quotes as a string, even for clients that have disabled double-quoted strings. Throws SqlError.
    */
-  #compileAgain(compiled: CompiledSql, kind: StatementKind): CompiledSql {
+  #recompile(compiled: CompiledSql, kind: StatementKind): CompiledSql {
     const client = this.#client;
     this.#finish(compiled);
     try {
-      const again = client.compile(this.#request, this.#position.offset);
-      assert(again !== undefined, 'the statement is still there');
-      return again;
+      const recompiled = client.compile(this.#request, this.#position.offset);
+      assert(recompiled !== undefined, 'the statement is still there');
+      return recompiled;
     } catch (error) {
       client.statementEnded(kind, undefined);
       throw error;

@@ -24,7 +24,7 @@ const MAX_SKIPPED_ROWIDS = 256;
 interface Client extends ShadowClient {
   readonly engine: ShadowClient['engine'] & { guard(work: () => void): void };
   readonly database: ReplicatedDatabase;
-  readonly isSticky: boolean;
+  readonly hasConnectionState: boolean;
   readonly transaction: { readonly mayHaveWritten: boolean; readonly writes: number };
 }
 
@@ -32,24 +32,24 @@ interface Client extends ShadowClient {
 export class EarlyResponses {
   readonly #client: Client;
   /** The client's counters before the first of `#writes`. */
-  readonly #before: ClientCounters;
+  readonly #countersBefore: ClientCounters;
   /** Whether the transaction wrote before it got the lock. If so, `#writes` is incomplete. */
   readonly #hadWritten: boolean;
   readonly #writes: ExecutionRequest[] = [];
   /** How many of `#writes` the shadow transaction has run. Undefined until it begins. */
-  #repeated: number | undefined = undefined;
+  #repeatedCount: number | undefined = undefined;
   /** Whether an inserted row got a different rowid in the shadow transaction, so that the two transactions' rows differ. */
   #hasDiverged = false;
 
   /** Must be created before the first statement that may be answered early. */
   constructor(client: Client) {
     this.#client = client;
-    this.#before = countersOf(client);
+    this.#countersBefore = countersOf(client);
     this.#hadWritten = client.transaction.mayHaveWritten;
   }
 
   /** Returns whether a statement can be answered early at all. */
-  admits({ sqlFlags, isReadOnly, columnCount }: SqlStatement, kind: StatementKind): boolean {
+  isEligible({ sqlFlags, isReadOnly, columnCount }: SqlStatement, kind: StatementKind): boolean {
     const { database } = this.#client;
     const isPlain = (sqlFlags & ~PLAIN_FLAGS) === 0 && (isReadOnly ? columnCount > 0 : kind === 'change');
     return isPlain && !database.hasBacklog && database.hasCommittedSchema(database.store.newest);
@@ -60,7 +60,7 @@ export class EarlyResponses {
     if (this.#passesPageTest(statement)) return true;
     const client = this.#client;
     if (this.#hasDiverged || !this.#catchUp(this.#writes.length)) return false;
-    return client.database.committedShadow.reads(rows, request, client);
+    return client.database.committedShadow.returnsSameRows(rows, request, client);
   }
 
   /** Returns whether the response to a successful write may be sent now. The client's counters must be up to date. */
@@ -69,13 +69,13 @@ export class EarlyResponses {
     if (this.#passesPageTest(statement)) return true;
     if (!this.#catchUp(this.#writes.length - 1)) return false;
     const client = this.#client;
-    const other = this.#repeatNext();
-    if (other === undefined || other.changes !== client.changes || !sameRows(rows, other.rows)) return false;
-    if (other.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
+    const shadow = this.#repeatNext();
+    if (shadow === undefined || shadow.changes !== client.changes || !sameRows(rows, shadow.rows)) return false;
+    if (shadow.lastInsertId === client.lastInsertId && !this.#hasDiverged) return true;
     // The rowids differ. That is acceptable if SQLite only skipped rowids that are also unused in the committed
     // version, as a sequence may.
     this.#hasDiverged = true;
-    const skipped = client.lastInsertId - other.lastInsertId;
+    const skipped = client.lastInsertId - shadow.lastInsertId;
     // Only for a single-row INSERT has SQLite certainly chosen the rowid. With several rows, a conflict could decide
     // which is last.
     return statement.insertsOneRow && rows === undefined && skipped >= 0 && skipped <= MAX_SKIPPED_ROWIDS;
@@ -95,22 +95,23 @@ export class EarlyResponses {
   #catchUp(count: number): boolean {
     const client = this.#client;
     // The shadow connection has neither the client's settings nor its temporary triggers.
-    if (client.isSticky || this.#hadWritten || this.#writes.length !== client.transaction.writes) return false;
-    if (this.#repeated === undefined) {
-      this.#repeated = 0;
-      client.database.committedShadow.begin(client.engine.sqlite, this.#before);
+    if (client.hasConnectionState || this.#hadWritten || this.#writes.length !== client.transaction.writes)
+      return false;
+    if (this.#repeatedCount === undefined) {
+      this.#repeatedCount = 0;
+      client.database.committedShadow.begin(client.engine.sqlite, this.#countersBefore);
     }
-    while (this.#repeated < count) if (this.#repeatNext() === undefined) return false;
+    while (this.#repeatedCount < count) if (this.#repeatNext() === undefined) return false;
     return client.database.committedShadow.inTransaction;
   }
 
   #repeatNext(): ShadowWrite | undefined {
-    return this.#client.database.committedShadow.write(this.#writes[this.#repeated!++]!, this.#client);
+    return this.#client.database.committedShadow.write(this.#writes[this.#repeatedCount!++]!, this.#client);
   }
 
   /** Must be called when the client gives up the lock. */
   end(): void {
     const { engine, database } = this.#client;
-    if (this.#repeated !== undefined) engine.guard(() => database.committedShadow.rollBack());
+    if (this.#repeatedCount !== undefined) engine.guard(() => database.committedShadow.rollBack());
   }
 }

@@ -76,7 +76,7 @@ export class GroupWrite extends GroupRequest {
   }
 
   groupCommitted(outcome: GroupOutcome, version: number, isCreator: boolean): void {
-    this.client.takeCounters(outcome);
+    this.client.copyCounters(outcome);
     this.response.groupPublished(version, isCreator);
     if (outcome.error === undefined) this.response.succeed(false);
     else this.response.fail(outcome.error);

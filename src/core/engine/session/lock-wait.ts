@@ -13,7 +13,7 @@ export interface LockedWrite {
   readonly compiled: CompiledSql | undefined;
   readonly kind: StatementKind;
   /** Whether the transaction is optimistic and must first be converted to one that holds the lock. */
-  readonly isTakeover?: boolean;
+  readonly isConversion?: boolean;
 }
 
 /** How a request continues once it has the lock. */
@@ -21,7 +21,7 @@ export interface LockedWork {
   /** Runs the write. Throws SqlError. */
   lockGranted(write: LockedWrite): void;
   /** Restarts the request from the current statement, because its connection was closed. */
-  startAgain(): void;
+  restart(): void;
 }
 
 export class LockWait implements LockWaiter {
@@ -32,7 +32,7 @@ export class LockWait implements LockWaiter {
   readonly #request: ExecutionRequest;
   readonly #response: PendingResponse;
   readonly #work: LockedWork;
-  #waiting: LockedWrite | undefined = undefined;
+  #pendingWrite: LockedWrite | undefined = undefined;
   /** The deadline, if the client has set its own lock timeout. */
   #clientDeadlineMs = 0;
   /** The monotonic time and the lock's grant count when the write joined the queue. */
@@ -50,38 +50,38 @@ export class LockWait implements LockWaiter {
 
   /** Requests the lock, and returns whether it was granted immediately. A later grant calls `LockedWork.lockGranted`. */
   take(write: LockedWrite): boolean {
-    const { database, engine, isLeaving, lockTimeoutMs } = this.#client;
+    const { database, engine, isHalfClosed, lockTimeoutMs } = this.#client;
     database.lock.endIdleOwner(engine.options.transactionIdleTimeoutMs, this.owner);
     // A write group may have opened while a script yielded to other clients between two statements.
     database.closeGroup();
     if (database.lock.request(this)) return true;
-    this.#waiting = write;
+    this.#pendingWrite = write;
     this.#sinceMs = engine.clock.monotonicMs();
     this.#grants = database.lock.grants;
     this.#response.enter('waitingForLock');
     if (write.kind === 'begin' || this.#client.inTransaction) this.#client.queuedForLock();
-    if (isLeaving) {
+    if (isHalfClosed) {
       this.stop();
       this.#response.fail(databaseLocked());
-    } else if (lockTimeoutMs === 0) this.#giveUp();
+    } else if (lockTimeoutMs === 0) this.#timeOut();
     else if (lockTimeoutMs !== undefined) {
       this.#clientDeadlineMs = this.#sinceMs + lockTimeoutMs;
-      this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#giveUp());
+      this.#timer = engine.clock.setTimer(lockTimeoutMs, () => this.#timeOut());
     }
     return false;
   }
 
-  #giveUp(): void {
+  #timeOut(): void {
     this.#client.database.lock.withdraw(this);
     this.#fail();
   }
 
   granted(): void {
     this.#timer?.cancel();
-    const write = this.#waiting!;
-    this.#waiting = undefined;
+    const write = this.#pendingWrite!;
+    this.#pendingWrite = undefined;
     this.#response.enter('running');
-    if (this.#client.engine.sqlite.broken !== undefined) this.#work.startAgain();
+    if (this.#client.engine.sqlite.broken !== undefined) this.#work.restart();
     else this.#response.guard(() => this.#work.lockGranted(write));
   }
 
@@ -89,17 +89,17 @@ export class LockWait implements LockWaiter {
     if (this.#response.state !== 'waitingForLock') return;
     const nowMs = this.#client.engine.clock.monotonicMs();
     // Keep waiting if the lock's timeout has expired but the client's has not. After a lock reset, neither has expired.
-    const waitsOn = nowMs >= this.deadlineMs && nowMs < this.#clientDeadlineMs;
-    if (!waitsOn) this.#fail();
+    const keepsWaiting = nowMs >= this.deadlineMs && nowMs < this.#clientDeadlineMs;
+    if (!keepsWaiting) this.#fail();
     else if (this.#client.database.lock.request(this)) this.granted();
   }
 
   #fail(): void {
-    this.#forget();
+    this.#discardWrite();
     const { database, engine, storedValues } = this.#client;
     const { lock } = database;
     // Applications written for C dqlite match the exact error message.
-    const isPlain = !storedValues && lock.owner?.isOrdinary !== false;
+    const isPlain = !storedValues && lock.owner?.isShortLived !== false;
     this.#response.fail(
       engine.writeRefusal() ?? databaseLocked(isPlain ? undefined : lock.describeWait(this.#sinceMs, this.#grants)),
     );
@@ -107,14 +107,14 @@ export class LockWait implements LockWaiter {
 
   /** Leaves the queue. */
   stop(): void {
-    this.#forget();
+    this.#discardWrite();
     this.#client.database.lock.withdraw(this);
   }
 
-  #forget(): void {
+  #discardWrite(): void {
     this.#timer?.cancel();
-    const compiled = this.#waiting?.compiled;
-    this.#waiting = undefined;
+    const compiled = this.#pendingWrite?.compiled;
+    this.#pendingWrite = undefined;
     if (compiled !== undefined && !compiled.statement.connection.closed)
       this.#client.finish(this.#request.key, compiled);
   }

@@ -10,7 +10,7 @@ import type { LockOwner } from '../database/write-lock.ts';
 import { notLeader, statementCanceled, transactionAborted } from '../failure.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import type {
-  Guest,
+  RunnerTransaction,
   LongWrites,
   RemoteWrite,
   RunAction,
@@ -37,7 +37,7 @@ export interface RunnerStep {
   callback: StepCallback | undefined;
 }
 
-export class LongTransaction implements Guest {
+export class LongTransaction implements RunnerTransaction {
   readonly pages: RunnerPages;
   readonly #client: RunnerClient & { readonly holder: LockOwner };
   readonly #runners: LongWrites;
@@ -130,12 +130,12 @@ export class LongTransaction implements Guest {
     this.#current = undefined;
     if (step !== undefined) this.#steps.unshift(step);
     if (this.#isClosed) return this.#sendNext();
-    if (!this.#runners.isAvailable) this.#tryReturn();
+    if (!this.#runners.isAvailable) this.#tryMoveBack();
     this.#abort(error);
   }
 
   /** Moves the transaction back to the main thread to run the waiting statement, if possible. The callback closes this object. */
-  #tryReturn(step: RunnerStep | undefined = this.#steps.peekLast()): void {
+  #tryMoveBack(step: RunnerStep | undefined = this.#steps.peekLast()): void {
     if (step?.action.kind === 'run' && this.mayReturn) this.#reply(step, 'return');
   }
 
@@ -167,7 +167,7 @@ export class LongTransaction implements Guest {
     if (this.#current !== undefined) return;
     if (this.#isClosed && !this.#isHosted) {
       this.pages.release();
-      return this.#runners.leave(this);
+      return this.#runners.transactionClosed(this);
     }
     if (!this.#mayStart) return;
     const step: RunnerStep | undefined = this.#isClosed
@@ -177,7 +177,7 @@ export class LongTransaction implements Guest {
     const { maxStatementMs, maxStepMs } = this.#client.engine.options;
     const write: RemoteWrite = {
       number: this.#runners.nextNumber(),
-      guest: this,
+      transaction: this,
       // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
       start: () => ({ transaction: this.#number, action: this.#start(step.action) }),
@@ -218,7 +218,7 @@ export class LongTransaction implements Guest {
     if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
     // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first
     // planned with.
-    if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryReturn(kind === 'replay' ? undefined : step);
+    if (failure?.code === SQLITE_NOMEM || this.hasDiverged) this.#tryMoveBack(kind === 'replay' ? undefined : step);
     const isAnswered = step.callback !== undefined && (isOpen || kind === 'run');
     if (isAnswered) this.#reply(step, result.isRefused ? 'return' : result);
     // If the reply ended the transaction normally, this object is already closed and `#abort` does nothing.

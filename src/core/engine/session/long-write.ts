@@ -28,21 +28,21 @@ export interface LongWriteOutcome extends Omit<WriteResult, 'failure' | 'changed
 
 /** Whether an autocommit write can move to a runner. Temporary tables and some settings exist only on the client's connection. */
 export function mayMove(
-  { engine: { writeRunners }, isBound }: Pick<ClientState, 'engine' | 'isBound'>,
+  { engine: { writeRunners }, isThreadBound }: Pick<ClientState, 'engine' | 'isThreadBound'>,
   { isReadOnly }: SqlStatement,
   kind: StatementKind,
 ): boolean {
-  if (writeRunners?.isAvailable !== true || isBound || isReadOnly) return false;
+  if (writeRunners?.isAvailable !== true || isThreadBound || isReadOnly) return false;
   return kind === 'change' || kind === 'vacuum' || kind === 'other';
 }
 
 /** Whether the next statement is so long that a runner must compile it, to avoid blocking other clients. */
 export function mayCompileOnRunner(
-  { engine: { writeRunners }, isBound, isLocal, inTransaction }: ClientState,
+  { engine: { writeRunners }, isThreadBound, isLocal, inTransaction }: ClientState,
   { mode, sql }: Pick<WriteJob, 'mode' | 'sql'>,
   offset: number,
 ): boolean {
-  if (isBound || isLocal || inTransaction || mode === 'prepare') return false;
+  if (isThreadBound || isLocal || inTransaction || mode === 'prepare') return false;
   return writeRunners?.isAvailable === true && isLongChange(sql, offset);
 }
 
@@ -84,11 +84,11 @@ export function writeJobOf(
 
 export class LongWrite implements RemoteWrite, LockOwner {
   readonly idleSince = undefined;
-  readonly isOrdinary = false;
+  readonly isShortLived = false;
   readonly number: number;
   readonly #client: ClientState;
   readonly #job: WriteJob;
-  readonly #ended: (outcome: LongWriteOutcome) => void;
+  readonly #onEnded: (outcome: LongWriteOutcome) => void;
   readonly #pages: RunnerPages;
   #isOver = false;
 
@@ -97,7 +97,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     this.number = client.engine.writeRunners!.nextNumber();
     this.#client = client;
     this.#job = job;
-    this.#ended = ended;
+    this.#onEnded = ended;
     this.#pages = new RunnerPages(client);
   }
 
@@ -136,8 +136,8 @@ export class LongWrite implements RemoteWrite, LockOwner {
     if (this.#isOver) return;
     this.cancel();
     const { counters, flags, isTransaction, offset } = this.#job;
-    const nothing = { isRefused: false, tail: offset, parameterCount: 0, rows: undefined, version: 0 };
-    this.#ended({ ...nothing, counters, flags, error, isOpen: isTransaction, computedMs: Infinity });
+    const emptyOutcome = { isRefused: false, tail: offset, parameterCount: 0, rows: undefined, version: 0 };
+    this.#onEnded({ ...emptyOutcome, counters, flags, error, isOpen: isTransaction, computedMs: Infinity });
   }
 
   // --- From the thread ------------------------------------------------------------------------------------------
@@ -168,7 +168,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
     const { totalChanges } = this.#job.counters;
     const { counters } = result;
     const after = refusal === undefined ? counters : { ...counters, changes: 0, totalChanges };
-    this.#ended({ ...result, counters: after, error, version });
+    this.#onEnded({ ...result, counters: after, error, version });
     this.#client.database.lock.release(this);
   }
 

@@ -17,7 +17,7 @@ import type { RunnerFailure } from '../runners/read-messages.ts';
 import { RemoteRead } from '../runners/remote-read.ts';
 import { digestOf, isUnrepeatable, NO_EFFECT, replay } from '../runners/replay.ts';
 import type { StepResult, TransactionStatement } from '../runners/write-messages.ts';
-import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
+import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
 import type { ClientState } from './client-state.ts';
 import { admissionRefusal } from './runner-pages.ts';
 import { LongTransaction, type RunnerStep } from './long-transaction.ts';
@@ -64,17 +64,22 @@ export class MovedTransaction {
     const record = (client.record ??= new TransactionRecord(client, true));
     // An interrupted statement has rolled the transaction back, which resets `defer_foreign_keys`.
     const flags = connection.autocommit ? record.flags : connection.flags;
-    this.#restart(connection, kind, true);
+    this.#resetTransaction(connection, kind, true);
     connection.flags = flags;
     client.transaction.mayHaveWritten = true;
     record.exempt(record.jobOf(this.#request));
-    const long = (client.long = new LongTransaction(client, record));
+    const long = (client.longTransaction = new LongTransaction(client, record));
     this.#send(long, kind);
     long.begin();
   }
 
   /** Replaces the transaction on the client's connection with an empty transaction. Throws SqlError. */
-  #restart(connection: SqlConnection, kind: StatementKind, needsBegin: boolean, reloadsStatistics = false): void {
+  #resetTransaction(
+    connection: SqlConnection,
+    kind: StatementKind,
+    needsBegin: boolean,
+    reloadsStatistics = false,
+  ): void {
     try {
       connection.sqlite.limited({ maxStepMs: 0 }, () => {
         connection.rollBack();
@@ -90,12 +95,12 @@ export class MovedTransaction {
 
   /** Runs the current statement of a transaction that has moved. Throws SqlError. */
   run(kind: StatementKind): void {
-    const { long, record } = this.#client;
+    const { longTransaction: long, record } = this.#client;
     if (!long!.mayReturn) record!.drop();
     // Move back before the record overflows, because it is needed to move back and no statement has been too slow for
     // the main thread.
     const isEnding = kind === 'commit' || kind === 'rollback';
-    if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#return(long!, kind);
+    if (!isEnding && long!.mayReturn && !record!.hasRoomFor(record!.jobOf(this.#request))) this.#moveBack(long!, kind);
     else this.#send(long!, kind);
   }
 
@@ -125,8 +130,8 @@ export class MovedTransaction {
       reply => {
         if (reply !== 'return' && !(reply instanceof SqlError)) this.#response.meter.runnerReplied(reply.work);
         this.#proceed(() => {
-          if (reply === 'return') this.#return(long, kind);
-          else if (!(reply instanceof SqlError)) this.#ran(long, statement, kind, reply);
+          if (reply === 'return') this.#moveBack(long, kind);
+          else if (!(reply instanceof SqlError)) this.#handleReply(long, statement, kind, reply);
           // The transaction was aborted while the ROLLBACK waited, which must still succeed.
           else if (kind === 'rollback') this.#resume();
           else this.#fail(reply);
@@ -144,7 +149,7 @@ export class MovedTransaction {
    */
   interrupt(): boolean {
     if (this.#cancel === undefined) return true;
-    if (this.#step !== undefined && this.#client.long?.isQuerying(this.#step) === true) return true;
+    if (this.#step !== undefined && this.#client.longTransaction?.isQuerying(this.#step) === true) return true;
     this.#isInterrupted = true;
     if (this.#step !== undefined) this.#cancelLater();
     return false;
@@ -185,16 +190,16 @@ export class MovedTransaction {
 
   // --- Replies --------------------------------------------------------------------------------------------------
 
-  #ran(long: LongTransaction, statement: TransactionStatement, kind: StatementKind, result: StepResult): void {
+  #handleReply(long: LongTransaction, statement: TransactionStatement, kind: StatementKind, result: StepResult): void {
     const client = this.#client;
     const response = this.#response;
     const position = this.#position;
     const { mode, form } = this.#request;
     const { traits, tail, parameterCount, description, isOpen } = result;
     const rows = result.rows && writerOf(result.rows);
-    const error = this.#takeEffects(long, statement, kind, result, rows);
+    const error = this.#applyEffects(long, statement, kind, result, rows);
     if (isOpen && traits?.isQuery === true && mode === 'query' && (result.hasMore === true || error !== undefined)) {
-      return response.stream(new RemoteRows(client.engine, this.#restOfRows(long, statement, result)), () => {});
+      return response.stream(new RemoteRows(client.engine, this.#remainingRows(long, statement, result)), () => {});
     }
     if (error !== undefined) return this.#fail(error);
     if (traits === undefined) {
@@ -212,7 +217,7 @@ export class MovedTransaction {
   }
 
   /** Updates the client's state and the database, like `applyEffects`. Returns the statement's error. */
-  #takeEffects(
+  #applyEffects(
     long: LongTransaction,
     statement: TransactionStatement,
     kind: StatementKind,
@@ -230,17 +235,17 @@ export class MovedTransaction {
       client.finish(key, client.compile(this.#request, statement.offset)!);
     }
     const record = client.record!;
-    if (result.read !== undefined) record.addAdmitted({ ...statement, ...result.read, rowid: undefined });
+    if (result.read !== undefined) record.addUnchecked({ ...statement, ...result.read, rowid: undefined });
     if (hasRun === true && traits !== undefined) {
-      client.takeCounters(counters);
-      if (result.hasNoEffect === true) record.addAdmitted({ ...statement, resultDigest: NO_EFFECT, rowid: undefined });
+      client.copyCounters(counters);
+      if (result.hasNoEffect === true) record.addUnchecked({ ...statement, resultDigest: NO_EFFECT, rowid: undefined });
       else if (isUnrepeatable(traits, error)) record.drop();
       if (isOpen && hasEffect(traits, kind, error)) {
         const resultDigest = digestOf(
           error === undefined ? { result: rows, error } : { result: undefined, error },
           counters,
         );
-        record.addAdmitted({
+        record.addUnchecked({
           ...statement,
           resultDigest,
           rowid: error === undefined ? counters.lastInsertId : undefined,
@@ -272,7 +277,7 @@ export class MovedTransaction {
   }
 
   /** Returns the result of a query whose first chunk has arrived. */
-  #restOfRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
+  #remainingRows(long: LongTransaction, { job }: TransactionStatement, first: StepResult): RemoteRead<undefined> {
     const { engine, record } = this.#client;
     const { clock, unread } = engine;
     let step: RunnerStep | undefined;
@@ -281,15 +286,15 @@ export class MovedTransaction {
       assert(reply !== 'return', 'a query needs nothing from the main thread');
       if (reply instanceof SqlError) return read.failed(reply);
       const { rows, hasMore, failure } = reply;
-      if (reply !== first && reply.read !== undefined) record!.amend(reply.read);
+      if (reply !== first && reply.read !== undefined) record!.extendLastDigest(reply.read);
       if (reply !== first) this.#response.meter.runnerReplied(reply.work);
       if (failure === undefined) read.received(rows!, hasMore !== true);
-      else read.failedAfter(rows, errorOf(failure));
+      else read.failAfterChunk(rows, errorOf(failure));
     };
     const read: RemoteRead<undefined> = new RemoteRead(0, job, undefined, {
       clock,
       unread,
-      wants: () => void (step = long.send({ kind: 'more' }, receive)),
+      scheduleChunk: () => void (step = long.send({ kind: 'more' }, receive)),
       drop: () => step && long.cancel(step),
     });
     receive(first);
@@ -299,19 +304,19 @@ export class MovedTransaction {
   // --- Moving back to the main thread ---------------------------------------------------------------------------
 
   /** Replays the transaction on the client's connection, and then runs the current statement there. */
-  #return(long: LongTransaction, kind: StatementKind): void {
+  #moveBack(long: LongTransaction, kind: StatementKind): void {
     const client = this.#client;
     const { engine, holder, record } = client;
     const connection = client.connection();
     const { flags } = connection;
     const statements = record!.statements!.values();
-    client.long = undefined;
+    client.longTransaction = undefined;
     long.close();
     record!.drop();
     // Replay with the ANALYZE statistics that produced the recorded results. Outdated statistics are reloaded after the
     // transaction.
     client.transaction.hasNewSchema ||= long.hasDiverged;
-    this.#restart(connection, kind, record!.needsBegin, !long.hasDiverged);
+    this.#resetTransaction(connection, kind, record!.needsBegin, !long.hasDiverged);
     const replaySlice = (): void => {
       if (client.record !== record) throw transactionAborted(client.abortCause ?? 'it has ended');
       const startMs = engine.clock.monotonicMs();
@@ -338,7 +343,7 @@ export class MovedTransaction {
     const { engine, holder } = this.#client;
     this.#response.enter('inLongWrite');
     this.#cancel = () => holder.abort(statementCanceled());
-    engine.pause.stepped(startMs);
+    engine.pause.recordStep(startMs);
     engine.pause.whenOver(() => this.#response.whenReady(() => this.#proceed(next)));
   }
 }

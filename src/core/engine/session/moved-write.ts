@@ -5,7 +5,7 @@ import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { ClientCounters, SqlConnection, SqlStatement } from '../../sqlite/index.ts';
 import { clientClosed } from '../failure.ts';
 import type { ExecutionRequest } from '../request.ts';
-import { findEnd, isLongChange } from '../text/sql-text.ts';
+import { findCommitOrEnd, isLongChange } from '../text/sql-text.ts';
 import { countersOf } from '../rows/run-statement.ts';
 import type { ClientState } from './client-state.ts';
 import { LongWrite, mayCompileOnRunner, mayMove, writeJobOf, type LongWriteOutcome } from './long-write.ts';
@@ -15,7 +15,7 @@ import type { PendingResponse } from './response.ts';
 import type { SqlPosition } from './sql-position.ts';
 
 /** A longer INSERT, REPLACE, UPDATE or DELETE can take a second to compile, which justifies moving its transaction. */
-const MOVING_CHANGE_SIZE = 4 * 1024 * 1024;
+const HUGE_WRITE_BYTES = 4 * 1024 * 1024;
 
 export class MovedWrite {
   readonly #client: ClientState;
@@ -25,7 +25,7 @@ export class MovedWrite {
   /** Resumes the request at the current statement, on the client's connection. */
   readonly #resume: () => void;
   /** The write, while it runs on another thread. */
-  #long: LongWrite | undefined = undefined;
+  #longWrite: LongWrite | undefined = undefined;
   /** The open transaction, if this request began it. */
   #transaction: ScriptTransaction | undefined = undefined;
   #interactive: MovedTransaction | undefined = undefined;
@@ -70,8 +70,8 @@ export class MovedWrite {
     if (!this.#client.inTransaction) return mayCompileOnRunner(this.#client, this.#request, offset);
     const { sql, mode } = this.#request;
     if (this.#transaction?.mayMove('change', offset) === true) return isLongChange(sql, offset);
-    if (sql.length - offset <= MOVING_CHANGE_SIZE || mode === 'prepare') return false;
-    return mayMoveTransaction(this.#client) && isLongChange(sql, offset, MOVING_CHANGE_SIZE);
+    if (sql.length - offset <= HUGE_WRITE_BYTES || mode === 'prepare') return false;
+    return mayMoveTransaction(this.#client) && isLongChange(sql, offset, HUGE_WRITE_BYTES);
   }
 
   /** Must be called after each autocommit statement, and each BEGIN. */
@@ -96,14 +96,14 @@ export class MovedWrite {
     const isTransaction = transaction !== undefined;
     const ended = (): void => client.statementEnded(isTransaction ? 'rollback' : kind, undefined);
     connection.endAccess();
-    if (client.isLeaving) {
+    if (client.isHalfClosed) {
       ended();
       throw clientClosed();
     }
     this.#response.enter('inLongWrite');
     const job = writeJobOf(client, this.#request, offset, usedParameters, isTransaction);
-    const long = new LongWrite(client, job, outcome => this.#ended(outcome, isTransaction));
-    this.#long = long;
+    const long = new LongWrite(client, job, outcome => this.#onWriteEnded(outcome, isTransaction));
+    this.#longWrite = long;
     client.passLock(long);
     // End the statement on this thread first, because the write may fail before `begin` returns.
     ended();
@@ -118,46 +118,46 @@ export class MovedWrite {
   /** Cancels the write, if any. The caller must end the request or fail it. */
   cancel(): void {
     this.#interactive?.cancel();
-    this.#long?.cancel();
-    this.#long = undefined;
+    this.#longWrite?.cancel();
+    this.#longWrite = undefined;
   }
 
-  #ended(outcome: LongWriteOutcome, isTransaction: boolean): void {
+  #onWriteEnded(outcome: LongWriteOutcome, isTransaction: boolean): void {
     const { error, version, computedMs } = outcome;
     const client = this.#client;
     const { database, engine, holder } = client;
     const response = this.#response;
-    const long = this.#long!;
-    this.#long = undefined;
+    const long = this.#longWrite!;
+    this.#longWrite = undefined;
     const { maxStepMs, maxFastWriteMs } = engine.options;
     // After most errors, SQLite leaves the transaction open and the client continues. To reproduce that, keep the lock
     // and let the statement fail again on this thread, if it was fast enough.
     const runsAgain = outcome.isRefused || (outcome.isOpen && computedMs < (maxStepMs || Infinity));
     if (outcome.script !== undefined) {
-      if (!runsAgain) response.meter.scriptRan(outcome.script);
+      if (!runsAgain) response.meter.recordScript(outcome.script);
       response.meter.runnerReplied(outcome.work);
     }
     response.enter('running');
     if (runsAgain) {
       this.staysLocal = true;
-      database.lock.pass(long, holder);
+      database.lock.transfer(long, holder);
       response.whenReady(() => response.guard(this.#resume));
       return;
     }
-    client.takeCounters(outcome.counters);
+    client.copyCounters(outcome.counters);
     if (client.openConnection !== undefined) client.openConnection.flags = outcome.flags;
     if (version > 0) response.published(version, outcome.tail);
     if (!isTransaction && computedMs < maxFastWriteMs / 2) database.slowWrites.delete(this.#request.key);
-    if (error === undefined) return this.#succeeded(outcome);
+    if (error === undefined) return this.#continueAfterWrite(outcome);
     // The transaction was rolled back before it moved, and the connection may be closed by now. Still require a
     // ROLLBACK.
-    if (outcome.isOpen) client.refuseUntilRollback(error.message);
+    if (outcome.isOpen) client.rejectUntilRollback(error.message);
     // "Not leader" makes the client retry the request, so `failNow` checks that none of it took effect.
     if (error.code === SQLITE_IOERR_NOT_LEADER) response.failNow(error);
     else response.fail(error);
   }
 
-  #succeeded({ rows, tail, parameterCount }: LongWriteOutcome): void {
+  #continueAfterWrite({ rows, tail, parameterCount }: LongWriteOutcome): void {
     const response = this.#response;
     const position = this.#position;
     position.goTo(position.offset, position.usedParameters + parameterCount);
@@ -201,10 +201,10 @@ class ScriptTransaction {
 
   /** Whether the transaction may move to a runner if the statement at `offset` is slow. */
   mayMove(kind: StatementKind, offset: number): boolean {
-    const { isBound, ownsWriteLock, engine } = this.#client;
-    if (isBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;
+    const { isThreadBound, ownsWriteLock, engine } = this.#client;
+    if (isThreadBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;
     if (kind !== 'change' && kind !== 'other') return false;
-    if (this.#end <= offset) this.#end = findEnd(this.#sql, offset);
+    if (this.#end <= offset) this.#end = findCommitOrEnd(this.#sql, offset);
     return this.#end < this.#sql.length;
   }
 
@@ -212,6 +212,6 @@ class ScriptTransaction {
   rollBack(connection: SqlConnection): void {
     connection.rollBack();
     connection.flags = this.#flags;
-    this.#client.takeCounters(this.#counters);
+    this.#client.copyCounters(this.#counters);
   }
 }

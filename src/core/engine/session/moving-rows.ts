@@ -39,7 +39,7 @@ export class DedicatedRows {
       if (!isComplete) this.heapBytes += sqlite.usedBytes - usedBytes;
       return isComplete;
     } finally {
-      pause.stepped(startMs);
+      pause.recordStep(startMs);
     }
   }
 

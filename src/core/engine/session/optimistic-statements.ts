@@ -29,7 +29,7 @@ export class OptimisticStatements {
 
   /**
    * Runs a statement without the lock. Returns `as usual` if the caller must run it like any other statement. Returns
-   * `needs lock` if the statement was discarded, and the caller must take the lock and call `takeOver`. Throws
+   * `needs lock` if the statement was discarded, and the caller must take the lock and call `convertToLocked`. Throws
    * SqlError.
    */
   run(
@@ -51,12 +51,12 @@ export class OptimisticStatements {
   }
 
   /** Records a compilation error of the current statement, which a replay must reproduce. */
-  rejected(kind: StatementKind, error: SqlError): void {
-    this.#running.client.optimistic?.refused(this.#part(kind), error);
+  recordCompileError(kind: StatementKind, error: SqlError): void {
+    this.#running.client.optimistic?.recordCompileError(this.#currentStatement(kind), error);
   }
 
   /** Converts the transaction to one that holds the lock. The request then resumes at its current statement. Throws SqlError. */
-  takeOver(kind: StatementKind): NextAction {
+  convertToLocked(kind: StatementKind): NextAction {
     const { client, response } = this.#running;
     const { optimistic } = client;
     if (optimistic === undefined) {
@@ -64,13 +64,13 @@ export class OptimisticStatements {
       client.releaseLock();
       return 'next';
     }
-    response.seesNewest();
+    response.dependOnNewest();
     try {
       const refusal = commitRefusal(client);
       if (refusal !== undefined) throw refusal;
-      if (!optimistic.takeOver(client.connection())) {
+      if (!optimistic.convertToLocked(client.connection())) {
         const proceed = (): void => {
-          if (this.takeOver(kind) === 'next') this.#resume();
+          if (this.convertToLocked(kind) === 'next') this.#resume();
         };
         client.engine.clock.defer(() => response.whenReady(() => response.guard(proceed)));
         return 'stop';
@@ -99,11 +99,11 @@ export class OptimisticStatements {
   ): NextAction | 'as usual' | 'needs lock' {
     const { client, request, response, position } = this.#running;
     const { statement, tail } = compiled;
-    const outcome = transaction.run(statement, this.#part(kind));
+    const outcome = transaction.run(statement, this.#currentStatement(kind));
     // Only reads may go unrecorded. A replay would lose anything else, including temporary tables and ATTACH.
     if (outcome === undefined && isRead(statement) && !transaction.hasWritten) {
       statement.reset();
-      transaction.hasReadMore = true;
+      transaction.hasUnrecordedRead = true;
       return 'as usual';
     }
     client.finish(request.key, compiled);
@@ -129,17 +129,17 @@ export class OptimisticStatements {
   #commitInGroup(transaction: OptimisticTransaction, tail: number): boolean {
     const { client, request, response, position } = this.#running;
     const { lock, store } = client.database;
-    const isOnly = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
+    const isOnlyStatement = position.offset === 0 && !hasStatement(request.sql, tail) && !needsRows(request);
     // If no other client has written since the transaction began, its private pages can be published as they are.
     const isNewest = lock.owner === undefined && client.connection().file.version === store.newest;
-    if (!isOnly || isNewest || this.#commitsAlone) return false;
+    if (!isOnlyStatement || isNewest || this.#commitsAlone) return false;
     return new OptimisticCommit(client, transaction, response, () => {
       this.#commitsAlone = true;
       this.#resume();
     }).join();
   }
 
-  #part(kind: StatementKind): RequestStatement {
+  #currentStatement(kind: StatementKind): RequestStatement {
     const { request, position } = this.#running;
     return { request, offset: position.offset, usedParameters: position.usedParameters, kind };
   }
@@ -168,16 +168,16 @@ class OptimisticCommit extends GroupRequest {
 
   /** Replays the transaction in the open group, or begins a group. Returns false if it needs the write lock for itself. */
   join(): boolean {
-    return this.#transaction.mayJoin && commitRefusal(this.client) === undefined && this.joinGroup();
+    return this.#transaction.mayJoinGroup && commitRefusal(this.client) === undefined && this.joinGroup();
   }
 
   run(statements: GroupStatements): GroupOutcome | undefined {
-    return this.response.meter.timed(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
+    return this.response.meter.measure(this.client.engine.sqlite, () => this.#transaction.runInGroup(statements));
   }
 
   groupCommitted({ error, ...counters }: GroupOutcome, version: number, isCreator: boolean): void {
     const client = this.client;
-    if (error === undefined) client.takeCounters(counters);
+    if (error === undefined) client.copyCounters(counters);
     if (client.optimistic === this.#transaction) {
       // Drop the private pages.
       client.connection().rollBack();

@@ -46,8 +46,8 @@ interface Client extends ClientCounters, Compiler {
   readonly engine: SessionEngine;
   readonly database: { readonly store: PageStore };
   readonly storedValues: boolean;
-  readonly isSticky: boolean;
-  takeCounters(counters: ClientCounters): void;
+  readonly hasConnectionState: boolean;
+  copyCounters(counters: ClientCounters): void;
 }
 
 /** One statement of a request. */
@@ -60,7 +60,7 @@ export interface RequestStatement {
   readonly kind: StatementKind;
 }
 
-interface Recorded {
+interface RecordEntry {
   /** The statement, with a copy of its request that outlives the received message. */
   readonly part: RequestStatement;
   /** The time and the random numbers that the statement saw. */
@@ -91,12 +91,12 @@ const conflict = (): SqlError =>
 export class OptimisticTransaction {
   readonly #client: Client;
   /** The client's counters and settings at BEGIN. */
-  readonly #before: ClientCounters;
+  readonly #countersAtBegin: ClientCounters;
   readonly #flags: number;
-  readonly #recorded: Recorded[] = [];
+  readonly #entries: RecordEntry[] = [];
   /** For each request that was answered with RESULT, the length of the record at that point. */
-  readonly #results: number[] = [];
-  /** The number of leading `#results` whose rowid the application may have seen. */
+  readonly #resultPositions: number[] = [];
+  /** The number of leading `#resultPositions` whose rowid the application may have seen. */
   #seenResults = Infinity;
   /** The memory for the record and the private pages. */
   #bytes = 0;
@@ -116,12 +116,12 @@ export class OptimisticTransaction {
   /** The position in the record during a replay. */
   #position: number | undefined = undefined;
   /** The client ran an unrecorded read, so COMMIT requires that the version it read is still the newest. */
-  hasReadMore = false;
+  hasUnrecordedRead = false;
   hasWritten = false;
 
   constructor(client: Client, connection: SqlConnection) {
     this.#client = client;
-    this.#before = countersOf(client);
+    this.#countersAtBegin = countersOf(client);
     this.#flags = connection.flags;
   }
 
@@ -147,19 +147,19 @@ export class OptimisticTransaction {
     );
     this.#computedMs += engine.clock.monotonicMs() - startMs;
     if (outcome === undefined) {
-      if (!isReadOnly || connection.autocommit) this.#tear(connection, version);
+      if (!isReadOnly || connection.autocommit) this.#markTorn(connection, version);
       return undefined;
     }
     this.hasWritten ||= !isReadOnly;
-    this.#client.takeCounters(connection);
+    this.#client.copyCounters(connection);
     this.#record(part, timeAndSeed, outcome);
     const pageBytes = (connection.file.set?.pageCount ?? 0) * PAGE_SIZE;
-    this.#count(pageBytes - this.#pageBytes);
+    this.#addBytes(pageBytes - this.#pageBytes);
     this.#pageBytes = pageBytes;
     return outcome;
   }
 
-  #tear(connection: SqlConnection, version: number): void {
+  #markTorn(connection: SqlConnection, version: number): void {
     this.#tornVersion = version;
     this.hasWritten = true;
     // If the lock is not granted, the client continues its transaction, so the connection needs an open one.
@@ -167,13 +167,13 @@ export class OptimisticTransaction {
   }
 
   /** Records that a statement could not be compiled. */
-  refused(part: RequestStatement, error: SqlError): void {
+  recordCompileError(part: RequestStatement, error: SqlError): void {
     this.#record(part, this.#client.engine.sqlite.timeAndSeed(), { result: undefined, error });
   }
 
   /** Records that the last recorded statement ends a request whose response is RESULT. */
   resultSent(): void {
-    this.#results.push(this.#recorded.length);
+    this.#resultPositions.push(this.#entries.length);
   }
 
   /**
@@ -182,12 +182,12 @@ export class OptimisticTransaction {
    */
   allowNewRowids({ parameters }: ExecutionRequest): void {
     const [count, seen] = integersOf(parameters);
-    if (count === this.#results.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
+    if (count === this.#resultPositions.length && seen !== undefined && seen >= 0) this.#seenResults = seen;
   }
 
   /** The final rowids of the results that the application has not read; undefined if the replay has changed none. */
   get newRowids(): bigint[] | undefined {
-    const unseen = this.#results.slice(this.#seenResults).map(length => this.#recorded[length - 1]!);
+    const unseen = this.#resultPositions.slice(this.#seenResults).map(length => this.#entries[length - 1]!);
     const isSame = unseen.every(({ rowid, replayedRowid }) => rowid === replayedRowid);
     return isSame ? undefined : unseen.map(({ replayedRowid }) => replayedRowid);
   }
@@ -203,43 +203,43 @@ export class OptimisticTransaction {
    * it yielded to other clients and must be called again. Throws SqlError if a replayed statement returns a
    * different result.
    */
-  takeOver(connection: SqlConnection): boolean {
+  convertToLocked(connection: SqlConnection): boolean {
     const { engine, database } = this.#client;
     const { file } = connection;
     if (this.#position === undefined) {
       const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
-      if (!isNewest && this.hasReadMore) throw conflict();
-      const mayStay = isNewest && connection.isWriting && this.#tornVersion === undefined;
-      if (!mayStay && !connection.autocommit) connection.rollBack();
+      if (!isNewest && this.hasUnrecordedRead) throw conflict();
+      const keepsPages = isNewest && connection.isWriting && this.#tornVersion === undefined;
+      if (!keepsPages && !connection.autocommit) connection.rollBack();
       file.isPrivate = false;
       file.hasWritePermit = true;
-      if (mayStay) {
+      if (keepsPages) {
         // A replay in a write group that was rolled back may have assigned other rowids.
-        for (const recorded of this.#recorded) recorded.replayedRowid = recorded.rowid;
+        for (const recorded of this.#entries) recorded.replayedRowid = recorded.rowid;
         return true;
       }
       connection.selectView('newest');
       connection.execute('BEGIN IMMEDIATE');
       // The rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
-      connection.continueCounting(this.#before);
+      connection.continueCounting(this.#countersAtBegin);
       this.#position = 0;
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
-    while (this.#position < this.#recorded.length) {
+    while (this.#position < this.#entries.length) {
       if (!this.#replay(connection, this.#position)) throw conflict();
       this.#position++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
-    this.#client.takeCounters(connection);
+    this.#client.copyCounters(connection);
     return true;
   }
 
-  /** Copies the record after `takeOver`, so that the locked transaction can still move to a runner. */
+  /** Copies the record after `convertToLocked`, so that the locked transaction can still move to a runner. */
   copyTo(record: TransactionRecord): void {
-    for (const [position, { part, timeAndSeed, resultDigest, hasFailed, replayedRowid }] of this.#recorded.entries()) {
+    for (const [position, { part, timeAndSeed, resultDigest, hasFailed, replayedRowid }] of this.#entries.entries()) {
       const { request, offset, usedParameters } = part;
-      const counters = position === 0 ? this.#before : undefined;
+      const counters = position === 0 ? this.#countersAtBegin : undefined;
       const rowid = hasFailed ? undefined : replayedRowid;
       const statement = {
         job: record.jobOf(request),
@@ -257,9 +257,9 @@ export class OptimisticTransaction {
    * Whether the record can be replayed in a write group. Group members must be fast, and the group's connection has
    * neither the client's settings nor its temporary triggers.
    */
-  get mayJoin(): boolean {
-    const { engine, isSticky } = this.#client;
-    if (isSticky || this.#needsConnection || this.hasReadMore) return false;
+  get mayJoinGroup(): boolean {
+    const { engine, hasConnectionState } = this.#client;
+    if (hasConnectionState || this.#needsConnection || this.hasUnrecordedRead) return false;
     return this.#position === undefined && this.#computedMs < engine.options.maxFastWriteMs;
   }
 
@@ -270,8 +270,8 @@ export class OptimisticTransaction {
   runInGroup(statements: GroupStatements): GroupOutcome {
     const { connection } = statements;
     connection.savepoint('begin');
-    connection.continueCounting(this.#before);
-    const isSame = this.#recorded.every((_, position) => this.#replay(connection, position, statements));
+    connection.continueCounting(this.#countersAtBegin);
+    const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements));
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
     if (connection.autocommit) return outcomeOf(counters, conflict(), true);
@@ -282,7 +282,7 @@ export class OptimisticTransaction {
 
   /** Runs a recorded statement again. Returns whether its result is the same. */
   #replay(connection: SqlConnection, position: number, compiler: Compiler = this.#client): boolean {
-    const recorded = this.#recorded[position]!;
+    const recorded = this.#entries[position]!;
     const { part, timeAndSeed, resultDigest, hasFailed } = recorded;
     const { request, offset } = part;
     let compiled: CompiledSql | undefined;
@@ -306,7 +306,7 @@ export class OptimisticTransaction {
 
   /** The number of leading recorded statements whose rowids must not change in a replay. */
   get #seenStatements(): number {
-    return this.#seenResults === 0 ? 0 : (this.#results[this.#seenResults - 1] ?? Infinity);
+    return this.#seenResults === 0 ? 0 : (this.#resultPositions[this.#seenResults - 1] ?? Infinity);
   }
 
   /**
@@ -345,8 +345,8 @@ export class OptimisticTransaction {
   #record(part: RequestStatement, timeAndSeed: TimeAndSeed, outcome: Outcome): void {
     const { offset, usedParameters, kind } = part;
     const rowid = this.#client.lastInsertId;
-    this.#count(RECORD_BYTES);
-    this.#recorded.push({
+    this.#addBytes(RECORD_BYTES);
+    this.#entries.push({
       part: { request: this.#copyOf(part.request), offset, usedParameters, kind },
       timeAndSeed,
       resultDigest: digestOf(outcome, this.#client),
@@ -359,14 +359,14 @@ export class OptimisticTransaction {
   #copyOf(request: ExecutionRequest): ExecutionRequest {
     if (this.#lastRequest === request) return this.#lastCopy!;
     const { sql, key, strictNames, mode, parameters } = request;
-    this.#count(sql.length + (parameters?.bytes.length ?? 0));
+    this.#addBytes(sql.length + (parameters?.bytes.length ?? 0));
     this.#lastRequest = request;
     const text = { sql: sql.slice(), key, strictNames };
     this.#lastCopy = executionRequest(text, mode, parameters?.copy(), request);
     return this.#lastCopy;
   }
 
-  #count(bytes: number): void {
+  #addBytes(bytes: number): void {
     this.#bytes += bytes;
     this.#client.engine.optimisticBytes += bytes;
   }

@@ -23,7 +23,7 @@ import type { ClientState } from './client-state.ts';
 import type { SqlPosition } from './sql-position.ts';
 import { hasEffect, TransactionRecord } from './transaction-record.ts';
 
-interface Running {
+interface StatementContext {
   readonly client: ClientState;
   readonly request: ExecutionRequest;
   readonly position: SqlPosition;
@@ -33,7 +33,7 @@ interface Running {
 type ReplayCheck = Pick<RecordedStatement, 'resultDigest' | 'rowid' | 'maxRows'>;
 
 /** Returns how long a statement may run on the main thread before its transaction moves to a runner; undefined if it cannot move. */
-export function moveAfterMs({ client, request }: Running, kind: StatementKind): number | undefined {
+export function moveAfterMs({ client, request }: StatementContext, kind: StatementKind): number | undefined {
   // Until its first write, a transaction may still receive shipped pages, which only the main thread can apply.
   if (!client.transaction.mayHaveWritten || !mayMoveTransaction(client)) return undefined;
   if (kind !== 'change' && kind !== 'other' && kind !== 'pragma') return undefined;
@@ -59,8 +59,8 @@ export function mayMoveTransaction(client: ClientState): boolean {
   if (
     client.transaction.hasShippedPages ||
     client.transaction.deleteOnCommit ||
-    client.isLeaving ||
-    client.long !== undefined
+    client.isHalfClosed ||
+    client.longTransaction !== undefined
   )
     return false;
   // A transaction that has read an old version must fail, instead of starting again on the newest one.
@@ -69,25 +69,25 @@ export function mayMoveTransaction(client: ClientState): boolean {
 }
 
 /** An optimistic transaction keeps its own record until it takes the lock. */
-const isRecorded = ({ inTransaction, isBound, optimistic }: ClientState): boolean =>
-  inTransaction && !isBound && optimistic === undefined;
+const isRecorded = ({ inTransaction, isThreadBound, optimistic }: ClientState): boolean =>
+  inTransaction && !isThreadBound && optimistic === undefined;
 
 /**
  * Runs a statement through `run`, and records it if it is part of a transaction. `mayMove` is true if the caller moves the
  * transaction to a runner when the statement times out.
  */
 export function runRecorded(
-  running: Running,
+  running: StatementContext,
   statement: SqlStatement,
   kind: StatementKind,
   mayMove: boolean,
   run: () => RowsOutcome,
 ): RowsOutcome {
   const { client } = running;
-  const opens = kind === 'savepoint' && !client.inTransaction;
-  if (!opens && (kind === 'commit' || !isRecorded(client))) return run();
+  const isOpening = kind === 'savepoint' && !client.inTransaction;
+  if (!isOpening && (kind === 'commit' || !isRecorded(client))) return run();
   const { connection, needsLock } = statement;
-  const record = client.record ?? new TransactionRecord(client, !opens);
+  const record = client.record ?? new TransactionRecord(client, !isOpening);
   const outcome = runAndRecord(running, record, statement, run, done => {
     const { error } = done;
     if (connection.sqlite.timedOut || (mayMove && error?.message === TOO_SLOW)) {
@@ -107,7 +107,7 @@ export function runRecorded(
       rowid: error === undefined ? connection.lastInsertId : undefined,
     };
   });
-  if (!opens || !connection.autocommit) client.record = record;
+  if (!isOpening || !connection.autocommit) client.record = record;
   return outcome;
 }
 
@@ -117,7 +117,7 @@ export function runRecorded(
  * streamed instead: the transaction cannot move, the result is large, or the client must get the rows that precede an error.
  */
 export function readRecorded(
-  running: Running,
+  running: StatementContext,
   statement: SqlStatement,
   kind: StatementKind,
 ): RowsOutcome | 'long' | undefined {
@@ -137,7 +137,7 @@ export function readRecorded(
   const outcome = runAndRecord(running, record, statement, run, ({ result }) =>
     result !== undefined && isComparable(statement) ? { ...query.resultDigest(true), rowid: undefined } : undefined,
   );
-  pause.stepped(startMs);
+  pause.recordStep(startMs);
   if (outcome.result !== undefined) return outcome;
   if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
@@ -159,7 +159,7 @@ function hasStatistics(connection: SqlConnection): boolean {
 
 /** Runs a statement and adds it to the record, unless `checkFor` returns undefined because a replay does not need it. */
 function runAndRecord(
-  { client, request, position: { offset, usedParameters } }: Running,
+  { client, request, position: { offset, usedParameters } }: StatementContext,
   record: TransactionRecord,
   { connection }: SqlStatement,
   run: () => RowsOutcome,
@@ -170,8 +170,8 @@ function runAndRecord(
   const timeAndSeed = sqlite.timeAndSeed();
   const flags = (record.flags = connection.flags);
   const outcome = sqlite.at(timeAndSeed, run);
-  const resultDigest = checkFor(outcome);
-  if (resultDigest === undefined) return outcome;
+  const check = checkFor(outcome);
+  if (check === undefined) return outcome;
   record.add({
     job: record.jobOf(request),
     mode: request.mode,
@@ -181,9 +181,9 @@ function runAndRecord(
     counters: countersOf(client),
     flags,
     guardsForeignKeys: client.transaction.wantsForeignKeysOff,
-    resultDigest: resultDigest.resultDigest,
-    rowid: resultDigest.rowid,
-    maxRows: resultDigest.maxRows,
+    resultDigest: check.resultDigest,
+    rowid: check.rowid,
+    maxRows: check.maxRows,
   });
   return outcome;
 }

@@ -18,7 +18,7 @@ import type { ReadStatement } from '../database/readers.ts';
 import { needsRows, rejectTail, type ResponseSink, type ExecutionRequest } from '../request.ts';
 import { PendingResponse } from './response.ts';
 import { readBeforeBarrier, stepRead, streamRead } from './shared-read.ts';
-import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
+import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
 
 /** Longer SQL strings wait for a pause to end. Shorter ones compile fast enough to run during it. */
 const LONG_TEXT_BYTES = 4096;
@@ -41,8 +41,8 @@ export class RequestRouter {
       try {
         this.#run();
       } catch (error) {
-        const isBegin = concurrentBegin(this.#request.sql, 0) !== undefined;
-        if (isBegin && error instanceof SqlError) this.#client.refuseUntilRollback(error.message);
+        const isBegin = parseBeginConcurrent(this.#request.sql, 0) !== undefined;
+        if (isBegin && error instanceof SqlError) this.#client.rejectUntilRollback(error.message);
         throw error;
       }
     });
@@ -51,8 +51,8 @@ export class RequestRouter {
   #run(): void {
     const { form, mode } = this.#request;
     // HTTP requests (`form`) use shared connections only for queries.
-    const hasOtherForm = form !== undefined && mode !== 'query';
-    if (hasOtherForm || this.#client.needsDedicated || this.#dedicated?.hasBegun === true) this.#runDedicated();
+    const isHttpNonQuery = form !== undefined && mode !== 'query';
+    if (isHttpNonQuery || this.#client.needsDedicated || this.#dedicated?.hasBegun === true) this.#runDedicated();
     else this.#runShared();
   }
 
@@ -70,10 +70,10 @@ export class RequestRouter {
     const response = this.response;
     const isLongText = request.sql.length > LONG_TEXT_BYTES;
     if (isLongText && mayCompileOnRunner(this.#client, request, 0)) return this.#runDedicated();
-    if (isLongText && engine.pause.isOn) return response.retryAfterPause(() => this.start());
+    if (isLongText && engine.pause.isActive) return response.retryAfterPause(() => this.start());
     const startMs = isLongText ? engine.clock.monotonicMs() : undefined;
     const compiled = database.readers(engine.sqlite).compile(request);
-    if (startMs !== undefined) engine.pause.stepped(startMs);
+    if (startMs !== undefined) engine.pause.recordStep(startMs);
     if (this.#client.isLocal && (compiled.kind === 'write' || compiled.kind === 'session')) throw needsLeader();
     switch (compiled.kind) {
       case 'read':
@@ -82,9 +82,9 @@ export class RequestRouter {
       case 'write':
         rejectTail(request, compiled.tail);
         if (mode === 'prepare') {
-          response.seesOnlyCommitted();
+          response.dependOnCommitted();
           response.prepared(compiled.parameterCount, compiled.tail);
-        } else if (needsRows(request) || !compiled.mayJoin || !this.#joinGroup()) {
+        } else if (needsRows(request) || !compiled.mayJoinGroup || !this.#joinGroup()) {
           this.#runDedicated();
         }
         return;
@@ -116,9 +116,9 @@ export class RequestRouter {
     } else if (mode === 'prepare') {
       const { parameterCount } = read.statement;
       read.reader.abandon(read);
-      response.seesOnlyCommitted();
+      response.dependOnCommitted();
       response.prepared(parameterCount, read.tail);
-    } else if (response.isBeforeBarrier) {
+    } else if (response.mustWaitForBarrier) {
       if (!readBeforeBarrier(read, request, this.#client, response)) response.retryAfterBarrier(() => this.start());
     } else if (mode === 'query') {
       const run = (): void => streamRead(read, request, this.#client, response);
@@ -137,7 +137,7 @@ export class RequestRouter {
 
   /** Stops a request that waits for the lock or a retry, or runs on another thread. Returns `executed` if it is too late. */
   interrupt(): 'stopped' | 'executed' {
-    if (!this.cancelsNow()) return 'executed';
+    if (!this.mayCancelNow()) return 'executed';
     if (this.#isStoppable) this.#dedicated!.stop();
     else if (this.response.state !== 'waitingToRetry') return 'executed';
     this.response.meter.fail();
@@ -146,7 +146,7 @@ export class RequestRouter {
   }
 
   /** Whether the request can be canceled now. A write in a moved transaction first gets time to finish, and is canceled later. */
-  cancelsNow(): boolean {
+  mayCancelNow(): boolean {
     return !this.isInLongWrite || this.#dedicated!.interrupt();
   }
 
@@ -156,7 +156,7 @@ export class RequestRouter {
    */
   withdraw(): void {
     // Let a moved transaction's statement finish, since most are short. `Session.endResult` stops the long ones.
-    if (!this.#isStoppable || (this.#client.long !== undefined && !this.#client.isGone)) return;
+    if (!this.#isStoppable || (this.#client.longTransaction !== undefined && !this.#client.isDisconnected)) return;
     const isWaiting = this.response.state === 'waitingForLock';
     this.#dedicated!.stop();
     if (isWaiting) this.response.fail(databaseLocked());
@@ -165,7 +165,7 @@ export class RequestRouter {
 
   /** Fails the request if it is a write on another thread. The database stays unchanged. */
   endLongWrite(error: SqlError): void {
-    if (this.isInLongWrite) this.refuse(error);
+    if (this.isInLongWrite) this.failIfRunning(error);
   }
 
   get isInLongWrite(): boolean {
@@ -177,8 +177,8 @@ export class RequestRouter {
   }
 
   /** Fails a write that waits for the lock or runs on another thread, or ends the result of a read. */
-  endWork(error: SqlError): void {
-    if (this.#isStoppable) this.refuse(error);
+  cancelWork(error: SqlError): void {
+    if (this.#isStoppable) this.failIfRunning(error);
     else this.response.endStream(error);
   }
 
@@ -191,7 +191,7 @@ export class RequestRouter {
    * Fails the request if it is still running, because the session ends. If it has already run, the client gets the
    * response when its outcome is known.
    */
-  refuse(error: SqlError): void {
+  failIfRunning(error: SqlError): void {
     const { state } = this.response;
     if (this.#isStoppable) this.#dedicated!.stop();
     else if (state !== 'running' && state !== 'waitingToRetry') return;

@@ -73,7 +73,7 @@ export class PendingResponse implements StreamResponse {
   /** A statement of the request has created a version. */
   #hasPublished = false;
   /** A statement before the current one has created a version. */
-  #isPartial = false;
+  #hasEarlierWrite = false;
   /** The database's `undoCount` when `#version` was set. If it has changed, `#version` may have been undone. */
   #undoCount: number;
   #hasRetried = false;
@@ -137,7 +137,7 @@ export class PendingResponse implements StreamResponse {
   // --- What the response depends on -----------------------------------------------------------------------------
 
   /** Makes the response depend on the newest version. Throws SqlError if part of the request was undone. */
-  seesNewest(): void {
+  dependOnNewest(): void {
     const { database, engine } = this.#client;
     if (this.#undoCount !== database.undoCount) {
       if (this.#hasPublished) throw engine.writeRefusal() ?? leadershipLost();
@@ -147,19 +147,19 @@ export class PendingResponse implements StreamResponse {
     this.#version = Math.max(this.#version, database.store.newest);
   }
 
-  seesOnlyCommitted(): void {
+  dependOnCommitted(): void {
     this.#version = 0;
   }
 
   /** Lets a lock holder's response leave before the newest version is committed (`early-responses.ts`). */
   respondEarly(): void {
-    this.seesOnlyCommitted();
+    this.dependOnCommitted();
     this.#client.database.respondsEarly = true;
   }
 
   statementBegins(): void {
     this.#createdVersion = false;
-    this.#isPartial = this.#hasPublished;
+    this.#hasEarlierWrite = this.#hasPublished;
     this.#receipt = undefined;
   }
 
@@ -217,7 +217,7 @@ export class PendingResponse implements StreamResponse {
    */
   deliverRows(rows: Writer, atOnce: boolean, mayStop = false): void {
     this.enter('waitingForCommit');
-    this.#receipt?.returned(rows.written());
+    this.#receipt?.recordRows(rows.written());
     let isSent = false;
     this.#sink.rows({
       mayStop,
@@ -236,7 +236,7 @@ export class PendingResponse implements StreamResponse {
   stream(cursor: RowCursor | RemoteRows, statementEnded: DoneCallback, move?: ReadMove): void {
     this.enter('streaming');
     this.#stream = new RowProducer(this.#client.engine, cursor, this, statementEnded, move);
-    if (this.#client.isGone) this.#stream.terminate(resultCanceled());
+    if (this.#client.isDisconnected) this.#stream.terminate(resultCanceled());
     this.#sink.rows(this.#stream);
   }
 
@@ -277,13 +277,13 @@ export class PendingResponse implements StreamResponse {
   }
 
   fail(error: SqlError): void {
-    this.#receipt?.failed(error);
+    this.#receipt?.recordFailure(error);
     // Do not count a write that the local replica rejects: the client resends it to the leader, which counts it.
     if (this.#client.isLocal && error.code === SQLITE_READONLY) this.meter.discard();
     this.meter.fail();
     // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client would
     // get "not leader" instead and retry the statement.
-    if (error.code === SQLITE_INTERRUPT && !this.#isPartial) this.failNow(error);
+    if (error.code === SQLITE_INTERRUPT && !this.#hasEarlierWrite) this.failNow(error);
     else this.#send(() => this.#sink.failed(error));
   }
 
@@ -292,7 +292,7 @@ export class PendingResponse implements StreamResponse {
     this.end();
     // Clients retry after "not leader", because it means that nothing was done. Report "leadership lost" instead if the
     // next leader may still commit earlier statements of this script.
-    const isUncertain = this.#isPartial && error.code === SQLITE_IOERR_NOT_LEADER;
+    const isUncertain = this.#hasEarlierWrite && error.code === SQLITE_IOERR_NOT_LEADER;
     this.#sink.failed(isUncertain ? leadershipLost() : error);
   }
 
@@ -331,9 +331,9 @@ export class PendingResponse implements StreamResponse {
   }
 
   /** Whether a read of the committed version could miss what a lock holder sees (`lock-barrier.ts`). */
-  get isBeforeBarrier(): boolean {
+  get mustWaitForBarrier(): boolean {
     const { database, isLocal } = this.#client;
-    return database.barrier.isUp && !isLocal && !this.#hasPassedBarrier;
+    return database.barrier.isRaised && !isLocal && !this.#hasPassedBarrier;
   }
 
   /** Restarts the request from the current statement when the version of the lock barrier is committed or undone. */

@@ -7,12 +7,12 @@ import type { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_ERROR, SQLITE_INTERRUPT } from '../../../base/lib/sqlite-codes.ts';
 import { InstanceBroken, SqlError } from '../../sqlite/index.ts';
 import type { RowCursor } from '../rows/cursor.ts';
-import type { DoneCallback, OldReader, StreamEngine, StreamResponse } from '../interfaces.ts';
+import type { DoneCallback, VersionHolder, StreamEngine, StreamResponse } from '../interfaces.ts';
 import type { RowSource } from '../request.ts';
 import type { ReadMove } from '../rows/fast-read.ts';
 import { DedicatedRows, MovingRows, RemoteRows } from './moving-rows.ts';
 
-export class RowProducer implements RowSource, OldReader {
+export class RowProducer implements RowSource, VersionHolder {
   readonly mayStop = true;
   readonly #engine: StreamEngine;
   readonly #response: StreamResponse;
@@ -30,7 +30,7 @@ export class RowProducer implements RowSource, OldReader {
   /** False if the result consists only of the time limit error. */
   #revealsData = true;
   /** The error with which the server terminated the result. */
-  #terminated: SqlError | undefined = undefined;
+  #terminationError: SqlError | undefined = undefined;
 
   /** `move` is undefined if the statement cannot run on a runner. */
   constructor(
@@ -53,13 +53,13 @@ export class RowProducer implements RowSource, OldReader {
   }
 
   fill(writer: Writer, size: number): boolean {
-    if (this.#terminated !== undefined) throw this.#terminated;
+    if (this.#terminationError !== undefined) throw this.#terminationError;
     const start = writer.offset;
     try {
       const isComplete = this.#rows.fill(writer, size);
       this.#hasRows ||= writer.offset > start;
       if (isComplete) this.#finish(undefined);
-      else if (this.#firstFillMs === 0 || writer.offset > start) this.#continue();
+      else if (this.#firstFillMs === 0 || writer.offset > start) this.#recordChunk();
       return isComplete;
     } catch (error) {
       if (error instanceof InstanceBroken) {
@@ -117,21 +117,21 @@ export class RowProducer implements RowSource, OldReader {
     if (this.#firstFillMs > 0) this.#lastFillMs = this.#engine.clock.monotonicMs();
   }
 
-  get readsSinceMs(): number {
+  get readStartMs(): number {
     return this.#firstFillMs;
   }
 
-  endRead(cause: string): void {
+  cancelRead(cause: string): void {
     this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 
   /** Aborts the result. The client gets the error instead of its next chunk. */
   terminate(error: SqlError): void {
-    this.#terminated = error;
+    this.#terminationError = error;
     this.#finish(error);
   }
 
-  #continue(): void {
+  #recordChunk(): void {
     this.#lastFillMs = this.#engine.clock.monotonicMs();
     if (this.#firstFillMs === 0) {
       this.#firstFillMs = this.#lastFillMs;

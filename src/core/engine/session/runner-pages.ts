@@ -69,11 +69,11 @@ export class RunnerPages {
   publish(changed: NonNullable<WriteResult['changed']>, rows: Uint8Array | undefined): SqlError | undefined {
     const refusal = this.#refusal('stored' in changed ? changed.stored.size : changed.size, rows);
     if (refusal === undefined)
-      this.#client.database.changes.publish('stored' in changed ? changed : this.#setOf(changed));
+      this.#client.database.changes.publish('stored' in changed ? changed : this.#toWriteSet(changed));
     return refusal;
   }
 
-  #setOf({ pages, size }: WrittenPages): WriteSet {
+  #toWriteSet({ pages, size }: WrittenPages): WriteSet {
     const set = this.#client.database.store.begin();
     set.keepInMemory();
     unpackPages(pages, set);

@@ -13,7 +13,7 @@ import { ClientState } from './client-state.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { RequestRouter } from './request-router.ts';
 import { noDatabase, noStatement, resultCanceled } from '../failure.ts';
-import type { ConnectionHolder, DatabaseUser, SessionEngine } from '../interfaces.ts';
+import type { ConnectionHolder, DatabaseSession, SessionEngine } from '../interfaces.ts';
 import type { ResponseSink, ExecutionRequest } from '../request.ts';
 import { LEVEL, accessDenied } from '../permissions.ts';
 import { sqlText, type SqlSource } from '../text/sql-text.ts';
@@ -36,9 +36,9 @@ export interface Dialect {
 
 const PERMISSIONS_CHANGED = "this client's permissions have changed";
 
-export class Session implements DatabaseUser, ConnectionHolder {
+export class Session implements DatabaseSession, ConnectionHolder {
   readonly client: ClientState;
-  readonly isOrdinary = true;
+  readonly isShortLived = true;
   readonly #engine: SessionEngine;
   readonly #database: ReplicatedDatabase;
   readonly #strictNames: boolean;
@@ -60,7 +60,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   /** When the last response was sent while the client held the write lock, on the monotonic clock. */
   #idleSinceMs = 0;
   /** The running request. Set only if the engine has an `observer`. */
-  #observed: { readonly sql: Uint8Array; readonly startMs: number; readonly changes: number } | undefined = undefined;
+  #observedRequest: { readonly sql: Uint8Array; readonly startMs: number; readonly changes: number } | undefined =
+    undefined;
 
   constructor(
     engine: SessionEngine,
@@ -104,8 +105,8 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   /** The most important client state that would be lost if this session ended. */
-  get holds(): 'settings' | 'transaction' | 'none' {
-    if (this.client.isSticky) return 'settings';
+  get heldState(): 'settings' | 'transaction' | 'none' {
+    if (this.client.hasConnectionState) return 'settings';
     return this.client.needsDedicated ? 'transaction' : 'none';
   }
 
@@ -170,17 +171,17 @@ export class Session implements DatabaseUser, ConnectionHolder {
     assert(this.#execution === undefined, 'a client has one request at a time');
     if (this.client.level < LEVEL.read) return sink.failed(accessDenied(this.#database.key, 'read'));
     if (this.#mustExist && this.#database.committedBytes === 0) {
-      this.forget(noDatabase());
+      this.terminate(noDatabase());
       return sink.failed(noDatabase());
     }
     if (this.#engine.observer !== undefined) {
       const startMs = this.#engine.clock.monotonicMs();
-      this.#observed = { sql: request.sql, startMs, changes: this.client.totalChanges };
+      this.#observedRequest = { sql: request.sql, startMs, changes: this.client.totalChanges };
     }
     this.client.requestStarts();
     this.#execution = new RequestRouter(this.client, request, sink);
     // The heap limiter may end idle sessions. This session is safe, because setting `#execution` has marked it as busy.
-    this.#engine.heapLimiter.keep();
+    this.#engine.heapLimiter.reclaimIfNeeded();
     this.#execution.start();
   }
 
@@ -201,9 +202,9 @@ export class Session implements DatabaseUser, ConnectionHolder {
     this.#execution = undefined;
     const { client } = this;
     this.#engine.proposer.responseSent(this);
-    if (this.#observed !== undefined) {
-      const { sql, startMs, changes } = this.#observed;
-      this.#observed = undefined;
+    if (this.#observedRequest !== undefined) {
+      const { sql, startMs, changes } = this.#observedRequest;
+      this.#observedRequest = undefined;
       const ms = this.#engine.clock.monotonicMs() - startMs;
       this.#engine.observer?.statementEnded(sql, ms, hasWaited || client.totalChanges !== changes, this.#database.name);
     }
@@ -228,21 +229,21 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
   withdraw(): void {
-    this.client.isLeaving = true;
+    this.client.isHalfClosed = true;
     this.#execution?.withdraw();
   }
 
   /** Must be called when the client disconnects. Cancels the current result and any later ones. */
   disconnected(): void {
-    this.client.isGone = true;
+    this.client.isDisconnected = true;
     this.withdraw();
     this.endResult();
   }
 
   /** Cancels the result that is being streamed, or the statement of a moved transaction. */
   endResult(): void {
-    const { long, isGone } = this.client;
-    if (long !== undefined && (isGone || this.#execution?.cancelsNow() === true))
+    const { longTransaction: long, isDisconnected } = this.client;
+    if (long !== undefined && (isDisconnected || this.#execution?.mayCancelNow() === true))
       this.#execution?.endLongWrite(resultCanceled());
     this.#execution?.response.endStream(resultCanceled());
   }
@@ -261,7 +262,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     return this.client.keepsIdleLock;
   }
 
-  get readsSinceMs(): number | undefined {
+  get readStartMs(): number | undefined {
     return this.idleSince === undefined ? undefined : this.client.transactionSinceMs;
   }
 
@@ -278,16 +279,16 @@ export class Session implements DatabaseUser, ConnectionHolder {
 
   /** The running request. Defined only if the engine has an `observer`. */
   get running(): { readonly sql: Uint8Array; readonly startMs: number } | undefined {
-    return this.#observed;
+    return this.#observedRequest;
   }
 
   /** The monotonic start time of the client's transaction or, if there is none, of its running request. */
   get workSinceMs(): number | undefined {
-    return this.client.transactionSinceMs ?? this.#observed?.startMs;
+    return this.client.transactionSinceMs ?? this.#observedRequest?.startMs;
   }
 
   /** Whether the client, or a runner that writes for it, holds the write lock. */
-  get keepsLock(): boolean {
+  get holdsLock(): boolean {
     return this.client.ownsWriteLock || this.isInLongWrite;
   }
 
@@ -304,17 +305,17 @@ export class Session implements DatabaseUser, ConnectionHolder {
   }
 
   /** Aborts the client's transaction or its pending request. */
-  endWork(cause: string): void {
+  cancelWork(cause: string): void {
     if (this.client.inTransaction && this.idleSince !== undefined) this.#abort(cause);
-    else this.#execution?.endWork(new SqlError(SQLITE_INTERRUPT, cause));
+    else this.#execution?.cancelWork(new SqlError(SQLITE_INTERRUPT, cause));
   }
 
   /** Applies the client's new permissions immediately. Work that they forbid is aborted in the next event loop turn. */
   permissionsChanged(): void {
     const { client } = this;
-    const former = client.level;
+    const previousLevel = client.level;
     client.level = this.#level;
-    if (client.level < former) this.#engine.clock.defer(() => this.#permissionsLost());
+    if (client.level < previousLevel) this.#engine.clock.defer(() => this.#abortForbiddenWork());
   }
 
   epochChanged(): void {
@@ -323,20 +324,20 @@ export class Session implements DatabaseUser, ConnectionHolder {
     // Revoke all permissions. Every write path checks the level, so this client's scheduled work cannot commit.
     this.client.level = LEVEL.none;
     this.#execution?.response.endStream(error);
-    this.forget(error);
+    this.terminate(error);
   }
 
   /** Ends a `mustExist` session, except the one that deletes. The client must send OPEN again, because the deletion may be undone. */
   databaseDeleted(): void {
-    if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.forget(noDatabase());
+    if (this.#mustExist && !this.client.transaction.deleteOnCommit) this.terminate(noDatabase());
   }
 
-  #permissionsLost(): void {
+  #abortForbiddenWork(): void {
     const { client } = this;
     if (client.level < LEVEL.read) {
       const error = accessDenied(this.#database.key, 'read');
       this.#execution?.response.endStream(error);
-      this.forget(error);
+      this.terminate(error);
     } else {
       const { permissions } = this.#engine;
       const { key } = this.#database;
@@ -348,7 +349,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
     }
   }
 
-  endRead(cause: string): void {
+  cancelRead(cause: string): void {
     if (this.client.inTransaction) this.#abort(cause);
     else this.connectionLost(new SqlError(SQLITE_ERROR, cause));
   }
@@ -366,13 +367,13 @@ export class Session implements DatabaseUser, ConnectionHolder {
   #abort(cause: string): void {
     const { client } = this;
     if (!client.inTransaction) return;
-    if (!client.isSticky) {
+    if (!client.hasConnectionState) {
       client.dropConnection(cause);
       return;
     }
     // The connection holds the client's temporary tables or settings, so it must stay open.
     this.#execution?.response.endStream(new SqlError(SQLITE_ABORT_ROLLBACK, cause));
-    if (!client.rollBack(cause)) this.forget(new SqlError(SQLITE_ERROR, cause));
+    if (!client.rollBack(cause)) this.terminate(new SqlError(SQLITE_ERROR, cause));
   }
 
   get hasConnection(): boolean {
@@ -393,7 +394,7 @@ export class Session implements DatabaseUser, ConnectionHolder {
    * database again.
    */
   connectionLost(cause: SqlError): void {
-    if (this.client.isSticky) this.forget(cause);
+    if (this.client.hasConnectionState) this.terminate(cause);
     else this.client.dropConnection(cause.message);
   }
 
@@ -401,13 +402,13 @@ export class Session implements DatabaseUser, ConnectionHolder {
    * Ends the session: rolls back, frees all resources and releases the lock. A request that is still running fails. A request
    * that has already run gets its response when its outcome is known.
    */
-  forget(error: SqlError): void {
+  terminate(error: SqlError): void {
     if (this.isClosed) return;
     this.client.isClosed = true;
     this.#countPrepared(-this.#preparedBytes);
     this.#prepared.length = 0;
     this.#preparedCount = 0;
-    this.#execution?.refuse(error);
+    this.#execution?.failIfRunning(error);
     this.#execution = undefined;
     this.client.dropConnection(error.message);
     this.#engine.connections.holderClosed(this);

@@ -36,7 +36,7 @@ export function streamRead(
     finish(read, response, true);
     throw error;
   }
-  response.seesOnlyCommitted();
+  response.dependOnCommitted();
   const encoder = request.form === undefined ? read.encoder : rowWriter(statement, maxRowBytes, request.form);
   const cursor = new RowCursor(statement, encoder, maxStepMs, storedValues);
   const mayMove = engine.readRunners?.isAvailable === true;
@@ -74,14 +74,14 @@ export function readBeforeBarrier(
     if (!(error instanceof SqlError)) throw error;
   }
   finish(read, response, rows === undefined);
-  if (rows === undefined || !database.barrierShadow.reads(rows, request, client)) return false;
-  response.seesOnlyCommitted();
+  if (rows === undefined || !database.barrierShadow.returnsSameRows(rows, request, client)) return false;
+  response.dependOnCommitted();
   response.deliverRows(rows, false, true);
   return true;
 }
 
 function finish(read: ReadStatement, { meter }: PendingResponse, hasFailed: boolean): void {
-  meter.ran(read.statement, read.key);
+  meter.recordRun(read.statement, read.key);
   read.reader.finish(read, hasFailed);
 }
 
@@ -96,7 +96,7 @@ function runRemotely(read: ReadStatement, request: ExecutionRequest, client: Cli
   read.isLong = true;
   // Compare with half of each limit. Otherwise a statement near a limit would often run twice: on this thread, then on
   // a runner.
-  result.completed = () => {
+  result.onCompleted = () => {
     read.isLong =
       read.isAlwaysLong || result.computedMs >= engine.options.maxFastMs / 2 || result.bytes >= FAST_READ_BYTES / 2;
   };
@@ -131,7 +131,7 @@ export function stepRead(
   } finally {
     finish(read, response, hasFailed);
   }
-  response.seesOnlyCommitted();
+  response.dependOnCommitted();
   if (hasRows !== undefined) respondToExec(hasRows, response);
 }
 

@@ -41,7 +41,7 @@ export function shipPages(
     checkBase(client, request.base ?? client.transaction.assumedBase, commitIndex);
   client.transaction.hasShippedPages = true;
   const { store } = file;
-  write(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
+  writePages(file, file.set, request.pages, engine.options.sqlite.maxTransactionBytes / PAGE_SIZE);
   const { firstPage } = file.set;
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
@@ -49,7 +49,7 @@ export function shipPages(
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
-  client.takeCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
+  client.copyCounters({ lastInsertId, changes, totalChanges: client.totalChanges + totalChanges });
 }
 
 /** Throws SqlError unless the pages were built on the database's current version. They would corrupt any other version. */
@@ -59,7 +59,7 @@ function checkBase({ database }: ClientState, base: number | undefined, commitIn
   throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction ran on a replica that ${reason} up to date`);
 }
 
-function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
+function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: number): void {
   const reader = new Reader(pages);
   while (reader.remaining >= PAGE_SIZE) {
     const page = reader.safeUint64('page number');
@@ -67,8 +67,8 @@ function write(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: numbe
     if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqlError(SQLITE_NOTADB, `invalid page number ${page}`);
     const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
     if (refusal !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, refusal);
-    const isFull = set.has(page) ? undefined : sizeRefusal(set, file.store.limits, maxPages);
-    if (isFull !== undefined) throw new SqlError(SQLITE_FULL, isFull);
+    const sizeError = set.has(page) ? undefined : sizeRefusal(set, file.store.limits, maxPages);
+    if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);
     if (page === 1) toStored(set.firstPage!, 0);
   }

@@ -23,9 +23,9 @@ import { bindParameters } from '../rows/bind.ts';
 import { RowCursor, rowWriter } from '../rows/cursor.ts';
 import { runRequest, type StepOutcome } from '../rows/run-statement.ts';
 import type { CompiledSql } from '../text/compile.ts';
-import { concurrentBegin, hasStatement } from '../text/sql-text.ts';
-import { wantsForeignKeysOff } from '../text/useless-pragma.ts';
-import { maxValueOf, type ReadMove } from '../rows/fast-read.ts';
+import { parseBeginConcurrent, hasStatement } from '../text/sql-text.ts';
+import { wantsForeignKeysOff } from '../text/foreign-keys-pragma.ts';
+import { maxValueBytesOf, type ReadMove } from '../rows/fast-read.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ClientState } from './client-state.ts';
 import type { EarlyResponses } from './early-responses.ts';
@@ -97,7 +97,7 @@ export function stepStatement(running: RunningRequest, compiled: CompiledSql, ki
 function onlyReads({ client, request }: RunningRequest, statement: SqlStatement, kind: StatementKind): boolean {
   const { sqlFlags, isReadOnly } = statement;
   if (!isReadOnly || (sqlFlags & STMT_MAY_WRITE) !== 0) return false;
-  return kind !== 'pragma' || ((sqlFlags & STMT_CHECK) !== 0 && moveOf(statement, request, client) !== undefined);
+  return kind !== 'pragma' || ((sqlFlags & STMT_CHECK) !== 0 && readMoveFor(statement, request, client) !== undefined);
 }
 
 /** Returns undefined if the response cannot be early, or has no commit to wait for. */
@@ -107,16 +107,16 @@ function earlyResponsesFor(
   kind: StatementKind,
 ): EarlyResponses | undefined {
   const early = client.earlyResponses;
-  const isAdmitted = early?.admits(statement, kind) === true;
+  const isAdmitted = early?.isEligible(statement, kind) === true;
   return isAdmitted && position.offset === 0 && !hasStatement(request.sql, tail) ? early : undefined;
 }
 
 /**
  * Whether a read may be tried for an early response. That attempt cannot be stopped while it reads pages, which is acceptable
- * only if `moveOf` would make the same attempt anyway, or if no runners exist.
+ * only if `readMoveFor` would make the same attempt anyway, or if no runners exist.
  */
-const mayTryRead = ({ engine, isSticky, transaction }: ClientState): boolean =>
-  engine.readRunners === undefined || (!isSticky && !transaction.mayHaveWritten);
+const mayTryRead = ({ engine, hasConnectionState, transaction }: ClientState): boolean =>
+  engine.readRunners === undefined || (!hasConnectionState && !transaction.mayHaveWritten);
 
 /** Runs a read and responds early if possible. Buffers the rows, because only a complete result can be compared. Throws SqlError. */
 function readEarly(running: RunningRequest, compiled: CompiledSql, kind: StatementKind, early: EarlyResponses): 'stop' {
@@ -160,10 +160,10 @@ function stream(
     client.statementEnded(kind, error);
   };
   statement.connection.continueCounting(client);
-  let move: ReturnType<typeof moveOf>;
+  let move: ReturnType<typeof readMoveFor>;
   try {
     bindParameters(statement, request, position.parameters);
-    move = moveOf(statement, request, client);
+    move = readMoveFor(statement, request, client);
     if (move !== undefined && isSlowRead) move = { ...move, maxMs: 0 };
   } catch (error) {
     if (error instanceof SqlError) ended(error);
@@ -184,11 +184,11 @@ function runUnlessLong(
   const { engine, database, inTransaction } = client;
   const { sqlite, clock, pause, unread } = engine;
   const { maxStepMs, maxFastWriteMs, maxSpoolBytes } = engine.options;
-  const restarts = moved.mayMove(statement, kind);
-  const fastMs = restarts ? maxFastWriteMs : moveAfterMs(running, kind);
-  if (fastMs === 0 || (restarts && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
+  const mayRestart = moved.mayMove(statement, kind);
+  const fastMs = mayRestart ? maxFastWriteMs : moveAfterMs(running, kind);
+  if (fastMs === 0 || (mayRestart && isKnownToBeSlow(client, statement, request, position.offset))) return 'long';
   const mayMove = fastMs !== undefined;
-  if (mayMove && !restarts && mustMoveBefore(statement, kind)) {
+  if (mayMove && !mayRestart && mustMoveBefore(statement, kind)) {
     // Reload the statistics afterwards, so that the next transaction need not move.
     client.transaction.hasNewSchema = true;
     return 'long';
@@ -206,7 +206,7 @@ function runUnlessLong(
   const outcome = runRecorded(running, statement, kind, mayMove, () =>
     runRequest(statement, request, position.parameters, client, rules, unread),
   );
-  pause.stepped(startMs);
+  pause.recordStep(startMs);
   // In a transaction, SQLite may have continued after the time limit made an allocation or a page read fail.
   const isLate =
     (sqlite.timedOut && (inTransaction || outcome.error !== undefined)) || outcome.error?.message === TOO_SLOW;
@@ -238,10 +238,11 @@ function applyEffects(
       client.transaction.wantsForeignKeysOff,
     );
   }
-  const isConcurrent = kind === 'begin' && failure === undefined && concurrentBegin(sql, position.offset) !== undefined;
+  const isConcurrent =
+    kind === 'begin' && failure === undefined && parseBeginConcurrent(sql, position.offset) !== undefined;
   // A read-only client must never get the lock, so it gets a deferred transaction instead.
   if (isConcurrent && client.level >= LEVEL.write) client.beginOptimistic();
-  client.takeCounters(connection);
+  client.copyCounters(connection);
   client.finish(request.key, compiled);
   position.usedParameters += parameterCount;
   let version = connection.file.published;
@@ -261,12 +262,12 @@ function applyEffects(
  * Returns how a slow read in a transaction restarts on a runner, at the transaction's version. Returns undefined if the read must
  * stay on the main thread, for example because the transaction has written. Throws SqlError.
  */
-function moveOf(statement: SqlStatement, request: ExecutionRequest, client: ClientState): ReadMove | undefined {
-  const { engine, database, inTransaction, isBound, storedValues } = client;
+function readMoveFor(statement: SqlStatement, request: ExecutionRequest, client: ClientState): ReadMove | undefined {
+  const { engine, database, inTransaction, isThreadBound, storedValues } = client;
   const { connection, sqlFlags } = statement;
   const { readRunners, options, clock } = engine;
   // Temporary tables and some settings are on this connection only.
-  if (!inTransaction || isBound || readRunners?.isAvailable !== true) return undefined;
+  if (!inTransaction || isThreadBound || readRunners?.isAvailable !== true) return undefined;
   const hasPrivatePages =
     client.transaction.mayHaveWritten && (client.ownsWriteLock || client.optimistic !== undefined);
   if ((sqlFlags & ~HARMLESS_FLAGS) !== 0 || hasPrivatePages) return undefined;
@@ -282,7 +283,7 @@ function moveOf(statement: SqlStatement, request: ExecutionRequest, client: Clie
   if (file.version > store.committed) return undefined;
   return {
     maxMs: isAlwaysLong ? 0 : maxFastMs,
-    maxValueBytes: maxValueOf(statement),
+    maxValueBytes: maxValueBytesOf(statement),
     keepsTransaction: true,
     run: () => {
       const version = new DatabaseImage(database, undefined, file.pin?.version ?? store.committed);

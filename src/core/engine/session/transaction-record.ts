@@ -60,12 +60,12 @@ export class TransactionRecord {
 
   /** Adds a statement, or drops the whole record if the statement would exceed the memory limit. */
   add(statement: RecordedStatement): void {
-    if (this.hasRoomFor(statement.job)) this.addAdmitted(statement);
+    if (this.hasRoomFor(statement.job)) this.addUnchecked(statement);
     else this.drop();
   }
 
   /** Adds a statement without checking the memory limit, which other transactions may have reached while it ran on a runner. */
-  addAdmitted(statement: RecordedStatement): void {
+  addUnchecked(statement: RecordedStatement): void {
     if (this.statements === undefined) return;
     const bytes = this.#bytesOf(statement.job);
     this.#countedJob = statement.job;
@@ -75,7 +75,7 @@ export class TransactionRecord {
   }
 
   /** Replaces the digest of the last recorded query with one that covers more rows. */
-  amend(read: ReadDigest): void {
+  extendLastDigest(read: ReadDigest): void {
     this.statements?.push({ ...this.statements.pop()!, ...read });
   }
 

@@ -12,22 +12,22 @@ import { tokensOf } from '../../../base/sql/tokens.ts';
 import type { Explanation, IndexAdvice, PlanStep } from '../../../base/lib/statement-statistics.ts';
 import { SqlError, type SqlConnection } from '../../sqlite/index.ts';
 import { QueryPlanner } from './planner.ts';
-import { MORE } from './normalize.ts';
+import { LIST_ELLIPSIS } from './normalize.ts';
 
 const SAMPLE_ROWS = 20_000;
 /** Smaller tables get no index advice, because scanning them costs about as much as the request itself. */
 const MIN_ROWS = 200;
 /** If a lookup matches a larger fraction of the table, a scan is about as fast. */
-const MAX_MATCHED = 0.05;
+const MAX_MATCHED_FRACTION = 0.05;
 /** The largest fraction of the table that the most frequent value may match. */
-const MAX_MATCHED_ONCE = 0.2;
+const MAX_TOP_VALUE_FRACTION = 0.2;
 const MAX_TERMS = 4;
 /** The maximum average size of the columns that are added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
 /** The functions that are tried in expression indexes. */
 const FUNCTIONS = ['lower', 'upper', 'date'];
 
-const TESTS = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
+const TEST_OPCODES = /^(?:Eq|Ne|Lt|Le|Gt|Ge|If|IfNot|NotNull|Found|NotFound)$/;
 
 interface Table {
   readonly name: string;
@@ -55,9 +55,9 @@ interface IndexUse {
   readonly hasRange: boolean;
 }
 
-/** Returns proposed indexes. `yielded` is the ratio of returned or changed rows to scanned rows. Throws SqlError. */
-export function adviseIndexes(database: QueryPlanner, sql: string, yielded: number | undefined): IndexAdvice[] {
-  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yielded).advise());
+/** Returns proposed indexes. `yieldRatio` is the ratio of returned or changed rows to scanned rows. Throws SqlError. */
+export function adviseIndexes(database: QueryPlanner, sql: string, yieldRatio: number | undefined): IndexAdvice[] {
+  return database.withSchemaCopy(copy => new Advisor(database, copy, sql, yieldRatio).advise());
 }
 
 class Advisor {
@@ -66,13 +66,13 @@ class Advisor {
   readonly #sql: string;
   /** The names and keywords in the statement and in the views that it uses, in lowercase. */
   readonly #words: Set<string>;
-  readonly #before: PlanStep[];
+  readonly #originalPlan: PlanStep[];
   readonly #tables: Table[];
   readonly #writes: boolean;
   /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
-  readonly #passed: number | undefined;
+  readonly #matchedFraction: number | undefined;
 
-  constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yielded: number | undefined) {
+  constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yieldRatio: number | undefined) {
     this.#database = database;
     this.#copy = copy;
     this.#sql = sql;
@@ -81,7 +81,7 @@ class Advisor {
       copy.rows("SELECT lower(name), sql FROM sqlite_schema WHERE type = 'view'") as [string, string][],
     );
     for (const word of this.#words) for (const inner of wordsOf(views.get(word) ?? '')) this.#words.add(inner);
-    this.#before = copy.plan(sql);
+    this.#originalPlan = copy.plan(sql);
     const program = copy.rows(`EXPLAIN ${sql}`);
     const has = (opcode: string): boolean => program.some(row => row[1] === opcode);
     const roots = program.filter(row => /^Open(?:Read|Write)$/.test(row[1]!) && row[4] === '0').map(row => row[3]);
@@ -89,7 +89,7 @@ class Advisor {
     this.#writes = has('OpenWrite');
     this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
     const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
-    this.#passed = hidesMatches || tableSteps(this.#before) !== 1 ? undefined : yielded;
+    this.#matchedFraction = hidesMatches || tableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
   }
 
   #mentions(...words: string[]): boolean {
@@ -122,30 +122,32 @@ class Advisor {
       const offered = this.#planWith(pool);
       const picked = pool.filter(candidate => usesOf(offered, candidate).length > 0).map(single => ({ ...single }));
       for (const candidate of picked) this.#extend(candidate, picked);
-      const rejected = picked.find(candidate => !this.#helps(candidate, picked) && !this.#cover(candidate, picked));
-      if (rejected === undefined) return this.#verified(this.#needed(picked));
+      const rejected = picked.find(
+        candidate => !this.#isBeneficial(candidate, picked) && !this.#makeCovering(candidate, picked),
+      );
+      if (rejected === undefined) return this.#nameAndVerify(this.#dropUnneeded(picked));
       pool = pool.filter(({ name }) => name !== rejected.name);
     }
   }
 
-  #with<T>(indexes: readonly Candidate[], ask: () => T): T {
+  #withIndexes<T>(indexes: readonly Candidate[], work: () => T): T {
     const copy = this.#copy;
     copy.rows('SAVEPOINT trial');
     for (const index of indexes) copy.rows(definitionOf(index));
-    const answer = ask();
+    const answer = work();
     copy.rows('ROLLBACK TO trial');
     copy.rows('RELEASE trial');
     return answer;
   }
 
   #planWith(indexes: readonly Candidate[]): PlanStep[] {
-    return this.#with(indexes, () => this.#copy.plan(this.#sql));
+    return this.#withIndexes(indexes, () => this.#copy.plan(this.#sql));
   }
 
   /** Whether the compiled statement still filters the rows that the indexes find. Ignores the LIMIT test, which follows MustBeInt. */
   #filtersRows(indexes: readonly Candidate[]): boolean {
-    const opcodes = this.#with(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
-    return opcodes.some((opcode, i) => TESTS.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
+    const opcodes = this.#withIndexes(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
+    return opcodes.some((opcode, i) => TEST_OPCODES.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
   }
 
   /** Appends terms as long as the plan uses them, to narrow the search or to avoid a sort. */
@@ -175,18 +177,18 @@ class Advisor {
   }
 
   /** Returns whether there is evidence that each use of the index reads fewer rows or pages than a scan. */
-  #helps(candidate: Candidate, all: readonly Candidate[]): boolean {
+  #isBeneficial(candidate: Candidate, all: readonly Candidate[]): boolean {
     const plan = this.#planWith(all);
     const uses = usesOf(plan, candidate);
     const { table, terms } = candidate;
-    const [passed, isExact] = [this.#passed, !this.#filtersRows(all)];
+    const [matched, isExact] = [this.#matchedFraction, !this.#filtersRows(all)];
     // An index that provides an order is slower than a scan if another condition rejects most rows.
-    const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#before) && this.#mentions('limit');
+    const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#originalPlan) && this.#mentions('limit');
     const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
       if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#writes)) return true;
-      if ((equalities === 0 && !hasRange) || (passed ?? 0) > MAX_MATCHED) return false;
-      return (isExact && passed !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
+      if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
+      return (isExact && matched !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
     };
     return uses.length > 0 && uses.every(helps);
   }
@@ -201,12 +203,13 @@ class Advisor {
     const groups = `SELECT count(*) AS n FROM (${sample}) ${filter} GROUP BY ${aliases.join()}`;
     const [mean, max] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)), max(n) FROM (${groups})`)[0]!;
     return (
-      Number(mean) <= Math.max(1, MAX_MATCHED * table.rows) && Number(max) <= Math.max(1, MAX_MATCHED_ONCE * table.rows)
+      Number(mean) <= Math.max(1, MAX_MATCHED_FRACTION * table.rows) &&
+      Number(max) <= Math.max(1, MAX_TOP_VALUE_FRACTION * table.rows)
     );
   }
 
   /** Adds the statement's other columns if they are small. A covering index helps even if many rows match. */
-  #cover(candidate: Candidate, all: readonly Candidate[]): boolean {
+  #makeCovering(candidate: Candidate, all: readonly Candidate[]): boolean {
     const { table, terms } = candidate;
     const others = table.columns.filter(column => !terms.includes(column));
     const length = terms.length + others.length;
@@ -215,30 +218,30 @@ class Advisor {
     const sample = `SELECT ${bytes} AS n FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
     if (Number(this.#database.rows(`SELECT avg(n) FROM (${sample})`)[0]![0]) > MAX_COVERED_BYTES) return false;
     candidate.terms = [...terms, ...others];
-    if (!this.#helps(candidate, all)) return false;
+    if (!this.#isBeneficial(candidate, all)) return false;
     for (const column of others) {
       const longer = candidate.terms;
       candidate.terms = longer.filter(term => term !== column);
-      if (!this.#helps(candidate, all)) candidate.terms = longer;
+      if (!this.#isBeneficial(candidate, all)) candidate.terms = longer;
     }
     return true;
   }
 
   /** Removes the indexes that only change the join order or that index a small table, unless others depend on them. */
-  #needed(picked: readonly Candidate[]): readonly Candidate[] {
+  #dropUnneeded(picked: readonly Candidate[]): readonly Candidate[] {
     let needed = picked;
     const cost = costOf(this.#planWith(picked));
-    if (cost >= costOf(this.#before)) return [];
+    if (cost >= costOf(this.#originalPlan)) return [];
     for (const candidate of picked.toSorted((a, b) => a.table.rows - b.table.rows)) {
       const rest = needed.filter(other => other !== candidate);
       const isMinor = candidate.table.rows < MIN_ROWS || costOf(this.#planWith(rest)) <= cost;
-      if (isMinor && rest.every(other => this.#helps(other, rest))) needed = rest;
+      if (isMinor && rest.every(other => this.#isBeneficial(other, rest))) needed = rest;
     }
     return needed;
   }
 
   /** Names the indexes, and checks that the planner uses exactly the statements that are proposed. */
-  #verified(indexes: readonly Candidate[]): IndexAdvice[] {
+  #nameAndVerify(indexes: readonly Candidate[]): IndexAdvice[] {
     const taken = new Set(this.#copy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
     const named = indexes.map(index => {
       const stem = fold([index.table.name, ...index.terms, 'idx'].join(' '))
@@ -298,7 +301,7 @@ export interface ScanEvidence {
   /** Whether any execution has scanned or sorted rows, or was canceled before its counters were known. */
   readonly mayScan: boolean;
   /** The ratio of returned or changed rows to scanned rows, or undefined if it is unknown. */
-  readonly yielded: number | undefined;
+  readonly yieldRatio: number | undefined;
 }
 
 /** Matches the size in `CAST(a AS VARCHAR(?))`. It is removed, because it cannot be a parameter and has no effect. */
@@ -310,15 +313,18 @@ export const EXPLAIN_MS = 3000;
 export function explain(
   connection: SqlConnection,
   text: string,
-  { mayScan, yielded }: ScanEvidence,
+  { mayScan, yieldRatio }: ScanEvidence,
   maxMs: number,
 ): Explanation {
-  const sql = text.replaceAll(`(?${MORE})`, '(?, ?)').replaceAll(`)${MORE}`, ')').replaceAll(TYPE_SIZE, '$1');
+  const sql = text
+    .replaceAll(`(?${LIST_ELLIPSIS})`, '(?, ?)')
+    .replaceAll(`)${LIST_ELLIPSIS}`, ')')
+    .replaceAll(TYPE_SIZE, '$1');
   const planner = new QueryPlanner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];
   try {
     plan = planner.plan(sql);
-    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, yielded) : [] };
+    return { plan, advice: mayScan && costOf(plan) > 0 ? adviseIndexes(planner, sql, yieldRatio) : [] };
   } catch (error) {
     if (!(error instanceof SqlError)) throw error;
     return { plan, advice: [], error: error.message };

@@ -22,8 +22,8 @@ type Callback = (error: SqlError | undefined) => void;
 
 const SAMPLE_SIZE = 8;
 /** The maximum number of a script's statements for which a meter caches the statistics entry. */
-const MAX_REMEMBERED = 16;
-const MAX_REMEMBERED_BYTES = 4096;
+const MAX_CACHED_ENTRIES = 16;
+const MAX_CACHED_SQL_BYTES = 4096;
 
 /** Collects a script's statistics on a write runner, so that the main thread need not normalize a long script at once. */
 export class ScriptRecorder {
@@ -55,7 +55,7 @@ export class StatementMeter {
   /** The request's first statement, if it was compiled on this thread. Its statistics entry is cached on it. */
   #statement: SqlStatement | undefined = undefined;
   /** The entries of earlier statements of a script, by their original text. */
-  #remembered: Map<string, StatisticsEntry | undefined> | undefined = undefined;
+  #entryCache: Map<string, StatisticsEntry | undefined> | undefined = undefined;
   #hasFailed = false;
   #waitsFor: 'lock' | 'commit' | 'runner' | undefined = undefined;
   #waitsSinceMs = 0;
@@ -81,7 +81,7 @@ export class StatementMeter {
   // --- Execution ------------------------------------------------------------------------------------------------
 
   /** Collects the counters of a statement on this thread. Must be called before it is reset or freed. `key` is its SQL's cache key. */
-  ran(statement: SqlStatement, key: string): void {
+  recordRun(statement: SqlStatement, key: string): void {
     const work = statement.takeWork();
     this.#executionMs += work.computedMs;
     // Statements that an optimistic transaction replays from earlier requests add only their time to this request.
@@ -91,7 +91,7 @@ export class StatementMeter {
   }
 
   /** Adds the time of `work` to the statement. */
-  timed<T>(sqlite: Sqlite, work: () => T): T {
+  measure<T>(sqlite: Sqlite, work: () => T): T {
     const startMs = this.#store.clock.monotonicMs();
     const result = work();
     this.#executionMs += sqlite.elapsedMs(startMs);
@@ -112,13 +112,13 @@ export class StatementMeter {
   }
 
   /** Counts the statements that a runner has completed, except those that it only repeated and that are already counted. */
-  scriptRan({ texts, samples }: ScriptWork): void {
+  recordScript({ texts, samples }: ScriptWork): void {
     for (let at = 0; at < samples.length; at += SAMPLE_SIZE) {
       const sample = (field: number): number => samples[at + field]!;
       if (sample(1) <= this.#offset) continue;
       const counts = { rows: sample(4), fullScanSteps: sample(5), sorts: sample(6), autoIndexRows: sample(7) };
       this.runnerReplied({ computedMs: sample(3), ...counts });
-      this.#next(this.#store.entry(this.#database, texts[sample(0)]!), sample(1), sample(2));
+      this.#countAndAdvance(this.#store.entry(this.#database, texts[sample(0)]!), sample(1), sample(2));
     }
   }
 
@@ -173,14 +173,14 @@ export class StatementMeter {
     if (tail <= this.#offset || this.#hasEnded) return;
     // A batch usually repeats a few statements, with different parameters.
     const text =
-      tail - this.#offset > MAX_REMEMBERED_BYTES ? '' : bytesKey(this.#request.sql.subarray(this.#offset, tail));
-    let entry = this.#remembered?.get(text);
+      tail - this.#offset > MAX_CACHED_SQL_BYTES ? '' : bytesKey(this.#request.sql.subarray(this.#offset, tail));
+    let entry = this.#entryCache?.get(text);
     if (entry?.shared === undefined) {
       entry = this.#entryOf(tail);
-      const remembered = (this.#remembered ??= new Map<string, StatisticsEntry | undefined>());
-      if (text !== '' && remembered.size < MAX_REMEMBERED) remembered.set(text, entry);
+      const cache = (this.#entryCache ??= new Map<string, StatisticsEntry | undefined>());
+      if (text !== '' && cache.size < MAX_CACHED_ENTRIES) cache.set(text, entry);
     }
-    this.#next(entry, tail, this.#counters.totalChanges);
+    this.#countAndAdvance(entry, tail, this.#counters.totalChanges);
   }
 
   /** Ends the request without counting it. */
@@ -198,7 +198,7 @@ export class StatementMeter {
     if (this.#entry !== undefined) this.#count(this.#entry, this.#counters.totalChanges);
   }
 
-  #next(entry: StatisticsEntry | undefined, tail: number, totalChanges: number): void {
+  #countAndAdvance(entry: StatisticsEntry | undefined, tail: number, totalChanges: number): void {
     if (entry !== undefined) this.#count(entry, totalChanges);
     this.#offset = tail;
     this.#changesBefore = totalChanges;

@@ -7,11 +7,11 @@ import { tokenAt, type Token } from '../../../base/sql/tokens.ts';
 import { bytesKey, skipBlank, type SqlSource } from '../text/sql-text.ts';
 
 /** The suffix of a normalized statement that was cut short. */
-export const TRUNCATED = ' [truncated]';
+export const TRUNCATED_SUFFIX = ' [truncated]';
 /** The suffix of the outline of a statement that did not compile. */
-export const NOT_COMPILED = ' [not compiled]';
+export const NOT_COMPILED_SUFFIX = ' [not compiled]';
 /** Replaces all but the first element of a list. */
-export const MORE = ', ...';
+export const LIST_ELLIPSIS = ', ...';
 
 /** Only this much of a statement is read, so that a large INSERT does not block the thread. */
 const MAX_READ_BYTES = 64 * 1024;
@@ -30,7 +30,7 @@ const SAVEPOINT = /^((?:explain (?:query plan )?)?(?:savepoint|release|rollback(
 /** Matches statements with file names or keys. All arguments are removed, because SQLite accepts these without single quotes. */
 const FILE_ARGUMENTS = /^((?:explain (?:query plan )?)?(?:attach|detach|vacuum\b.*?\binto))\b.*/is;
 /** SQLite stores these definitions without resolving their names, so a double-quoted token can be a string. */
-const UNRESOLVED = /^(?:explain (?:query plan )?)?create (?:temp(?:orary)? )?(?:view|trigger|virtual)\b/i;
+const UNRESOLVED_DEFINITION = /^(?:explain (?:query plan )?)?create (?:temp(?:orary)? )?(?:view|trigger|virtual)\b/i;
 /** Matches a pragma's argument. It is always removed, because it can be a value without quotes. */
 const PRAGMA_ARGUMENT = /^((?:explain (?:query plan )?)?pragma\b[^=(]*?) ?[=(].*/is;
 
@@ -44,7 +44,7 @@ export function normalize(
   const readEnd = Math.min(end, start + MAX_READ_BYTES);
   const source = bytesKey(sql.subarray(start, readEnd));
   let text = new Normalizer(source, strictNames).run(readEnd < end);
-  if (strictNames && UNRESOLVED.test(text)) text = new Normalizer(source, false).run(readEnd < end);
+  if (strictNames && UNRESOLVED_DEFINITION.test(text)) text = new Normalizer(source, false).run(readEnd < end);
   return text.replace(SAVEPOINT, '$1 ?').replace(FILE_ARGUMENTS, '$1 ?').replace(PRAGMA_ARGUMENT, '$1 = ?');
 }
 
@@ -55,8 +55,8 @@ export function normalize(
 export function outline(text: string): string {
   const [, target] = /^[^?]*?\b((?:from|into|update) ["`]?\w{1,64}["`]?)(?:[ (]|$)/i.exec(text) ?? [];
   const verb = VERB.exec(text)?.[0] ?? '?';
-  if (target === undefined) return verb + NOT_COMPILED;
-  return `${text.startsWith(target) ? '' : `${verb} ... `}${target}${NOT_COMPILED}`;
+  if (target === undefined) return verb + NOT_COMPILED_SUFFIX;
+  return `${text.startsWith(target) ? '' : `${verb} ... `}${target}${NOT_COMPILED_SUFFIX}`;
 }
 
 class Normalizer {
@@ -91,14 +91,14 @@ class Normalizer {
       const gap = start - this.#position;
       if (gap > 1 || (gap === 1 && this.#sql[start - 1] !== ' ')) this.#replace(this.#position, start, ' ');
       this.#position = end;
-      this.#take(token);
+      this.#processToken(token);
       this.#beforePrevious = this.#previous;
       this.#previous = token;
     }
   }
 
   #end(isTruncated: boolean): string {
-    return this.#output + this.#sql.slice(this.#copied, this.#position) + (isTruncated ? TRUNCATED : '');
+    return this.#output + this.#sql.slice(this.#copied, this.#position) + (isTruncated ? TRUNCATED_SUFFIX : '');
   }
 
   #replace(start: number, end: number, text: string): void {
@@ -125,23 +125,23 @@ class Normalizer {
     return token === undefined ? '' : this.#sql.slice(token.start, token.end);
   }
 
-  #take(token: Token): void {
+  #processToken(token: Token): void {
     const { kind, start, end } = token;
     const first = this.#sql[start];
-    if (kind === 'word') this.#takeWord(token);
+    if (kind === 'word') this.#processWord(token);
     else if (this.#isValue(token)) this.#replace(start, end, '?');
     else if (first === '(') {
-      if (!this.#follows(/^in$/i) || !this.#takeValueList()) this.#depth++;
+      if (!this.#follows(/^in$/i) || !this.#collapseValueList()) this.#depth++;
     } else if (first === ')') {
       if (--this.#depth < this.#orderingDepth) this.#orderingDepth = -1;
-      if (this.#depth === this.#valuesDepth) this.#takeRows();
+      if (this.#depth === this.#valuesDepth) this.#collapseRows();
     } else if (first === '-' && end === start + 1 && this.#follows(BEFORE_VALUE)) {
       const number = this.#tokenFrom(end);
       if (number?.kind === 'number') this.#replace(start, number.end, '?');
     }
   }
 
-  #takeWord(token: Token): void {
+  #processWord(token: Token): void {
     const length = token.end - token.start;
     const initial = this.#sql.charCodeAt(token.start) | 0x20;
     // Most words can be ruled out without making a string.
@@ -182,22 +182,22 @@ class Normalizer {
   }
 
   /** Shortens an IN list that has several values and nothing else. Returns whether it did. */
-  #takeValueList(): boolean {
+  #collapseValueList(): boolean {
     let count = 0;
     for (let token = this.#tokenFrom(this.#position); token !== undefined; token = this.#tokenFrom(token.end)) {
       const { kind, start, end } = token;
       if (kind === 'string' || kind === 'number' || kind === 'variable') count++;
       else if (this.#sql[start] === ')' && count > 1) {
-        this.#replace(this.#position, end, `?${MORE})`);
+        this.#replace(this.#position, end, `?${LIST_ELLIPSIS})`);
         return true;
       } else if (!',-'.includes(this.#sql[start]!)) return false;
     }
-    this.#replace(this.#position, this.#sql.length, `?${MORE}`);
+    this.#replace(this.#position, this.#sql.length, `?${LIST_ELLIPSIS}`);
     return true;
   }
 
   /** Removes the rows after the first one of a VALUES clause. */
-  #takeRows(): void {
+  #collapseRows(): void {
     this.#valuesDepth = -1;
     let end = this.#position;
     let depth = 0;
@@ -208,6 +208,6 @@ class Normalizer {
       else if (character === ')') depth--;
       end = token.end;
     }
-    if (end > this.#position) this.#replace(this.#position, end, MORE);
+    if (end > this.#position) this.#replace(this.#position, end, LIST_ELLIPSIS);
   }
 }

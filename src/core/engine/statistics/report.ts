@@ -16,7 +16,7 @@ import type { Engine } from '../engine.ts';
 import { isSystemDatabase } from '../permissions.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { bytesKey, keyBytes } from '../text/sql-text.ts';
-import { NOT_COMPILED, TRUNCATED } from './normalize.ts';
+import { NOT_COMPILED_SUFFIX, TRUNCATED_SUFFIX } from './normalize.ts';
 import { Totals, type DatabaseEntries, type StatisticsEntry } from './store.ts';
 
 const HAS_PLAN = /^(?:select|with|values|insert|replace|update|delete)\b/i;
@@ -100,15 +100,15 @@ async function explanationOf(
 ): Promise<Explanation> {
   const missing = (error: string): Explanation => ({ plan: [], advice: [], error });
   if (!HAS_PLAN.test(sql)) return { plan: [], advice: [] };
-  if (sql.endsWith(TRUNCATED)) return missing('the statement is too long');
-  if (sql.endsWith(NOT_COMPILED)) return missing('the statement failed before it was compiled');
+  if (sql.endsWith(TRUNCATED_SUFFIX)) return missing('the statement is too long');
+  if (sql.endsWith(NOT_COMPILED_SUFFIX)) return missing('the statement failed before it was compiled');
   if (engine.clock.monotonicMs() > endMs)
     return missing('the time for this request is used up: ask for fewer statements');
   const { readRunners, permissions, catalog } = engine;
   if (readRunners?.isAvailable !== true) return missing('this node cannot start worker threads');
   const explains = {
     mayScan: fullScanSteps + sorts + autoIndexRows + errors > 0,
-    yielded: fullScanSteps > 0 && errors === 0 ? (rowsReturned + rowsChanged) / fullScanSteps : undefined,
+    yieldRatio: fullScanSteps > 0 && errors === 0 ? (rowsReturned + rowsChanged) / fullScanSteps : undefined,
   };
   const text = { sql: encodeUtf8(sql), key: '', strictNames: true };
   const job: ReadJob = { ...text, parameters: undefined, form: undefined, storedValues: true, wallMs: 0, explains };

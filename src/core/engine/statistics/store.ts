@@ -44,7 +44,7 @@ export class Totals implements StatementTotals {
 interface SharedText {
   /** The normalized statement, as a byte string. */
   readonly text: string;
-  users: number;
+  refCount: number;
   /** The hash of `text`, computed when a report first needs it. */
   digest?: string;
 }
@@ -148,11 +148,11 @@ export class StatisticsStore {
     let shared = this.#texts.get(text);
     if (shared === undefined) {
       // Copy the text, because a substring would keep the original statement and its literals in memory.
-      shared = { text: bytesKey(keyBytes(text)), users: 0 };
+      shared = { text: bytesKey(keyBytes(text)), refCount: 0 };
       this.#texts.set(shared.text, shared);
       this.#textBytes += text.length;
     }
-    shared.users++;
+    shared.refCount++;
     const entry = new StatisticsEntry(database, shared);
     database.entries.set(shared.text, entry);
     this.#entryCount++;
@@ -192,7 +192,7 @@ export class StatisticsStore {
     entry.shared = undefined;
     entry.database.entries.delete(shared.text);
     this.#entryCount--;
-    if (--shared.users > 0) return;
+    if (--shared.refCount > 0) return;
     this.#texts.delete(shared.text);
     this.#textBytes -= shared.text.length;
   }

@@ -4,7 +4,7 @@ import { encodeUtf8 } from '../../../base/lib/bytes.ts';
 import { fold } from '../../../base/sql/quote.ts';
 import { tokenAt, tokensOf } from '../../../base/sql/tokens.ts';
 import { SqlError, type SqlConnection, type SqlStatement } from '../../sqlite/index.ts';
-import { bytesKey, concurrentBegin, keyBytes, type SqlSource } from './sql-text.ts';
+import { bytesKey, parseBeginConcurrent, keyBytes, type SqlSource } from './sql-text.ts';
 
 /** A statement compiled on the client's dedicated connection. */
 export interface CompiledSql {
@@ -16,7 +16,7 @@ export interface CompiledSql {
 }
 
 /** The end of SQLite's error message for an unknown double-quoted name that may be meant as a string. */
-const COULD_BE_STRING = 'should this be a string literal in single-quotes?';
+const STRING_LITERAL_HINT = 'should this be a string literal in single-quotes?';
 
 /** The definitions of SQLite's internal tables (AUTOINCREMENT counters, ANALYZE statistics) in a sqlite3 dump. */
 const INTERNAL_TABLES: ReadonlySet<string> = new Set([
@@ -26,12 +26,12 @@ const INTERNAL_TABLES: ReadonlySet<string> = new Set([
 ]);
 
 /** The start of SQLite's error message for an attempt to create an internal table. */
-const IS_RESERVED = 'object name reserved for internal use: sqlite_';
+const RESERVED_NAME_ERROR = 'object name reserved for internal use: sqlite_';
 
-const IS_PROTECTED = 'table sqlite_master may not be modified';
+const PROTECTED_SCHEMA_ERROR = 'table sqlite_master may not be modified';
 
 /** Matches SQLite's syntax error for BEGIN CONCURRENT, which SQLite itself does not support. */
-const IS_CONCURRENT = /^near "concurrent"/i;
+const CONCURRENT_SYNTAX_ERROR = /^near "concurrent"/i;
 const BEGIN = encodeUtf8('BEGIN');
 
 /** An upper bound on the length of the CREATE TABLE statements that sqlite3 dumps for internal tables. */
@@ -51,18 +51,21 @@ export function compile(
     return connection.prepare(sql, offset, persistent, strictNames);
   } catch (error) {
     if (!(error instanceof SqlError)) throw error;
-    if (error.message === IS_PROTECTED && connection.mayEditSchema) return connection.prepareSchemaEdit(sql, offset);
-    const own = error.message.startsWith(IS_RESERVED) ? compileInternalTable(connection, sql, offset) : undefined;
-    if (own !== undefined) return own;
-    const tail = IS_CONCURRENT.test(error.message) ? concurrentBegin(sql, offset) : undefined;
+    if (error.message === PROTECTED_SCHEMA_ERROR && connection.mayEditSchema)
+      return connection.prepareSchemaEdit(sql, offset);
+    const internal = error.message.startsWith(RESERVED_NAME_ERROR)
+      ? compileInternalTable(connection, sql, offset)
+      : undefined;
+    if (internal !== undefined) return internal;
+    const tail = CONCURRENT_SYNTAX_ERROR.test(error.message) ? parseBeginConcurrent(sql, offset) : undefined;
     if (tail !== undefined) return { statement: connection.prepare(BEGIN).statement, tail };
-    if (!strictNames || !error.message.endsWith(COULD_BE_STRING)) throw error;
+    if (!strictNames || !error.message.endsWith(STRING_LITERAL_HINT)) throw error;
     // The name can be in the client's text, or in a view or trigger. A name in backticks is never a string. So if the
     // text compiles with backticks, the name is in a view or trigger, and stays a string.
     try {
-      connection.prepare(requoted(sql, offset)).statement?.finalize();
-    } catch (own) {
-      throw own instanceof SqlError ? error : own;
+      connection.prepare(requoteWithBackticks(sql, offset)).statement?.finalize();
+    } catch (retryError) {
+      throw retryError instanceof SqlError ? error : retryError;
     }
     return connection.prepare(sql, offset, persistent);
   }
@@ -91,7 +94,7 @@ function compileInternalTable(
 }
 
 /** Returns the text from `offset` on, with backticks instead of double quotes. */
-function requoted(sql: Uint8Array, offset: number): Uint8Array {
+function requoteWithBackticks(sql: Uint8Array, offset: number): Uint8Array {
   const text = bytesKey(sql.subarray(offset));
   let result = '';
   let copied = 0;

@@ -21,7 +21,7 @@ export function writeRefusal(
   // The disk may have failed, or the client may have lost its permission, while the statement waited for the lock.
   const refusal = engine.writeRefusal() ?? permissionError(client, statement, kind);
   if (refusal !== undefined) return refusal;
-  if (transaction.deleteOnCommit) return onlyStatement();
+  if (transaction.deleteOnCommit) return onlyStatementError();
   // SQLite has not read the shipped pages and would overwrite them from its cache.
   if (transaction.hasShippedPages)
     return new SqlError(SQLITE_MISUSE, 'only COMMIT or ROLLBACK is allowed after pages have been shipped');
@@ -41,10 +41,10 @@ function vacuumRefusal(client: ClientState): SqlError | undefined {
   const limit = obstacle === undefined ? maxVacuumBytes : RESIDENT_VACUUM_BYTES;
   if (bytes > limit) {
     const reason = `VACUUM would copy ${bytes} bytes, but the limit is ${limit} (maxVacuumBytes)`;
-    const way =
+    const workaround =
       'stop all writers, run "dqlite-node export", VACUUM the exported file with sqlite3, and load it with "import --replace"';
     const cause = obstacle === undefined ? '' : ` because ${obstacle}`;
-    return new SqlError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${way}`);
+    return new SqlError(SQLITE_TOOBIG, `${reason}${cause}. To shrink the database anyway, ${workaround}`);
   }
   const free = bytes > RESIDENT_VACUUM_BYTES ? store.pool.freeDiskBytes() : Infinity;
   if (free >= VACUUM_COPIES * bytes) return undefined;
@@ -53,14 +53,16 @@ function vacuumRefusal(client: ClientState): SqlError | undefined {
 }
 
 /** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
-function spillObstacle({ engine, isBound }: ClientState): string | undefined {
+function spillObstacle({ engine, isThreadBound }: ClientState): string | undefined {
   if (!engine.hasPagedMembers) return OLD_MEMBER;
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
-  return isBound ? 'this connection has temporary objects or settings that a worker thread cannot use' : undefined;
+  return isThreadBound
+    ? 'this connection has temporary objects or settings that a worker thread cannot use'
+    : undefined;
 }
 
 /** The client whose permissions are checked. `engine` is undefined on a runner. */
-interface Writer extends Partial<Pick<ClientState, 'engine'>> {
+interface WritingClient extends Partial<Pick<ClientState, 'engine'>> {
   readonly database: { readonly key: string };
   readonly level: number;
 }
@@ -72,7 +74,7 @@ const TRANSACTION_CONTROL: readonly StatementKind[] = ['begin', 'savepoint', 'co
  * and VACUUM require the owner permission.
  */
 export function permissionError(
-  { database, engine, level }: Writer,
+  { database, engine, level }: WritingClient,
   { sqlFlags }: SqlStatement,
   kind: StatementKind,
 ): SqlError | undefined {
@@ -101,10 +103,10 @@ export function deletionRefusal(
     const message = 'PRAGMA delete_database must be run in a write transaction. Use BEGIN IMMEDIATE to start one.';
     return new SqlError(SQLITE_ERROR, message);
   }
-  if (transaction.writes > 0) return onlyStatement();
+  if (transaction.writes > 0) return onlyStatementError();
   return database.store.mayShrink ? undefined : cannotShrink();
 }
 
-function onlyStatement(): SqlError {
+function onlyStatementError(): SqlError {
   return new SqlError(SQLITE_ERROR, 'PRAGMA delete_database must be the only statement run in the transaction.');
 }

@@ -74,12 +74,12 @@ export function hasStatement(sql: Uint8Array, offset: number): boolean {
  * writes is known once it is compiled.
  */
 export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
-  const first = word(sql, skipBlank(sql, offset, true));
+  const first = wordAt(sql, skipBlank(sql, offset, true));
   if (first.text === 'WITH') return 'change';
   const kind = kindOfVerb(first.text);
   if (kind !== 'rollback') return kind;
   // ROLLBACK [TRANSACTION [name]] [TO [SAVEPOINT] name]
-  const next = word(sql, skipBlank(sql, first.end));
+  const next = wordAt(sql, skipBlank(sql, first.end));
   if (next.text !== 'TRANSACTION') return next.text === 'TO' ? 'rollbackTo' : 'rollback';
   const rest = skipBlank(sql, next.end);
   if (rest === sql.length || sql[rest] === SEMICOLON) return 'rollback';
@@ -89,23 +89,23 @@ export function statementKind(sql: Uint8Array, offset = 0): StatementKind {
 
 /** Whether the statement at `offset` is a PRAGMA, or an EXPLAIN that may contain one. Many pragmas take effect during compilation. */
 export function mayActWhenCompiled(sql: Uint8Array, offset: number): boolean {
-  const { text } = word(sql, skipBlank(sql, offset, true));
+  const { text } = wordAt(sql, skipBlank(sql, offset, true));
   return text === 'PRAGMA' || text === 'EXPLAIN';
 }
 
 /** Whether the statement at `offset` is about the page cache, which differs between connections. */
 export function isCachePragma(sql: Uint8Array, offset: number): boolean {
-  const { text, end } = word(sql, skipBlank(sql, offset, true));
+  const { text, end } = wordAt(sql, skipBlank(sql, offset, true));
   return text === 'PRAGMA' && /^\s+(?:main\.)?cache_(?:size|spill)\b/i.test(bytesKey(sql.subarray(end, end + 40)));
 }
 
 /** Returns the offset after the statement `BEGIN CONCURRENT [TRANSACTION]`; undefined for any other statement. */
-export function concurrentBegin(sql: Uint8Array, offset: number): number | undefined {
-  const begin = word(sql, skipBlank(sql, offset, true));
+export function parseBeginConcurrent(sql: Uint8Array, offset: number): number | undefined {
+  const begin = wordAt(sql, skipBlank(sql, offset, true));
   if (begin.text !== 'BEGIN') return undefined;
-  const mode = word(sql, skipBlank(sql, begin.end));
+  const mode = wordAt(sql, skipBlank(sql, begin.end));
   if (mode.text !== 'CONCURRENT') return undefined;
-  const next = word(sql, skipBlank(sql, mode.end));
+  const next = wordAt(sql, skipBlank(sql, mode.end));
   const end = skipBlank(sql, next.text === 'TRANSACTION' ? next.end : mode.end);
   if (end < sql.length && sql[end] !== SEMICOLON) return undefined;
   return Math.min(end + 1, sql.length);
@@ -118,7 +118,7 @@ const LONG_CHANGE_SIZE = 128 * 1024;
 export function isLongChange(sql: Uint8Array, offset: number, size: number = LONG_CHANGE_SIZE): boolean {
   if (sql.length - offset <= size) return false;
   const start = skipBlank(sql, offset, true);
-  const { text } = word(sql, start);
+  const { text } = wordAt(sql, start);
   if (text === 'WITH' || kindOfVerb(text) !== 'change') return false;
   const limit = start + size;
   for (let position = start; position < sql.length;) {
@@ -140,30 +140,30 @@ export function isLongChange(sql: Uint8Array, offset: number, size: number = LON
 }
 
 /** Returns the offset of the next COMMIT or END keyword, or `sql.length`. The END may also belong to a trigger or a CASE. */
-export function findEnd(sql: Uint8Array, offset: number): number {
+export function findCommitOrEnd(sql: Uint8Array, offset: number): number {
   for (let position = offset; position < sql.length; position++) {
     const letter = sql[position]! | 0x20;
     if ((letter !== 0x63 && letter !== 0x65) || (position > 0 && isLetter(sql[position - 1]!))) continue;
-    const { text } = word(sql, position);
+    const { text } = wordAt(sql, position);
     if (text === 'COMMIT' || text === 'END') return position;
   }
   return sql.length;
 }
 
 /** Keywords that can stand between CREATE and the object type. */
-const ADJECTIVES: ReadonlySet<string> = new Set(['UNIQUE', 'VIRTUAL']);
+const CREATE_MODIFIERS: ReadonlySet<string> = new Set(['UNIQUE', 'VIRTUAL']);
 
 /** Returns the leading keywords of the statement at `offset`, such as UPDATE or CREATE INDEX. */
 export function statementName(sql: Uint8Array, offset: number): string {
-  const verb = word(sql, skipBlank(sql, offset, true));
+  const verb = wordAt(sql, skipBlank(sql, offset, true));
   if (!['ALTER', 'CREATE', 'DROP'].includes(verb.text)) return verb.text;
-  let next = word(sql, skipBlank(sql, verb.end));
-  if (ADJECTIVES.has(next.text)) next = word(sql, skipBlank(sql, next.end));
+  let next = wordAt(sql, skipBlank(sql, verb.end));
+  if (CREATE_MODIFIERS.has(next.text)) next = wordAt(sql, skipBlank(sql, next.end));
   return `${verb.text} ${next.text}`;
 }
 
 /** Reads the word at `start` in upper case, up to 12 letters, which covers all keywords of interest. */
-function word(sql: Uint8Array, start: number): { text: string; end: number } {
+function wordAt(sql: Uint8Array, start: number): { text: string; end: number } {
   let text = '';
   let end = start;
   while (end < sql.length && isLetter(sql[end]!) && end - start < 12) text += String.fromCharCode(sql[end++]!);

@@ -257,7 +257,7 @@ export class LocalConnection {
   /** Whether SQLite has an open transaction. SQLite can roll back automatically after an error. */
   get isOpen(): boolean {
     try {
-      return this.#replica.within(connection => !connection.autocommit);
+      return this.#replica.runInTransaction(connection => !connection.autocommit);
     } catch {
       // The SQLite instance is broken and must restart.
       return false;
@@ -310,7 +310,7 @@ export class LocalConnection {
     this.#userException = undefined;
     this.#depth++;
     try {
-      return this.#replica.within(connection => {
+      return this.#replica.runInTransaction(connection => {
         if (connection !== this.#preparedConnection) this.#configureConnection(connection);
         if (this.#hasNewCounters) {
           connection.continueCounting(this.#counters);

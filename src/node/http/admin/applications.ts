@@ -16,10 +16,10 @@ export async function moveApplication(exchange: Exchange, node: AdministeredNode
   const move = { kind: 'move', application, address: text(fields, 'move') } as const;
   const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
   const peer = peerOf(exchange.request, exchange.isForwarded) ?? 'a member';
-  node.administered({ user: exchange.user, peer }, { kind: 'lease', json: JSON.stringify(move) }, isRefused);
+  node.logAdminRequest({ user: exchange.user, peer }, { kind: 'lease', json: JSON.stringify(move) }, isRefused);
   if (isRefused) throw accessDenied('', 'admin');
   await new Promise<void>((resolve, reject) => {
-    node.leases!.answer(move, result => (result instanceof SqlError ? reject(result) : resolve()));
+    node.leases!.handleRequest(move, result => (result instanceof SqlError ? reject(result) : resolve()));
   });
   sendText(exchange, 202, '{"moving":true}', 'application/json');
 }

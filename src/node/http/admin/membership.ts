@@ -12,13 +12,16 @@ import { text, type Fields } from '../shape.ts';
 /** The dqlite protocol requests that these routes correspond to. */
 type MemberChange = Extract<WireRequest, { kind: 'assign' | 'remove' | 'transfer' | 'witness' }>;
 
-export type AdministeredNode = Pick<GatewayNode, 'engine' | 'administered' | 'change' | 'transfer' | 'leases'>;
+export type AdministeredNode = Pick<
+  GatewayNode,
+  'engine' | 'logAdminRequest' | 'changeMembership' | 'transfer' | 'leases'
+>;
 
 /** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const change = changeOf(fields);
   const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
-  node.administered(
+  node.logAdminRequest(
     { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
     change,
     isRefused,
@@ -33,9 +36,12 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
     if (change.kind === 'witness')
       setWitness(node, change.location, error => (error ? reject(new SqlError(error.code, error.message)) : resolve()));
     else if (change.kind === 'transfer') node.transfer(change.id, finished);
-    else if (change.kind === 'remove') node.change({ kind: 'remove', id: change.id }, finished);
+    else if (change.kind === 'remove') node.changeMembership({ kind: 'remove', id: change.id }, finished);
     else
-      node.change({ kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole }, finished);
+      node.changeMembership(
+        { kind: 'assign', id: change.id, role: text(fields, 'role') as keyof typeof clientRole },
+        finished,
+      );
   });
   sendText(exchange, 200, '{"done":true}', 'application/json');
 }

@@ -1,7 +1,7 @@
 /** Routes the administrative requests of the console and of scripts. */
 
 import { decodeUtf8 } from '../../../base/lib/bytes.ts';
-import { Activities, type Engine } from '../../../core/engine/index.ts';
+import { ActivityMonitor, type Engine } from '../../../core/engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
 import { handleApplications, moveApplication } from './applications.ts';
 import { withJson } from '../body.ts';
@@ -28,13 +28,13 @@ export class AdminRoutes {
   readonly #node: AdminNode;
   readonly #leadership: Leadership;
   readonly #memory: HttpMemory;
-  readonly #activities: Activities;
+  readonly #activities: ActivityMonitor;
 
   constructor(node: AdminNode, leadership: Leadership, memory: HttpMemory) {
     this.#node = node;
     this.#leadership = leadership;
     this.#memory = memory;
-    this.#activities = new Activities(node.engine);
+    this.#activities = new ActivityMonitor(node.engine);
   }
 
   /** Serves an administrative request. Returns undefined for any other request. */

@@ -1,13 +1,13 @@
 /** Lists and terminates client activity on the leader. Restricted to administrators, because SQL can contain data. */
 
-import type { Activities, Engine } from '../../../core/engine/index.ts';
+import type { ActivityMonitor, Engine } from '../../../core/engine/index.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
 const CAUSE = 'an operator canceled it';
 
-export function handleRunning(exchange: Exchange, { permissions }: Engine, activities: Activities): void {
+export function handleRunning(exchange: Exchange, { permissions }: Engine, activities: ActivityMonitor): void {
   permissions.check(exchange.user, '', 'admin');
   sendText(exchange, 200, JSON.stringify(activities.list()), 'application/json');
 }
@@ -15,7 +15,7 @@ export function handleRunning(exchange: Exchange, { permissions }: Engine, activ
 export function cancelRunning(
   exchange: Exchange,
   { permissions }: Engine,
-  activities: Activities,
+  activities: ActivityMonitor,
   fields: Fields,
 ): void {
   permissions.check(exchange.user, '', 'admin');

@@ -93,7 +93,7 @@ export class HranaStream {
   /** Must be called between HTTP requests. Resets the stream if the node has lost leadership. */
   resume(): void {
     // Drop a local-read session, because the next request may write.
-    if (this.#isLocal) this.#session?.forget(CLOSED);
+    if (this.#isLocal) this.#session?.terminate(CLOSED);
     this.#isLocal = false;
     if (this.#session?.isClosed !== true) return;
     const { state } = this;
@@ -119,7 +119,7 @@ export class HranaStream {
 
   get state(): StreamState {
     if (this.#loss !== undefined) return this.#loss.state;
-    return this.#ownsTexts && !this.#texts.isEmpty ? 'settings' : (this.#session?.holds ?? 'none');
+    return this.#ownsTexts && !this.#texts.isEmpty ? 'settings' : (this.#session?.heldState ?? 'none');
   }
 
   /** Whether other clients cannot write until this stream ends its transaction. */
@@ -130,7 +130,7 @@ export class HranaStream {
   /** Ends the stream and rolls back its transaction. */
   close(): void {
     if (this.#ownsTexts) this.#texts.clear();
-    this.#session?.forget(CLOSED);
+    this.#session?.terminate(CLOSED);
   }
 
   /** Must be called when the client disconnects. Cancels its reads and any write that is waiting for the lock. */

@@ -20,7 +20,7 @@ test('batches queued behind the first cursor count as pending requests until the
       isGone = true;
       for (const answer of running) answer.failed(noDatabase());
     },
-    forget: () => {},
+    terminate: () => {},
   };
   const unread = new UnreadResponses(MIB, clock, silentLogger);
   const engine = { unread, refusal: () => undefined, open: () => session } as unknown as Engine;

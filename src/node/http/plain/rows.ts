@@ -65,7 +65,7 @@ export async function streamRows(
     last({ error: failureOf(error).report });
   } finally {
     response.off('close', gone);
-    session.forget(noDatabase());
+    session.terminate(noDatabase());
   }
   await flush();
   response.end();

@@ -24,18 +24,18 @@ export function bindAll(statement: SqlStatement, { positional, named }: Paramete
     const name = named.size > 0 || index > positional.length ? statement.parameterName(index) : undefined;
     const key = name === undefined || named.has(name) ? name : name.slice(1);
     const value = key !== undefined && named.has(key) ? named.get(key) : positional[index - 1];
-    if (value === undefined) throw invalid(`parameter ${name ?? index} has no value`);
+    if (value === undefined) throw parameterError(`parameter ${name ?? index} has no value`);
     if (key !== undefined) unused.delete(key);
     const code = bind(statement, index, value);
     if (code !== SQLITE_OK) throw statement.connection.error(code);
   }
   if (positional.length > parameterCount) {
-    throw invalid(`${positional.length} values were supplied for ${parameterCount} parameters`);
+    throw parameterError(`${positional.length} values were supplied for ${parameterCount} parameters`);
   }
-  for (const name of unused) throw invalid(`the statement has no parameter ${name}`);
+  for (const name of unused) throw parameterError(`the statement has no parameter ${name}`);
 }
 
-const invalid = (message: string): SqlError => new SqlError(SQLITE_RANGE, message);
+const parameterError = (message: string): SqlError => new SqlError(SQLITE_RANGE, message);
 
 function bind(statement: SqlStatement, index: number, value: BoundValue): number {
   const { pointer, connection } = statement;
@@ -45,7 +45,7 @@ function bind(statement: SqlStatement, index: number, value: BoundValue): number
   if (typeof value === 'bigint') {
     if (value >= -MAX_INT32 && value < MAX_INT32) return exports.sqlite3_bind_int(pointer, index, Number(value));
     if (value >= -MAX_INT64 && value < MAX_INT64) return exports.sqlite3_bind_int64(pointer, index, value);
-    throw invalid(`${value} does not fit in 64 bits`);
+    throw parameterError(`${value} does not fit in 64 bits`);
   }
   const isText = typeof value === 'string';
   return statement.bindBytes(index, isText ? encodeUtf8(value) : value, isText);

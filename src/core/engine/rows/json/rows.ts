@@ -86,7 +86,7 @@ export class JsonRows implements RowWriter {
     this.#style = style;
   }
 
-  refresh(_isStored: boolean, rows: number): void {
+  refresh(_storedValues: boolean, rows: number): void {
     this.columnCount = this.#statement.columnCount;
     this.#hasBegun = rows > 0;
     this.#hasRows = rows > 0;
