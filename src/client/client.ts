@@ -34,7 +34,7 @@ import { SingleCaller } from './pool/single-caller.ts';
 import { TemporaryObjects } from './pool/temporary-objects.ts';
 import { transactionLeftOpenError, poolHazardError } from './query/connection-state.ts';
 import { Executor } from './query/executor.ts';
-import { Plan, PlanCache, impliedStatus, type BoundStatement } from './query/plan.ts';
+import { Plan, PlanCache, impliedStatus, type BoundSql } from './query/plan.ts';
 import type { OpenedStream } from './query/row-iterator.ts';
 import { requestToken, StatementRunner } from './query/statement-runner.ts';
 import { clientChannels, type Channels } from './tracing/events.ts';
@@ -279,7 +279,7 @@ export class Client extends Executor implements AsyncDisposable {
   }
 
   /** @internal */
-  override live(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown[], void> {
+  override live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void> {
     checkCallOptions(options);
     const { database, dateParameters, doubleQuotedStrings } = this.#settings;
     this.#liveQueries ??= new ClientLiveQueries({
@@ -293,12 +293,12 @@ export class Client extends Executor implements AsyncDisposable {
   // --- Statements -----------------------------------------------------------------------------------------------
 
   /** @internal */
-  override collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
+  override collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
     return this.#pool.traces.query(bound, traced => this.#pool.run(() => this.#statements.collect(traced, options)));
   }
 
   /** @internal */
-  protected override openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
+  protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     return this.#pool.traces.stream(bound, traced =>
       this.#pool.run(() => this.#statements.openStream(traced, options)),
     );
@@ -319,13 +319,13 @@ export class Client extends Executor implements AsyncDisposable {
     if (all.length === 0) return combineResults([], integers);
     const sql = ['BEGIN IMMEDIATE', ...all.map(({ plan }) => plan.sql), 'COMMIT'].join('\n;\n');
     const parameters: Parameter[] = all.flatMap(bound => bound.parameters);
-    const bound: BoundStatement = { plan: new Plan(sql, { isAtomic: true }), parameters };
+    const bound: BoundSql = { plan: new Plan(sql, { isAtomic: true }), parameters };
     if (bound.plan.statements.length !== all.reduce((sum, { plan }) => sum + plan.statements.length, 2)) {
       throw new DqliteError('USAGE', 'a statement of the batch ends inside a comment, a string or a trigger', { sql });
     }
     this.#checkPoolSafety(bound.plan);
     if (parameters.length === 0 || (await this.#statements.askLeader(session => session.isModern(), options))) {
-      const run = (traced: BoundStatement): Promise<Collected> => this.#statements.collect(traced, options);
+      const run = (traced: BoundSql): Promise<Collected> => this.#statements.collect(traced, options);
       const { rowsAffected, lastInsertId } = (await this.#pool.traces.query(bound, run)).result;
       const isChange = all.at(-1)!.plan.changesRows;
       return withToJson({ rowsAffected: isChange ? rowsAffected : 0, lastInsertId }, integers);

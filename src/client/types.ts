@@ -13,10 +13,7 @@ import type { Real } from './values/real.ts';
  */
 export type Parameter = null | number | bigint | string | boolean | Uint8Array | Date | Real;
 
-/**
- * Values for `:a`, `@a` and `$a`, keyed by name without the prefix: `{ a: 1 }`. The keys must match the statement's
- * parameters exactly. For `?` parameters, use an array.
- */
+/** Values for `:a`, `@a` and `$a`, keyed without the prefix: `{ a: 1 }`. The keys must match exactly. For `?` parameters, use an array. */
 export type NamedParameters = Readonly<Record<string, Parameter>>;
 
 /**
@@ -149,10 +146,7 @@ export interface ConnectOptions extends PoolOptions, Protection {
    * time that the server spends waiting for the lock (`serve --busy-timeout-ms`, default 5 s).
    */
   readonly busyTimeoutMs?: number | undefined;
-  /**
-   * How long the server lets a write wait for the lock (0: no wait). Default: the server's setting. Older servers and C dqlite
-   * ignore it.
-   */
+  /** How long the server lets a write wait for the lock (0: no wait). Defaults to the server's setting. Old and C servers ignore it. */
   readonly lockTimeoutMs?: number | undefined;
   /** How long a canceled call waits for the server to stop before its connection is closed. Default 1 s. */
   readonly cancelGraceMs?: number | undefined;

@@ -103,9 +103,7 @@ export class Cluster {
         throw new DqliteError(
           'USAGE',
           'bootstrap() requires the addresses of all nodes, and DNS may not list all of them yet',
-          {
-            hint: 'bootstrap the cluster manually: dqlite-node bootstrap -s host:port',
-          },
+          { hint: 'bootstrap the cluster manually: dqlite-node bootstrap -s host:port' },
         );
       try {
         await this.#withConnection(
@@ -374,10 +372,7 @@ export class Cluster {
       new DqliteError(
         'UNSUPPORTED',
         `${address ?? 'the leader'} ${unsupportedText}: it runs C dqlite or an older version`,
-        {
-          hint: 'upgrade all members',
-          cause,
-        },
+        { hint: 'upgrade all members', cause },
       );
     const send = async (connection: WireConnection): Promise<string> => {
       if (!(await supportsReports(connection))) throw unsupported();

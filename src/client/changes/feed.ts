@@ -130,21 +130,17 @@ function decodeEvent({ json, rows }: ReplyOf<'event'>, format: RowFormat): Chang
   try {
     const header = JSON.parse(json) as EventHeader;
     const { position, reset = false, partial = false, merged = false, schema = [], tables = [] } = header;
-    return { position, changes: decodeRowChanges(tables, rows, format), reset, partial, merged, schema: [...schema] };
+    return { position, changes: decodeChanges(tables, rows, format), reset, partial, merged, schema: [...schema] };
   } catch (cause) {
     if (cause instanceof RangeError) throw cause;
     throw new DqliteError('PROTOCOL', 'the server sent an invalid change event', { cause });
   }
 }
 
-function decodeRowChanges(
-  tables: NonNullable<EventHeader['tables']>,
-  bytes: Uint8Array,
-  format: RowFormat,
-): RowChange[] {
+function decodeChanges(tables: NonNullable<EventHeader['tables']>, bytes: Uint8Array, format: RowFormat): RowChange[] {
   const changes: RowChange[] = [];
   let offset = 0;
-  const nextRowSet = (asArrays: boolean): RowDecoder | undefined => {
+  const readRows = (asArrays: boolean): RowDecoder | undefined => {
     const start = offset + WORD_SIZE;
     offset = start + uint32At(bytes, offset);
     if (offset === start) return undefined;
@@ -153,12 +149,7 @@ function decodeRowChanges(
     return decoder;
   };
   for (const { name: table, kinds } of tables) {
-    const [deletedKeys, keys, oldRows, newRows] = [
-      nextRowSet(true),
-      nextRowSet(true),
-      nextRowSet(false),
-      nextRowSet(false),
-    ];
+    const [deletedKeys, keys, oldRows, newRows] = [readRows(true), readRows(true), readRows(false), readRows(false)];
     for (const letter of kinds) {
       const kind = CHANGE_KINDS[letter]!;
       const key = (kind === 'delete' ? deletedKeys : keys)!.row();

@@ -76,10 +76,7 @@ export class NodeStream {
     return this.#closeController.signal;
   }
 
-  /**
-   * Resolves with the next response, or with undefined once the stream is closed. EMPTY responses are heartbeats, and
-   * are skipped. Rejects with DqliteError. Only one call may be pending.
-   */
+  /** Resolves with the next response other than a heartbeat, or undefined once closed. Rejects with DqliteError. Not reentrant. */
   async next(): Promise<WireReply | undefined> {
     const { signal } = this.#options;
     for (;;) {

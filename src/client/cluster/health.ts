@@ -34,7 +34,7 @@ export function assessHealth(inputs: HealthInputs): Health {
         : [...members.flatMap(memberProblems), ...pendingRoleChange(members, leaderReply)],
     ),
     ...withSeverity('unsafe-restart', witnessProblems(inputs)),
-    ...members.flatMap(member => selfReportedIssues(member, replies)),
+    ...members.flatMap(member => memberIssues(member, replies)),
     ...withSeverity(
       'problem',
       rights.isOn
@@ -66,10 +66,7 @@ export function assessHealth(inputs: HealthInputs): Health {
 }
 
 /** Returns the problems that a member reports about itself, or a warning if its version runs no self-checks. */
-function selfReportedIssues(
-  { id, address, state, hasAnswered }: MemberStatus,
-  replies: readonly SurveyReply[],
-): Issue[] {
+function memberIssues({ id, address, state, hasAnswered }: MemberStatus, replies: readonly SurveyReply[]): Issue[] {
   const report = reportOf(replies, { id });
   const { pageDamage, findings } = report ?? {};
   const software = report === undefined ? 'C dqlite or an early version' : `version ${report.version}`;

@@ -229,9 +229,7 @@ export class Joiner {
       this.#fatalError = new DqliteError(
         'CONFIGURATION',
         `id ${id} belongs to the member at ${address}, which is another server`,
-        {
-          hint: 'start this node without an id, or with an id that no member uses',
-        },
+        { hint: 'start this node without an id, or with an id that no member uses' },
       );
       throw this.#fatalError;
     }
@@ -285,10 +283,7 @@ export class Joiner {
     }
   }
 
-  /**
-   * Logs an error if listed servers belong to another cluster. In that case one of the two clusters was bootstrapped by
-   * mistake, by a node that started on an empty directory without `--join`.
-   */
+  /** Logs an error if listed servers belong to another cluster, which happens when an empty node is started without `--join`. */
   async #reportForeignServers(signal: AbortSignal): Promise<void> {
     const { host, logger, node, servers } = this.#options;
     const foreign: string[] = [];

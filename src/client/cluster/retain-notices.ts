@@ -6,7 +6,7 @@ import { supportsChangeFeeds, WireConnection } from '../transport/connection.ts'
 
 const RESPONSE_TIMEOUT_MS = 3000;
 /** A new listener waits no longer than this for the other members. */
-const MAX_WAIT_MS = 300;
+const WAIT_MS = 300;
 
 interface MemberConnection {
   /** Resolves with the connection, or with undefined if the member has no change feeds. It stays open, to detect an upgrade. */
@@ -26,12 +26,7 @@ export class RetainNotices {
   async send(addresses: readonly string[], keys: readonly string[]): Promise<void> {
     for (const [address, link] of this.#connections) if (!addresses.includes(address)) this.#drop(address, link);
     const json = JSON.stringify(keys);
-    await within(
-      this.#host.clock,
-      MAX_WAIT_MS,
-      Promise.all(addresses.map(address => this.#sendTo(address, json))),
-      false,
-    );
+    await within(this.#host.clock, WAIT_MS, Promise.all(addresses.map(address => this.#sendTo(address, json))), false);
   }
 
   async #sendTo(address: string, json: string): Promise<void> {

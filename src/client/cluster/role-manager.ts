@@ -66,10 +66,7 @@ export class RoleManager {
     this.#timer?.cancel();
   }
 
-  /**
-   * Hands this node's vote to a standby before a planned stop. The node must no longer be the leader. If there is no
-   * standby, or a request fails, the node remains a voter.
-   */
+  /** Hands this node's vote to a standby before a planned stop. The node must not be the leader. On any failure it remains a voter. */
   async handOver(members: readonly { readonly address: string }[]): Promise<void> {
     const { host, node, logger } = this.#options;
     const options = { timeoutMs: HANDOVER_TIMEOUT_MS };

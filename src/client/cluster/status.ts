@@ -37,7 +37,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
           voters.some(({ state }) => state === 'behind'),
         );
   const rights = permissionsStatus(members, replies);
-  const archive = mergeArchiveReports(replies, leaderReply);
+  const archive = archiveStatus(replies, leaderReply);
   const applications = leaderReply?.report?.applications;
   const isAnyMember = source !== undefined;
   return {
@@ -70,7 +70,7 @@ export function deriveStatus(replies: readonly SurveyReply[]): ClusterStatus {
 }
 
 /** Followers verify the archive, so the verification result may come from a different member than the other fields. */
-function mergeArchiveReports(
+function archiveStatus(
   replies: readonly SurveyReply[],
   leaderReply: SurveyReply | undefined,
 ): ArchiveReport | undefined {

@@ -54,10 +54,7 @@ export class LockWatch {
     return seen !== undefined && isSameRenewal(seen, state) && this.#silentMs(seen) >= seen.leaseMs;
   }
 
-  /**
-   * Must be called when a call stops waiting. Stores the measured silence and schedules the claim, so that the client's
-   * next call succeeds once the lease has expired. Never rejects.
-   */
+  /** Stores the owner's silent time and schedules the claim, so the next call succeeds once the lease has expired. Never rejects. */
   async stopWaiting(): Promise<void> {
     const seen = this.#observed;
     if (seen === undefined) return;

@@ -158,14 +158,8 @@ function serializeResult(result: unknown): StoredResult {
 type Json = string | number | boolean | null | undefined | void | readonly Json[] | { readonly [key: string]: Json };
 /** The value type of an untyped row. It is left unchanged, because it is too broad to convert usefully. */
 type AnyValue = null | number | bigint | string | boolean | Uint8Array | Date;
-type OmittedFromJson = symbol | ((...args: never[]) => unknown);
-type IsOmitted<T> = unknown extends T
-  ? false
-  : [T] extends [never]
-    ? false
-    : [T] extends [OmittedFromJson]
-      ? true
-      : false;
+type NonJson = symbol | ((...args: never[]) => unknown);
+type IsOmitted<T> = unknown extends T ? false : [T] extends [never] ? false : [T] extends [NonJson] ? true : false;
 
 /** The type of `JSON.parse(JSON.stringify(value))`. */
 type Parsed<T> = [AnyValue] extends [T]
@@ -176,7 +170,7 @@ type Parsed<T> = [AnyValue] extends [T]
       ? Parsed<Converted>
       : T extends bigint
         ? number | string
-        : T extends OmittedFromJson
+        : T extends NonJson
           ? undefined
           : ParsedObject<T>;
 

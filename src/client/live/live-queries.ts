@@ -10,7 +10,7 @@ import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } fro
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
 import { abortableGenerator, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
-import type { BoundStatement } from '../query/plan.ts';
+import type { BoundSql } from '../query/plan.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import { failureError, withOutcome } from '../transport/failure.ts';
 import type { DateParameters } from '../types.ts';
@@ -30,7 +30,7 @@ export interface LiveSource extends Pick<FeedSource, 'context' | 'database' | 't
   readonly doubleQuotedStrings: boolean;
 }
 
-interface LiveQueryState {
+interface LiveQuery {
   readonly id: number;
   readonly sql: Uint8Array;
   readonly parameters: ParameterTuple;
@@ -45,7 +45,7 @@ interface LiveQueryState {
 
 export class ClientLiveQueries {
   readonly #source: LiveSource;
-  readonly #queries = new Map<number, LiveQueryState>();
+  readonly #queries = new Map<number, LiveQuery>();
   #lastId = 0;
   #stream: NodeStream | undefined = undefined;
   /** Whether the current connection accepts queries. */
@@ -57,12 +57,12 @@ export class ClientLiveQueries {
     this.#source = source;
   }
 
-  open(bound: BoundStatement, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
+  open(bound: BoundSql, format: RowFormat, signal: AbortSignal | undefined): AsyncGenerator<unknown[], void> {
     return abortableGenerator(controller => this.#streamResults(bound, format, signal, controller));
   }
 
   async *#streamResults(
-    bound: BoundStatement,
+    bound: BoundSql,
     format: RowFormat,
     signal: AbortSignal | undefined,
     controller: AbortController,
@@ -92,7 +92,7 @@ export class ClientLiveQueries {
   }
 
   /** Validates a statement and encodes it as a live query. Throws DqliteError USAGE. */
-  #createQuery({ plan, parameters: values }: BoundStatement, controller: AbortController): LiveQueryState {
+  #createQuery({ plan, parameters: values }: BoundSql, controller: AbortController): LiveQuery {
     const { sql, bytes } = plan;
     if (!plan.isRead) throw new DqliteError('USAGE', 'a live query must be a SELECT statement', { sql });
     const writer = new Writer();
@@ -136,7 +136,7 @@ export class ClientLiveQueries {
   }
 
   /** Resolves with the query's next result, or with undefined when the query has ended. */
-  #nextResult(query: LiveQueryState): Promise<Uint8Array | undefined> {
+  #nextResult(query: LiveQuery): Promise<Uint8Array | undefined> {
     return new Promise(resolve => {
       if (query.controller.signal.aborted) return resolve(undefined);
       query.deliver = resolve;
@@ -144,7 +144,7 @@ export class ClientLiveQueries {
     });
   }
 
-  #requestResult(query: LiveQueryState): void {
+  #requestResult(query: LiveQuery): void {
     if (!this.#isOpen) return;
     const { id, digest, sql, parameters, isSubscribed } = query;
     query.isSubscribed = true;
@@ -161,7 +161,7 @@ export class ClientLiveQueries {
       });
   }
 
-  #remove(query: LiveQueryState): void {
+  #remove(query: LiveQuery): void {
     this.#queries.delete(query.id);
     query.deliver?.(undefined);
     if (this.#queries.size === 0) {

@@ -8,7 +8,7 @@ import { Reader, Writer } from '../../base/lib/bytes.ts';
 import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
 import { Collected } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
-import type { BoundStatement } from '../query/plan.ts';
+import type { BoundSql } from '../query/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Settings } from '../options.ts';
 
@@ -37,10 +37,7 @@ export class DirectReads {
     this.#settings = settings;
   }
 
-  /**
-   * Returns undefined if a read may run now, and otherwise a promise for the next turn of the event loop. Local reads
-   * complete immediately, so a loop of them would starve the event loop.
-   */
+  /** Returns undefined if a read may run now, or else a promise for the next event loop turn, so that local reads cannot starve the loop. */
   yieldIfDue(): Promise<void> | undefined {
     const nowMs = this.#clock.monotonicMs();
     if (this.#turnStartMs === undefined) {
@@ -56,7 +53,7 @@ export class DirectReads {
   }
 
   /** Runs a read. Returns undefined if a server must run it. */
-  collect({ plan, parameters }: BoundStatement, format: RowFormat): Collected | undefined {
+  collect({ plan, parameters }: BoundSql, format: RowFormat): Collected | undefined {
     const writer = this.#writer;
     writer.clear();
     const schema = parameters.length > MAX_SCHEMA_0_PARAMETERS ? 1 : 0;

@@ -100,13 +100,13 @@ export class LocalReplica {
     this.#finder = finder;
     this.#removeReader = node.replica.addReader();
     this.#directReads = node.localReader && new DirectReads(node.localReader, host.clock, settings);
-    const localSettings = {
+    const local = {
       minConnections: 0,
       acquireTimeoutMs: ACQUIRE_TIMEOUT_MS,
       readsLocally: true,
       directReads: this.#directReads,
     };
-    this.pool = new Pool({ ...settings, ...localSettings, host }, nodeFinder(host, node.address), channels);
+    this.pool = new Pool({ ...settings, ...local, host }, nodeFinder(host, node.address), channels);
     void this.#poll();
   }
 
@@ -252,10 +252,7 @@ export class LocalReplica {
     }
   }
 
-  /**
-   * Checks whether the leader supports READINDEX, because C dqlite never responds to it and leaks the connection.
-   * Rejects if a server without READINDEX has lost leadership.
-   */
+  /** Whether the leader supports READINDEX, on which C dqlite hangs and leaks the connection. Rejects if a C server has stopped leading. */
   async #supportsReadIndex(leader: WireConnection): Promise<boolean> {
     if (this.#verifiedLeader === leader) return true;
     const { clock } = this.#host;

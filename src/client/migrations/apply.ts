@@ -10,8 +10,8 @@ import type { Statements } from '../coordination/database.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
 import { RECORDS_TABLE } from './history.ts';
-import type { MigrationFormat, Migration } from './migration.ts';
-import { ORPHANS_MESSAGE, type MigrationRecorder } from './records.ts';
+import type { ToolFormat, Migration } from './migration.ts';
+import { ORPHANS_MESSAGE, type Recorder } from './records.ts';
 import { ReusedKeyCheck } from './reused-keys.ts';
 import { parseScript, type FileScript } from './script.ts';
 
@@ -22,7 +22,7 @@ export interface MigratedDatabase extends Statements {
   reserve(options?: CallOptions): Promise<MigrationConnection>;
 }
 
-export interface MigrationContext {
+export interface ApplyContext {
   readonly db: MigratedDatabase;
   readonly host: ClientHost;
   readonly call: CallOptions;
@@ -42,12 +42,12 @@ const RETRY_DELAY_MS = 100;
 const TRANSIENT_CODES: ReadonlySet<string> = new Set(['CONNECTION', 'NOT_LEADER', 'NO_LEADER', 'LEADERSHIP_LOST']);
 const DOUBLE_QUOTED_STRING_ERROR = /no such column: ("[^]*") - should this be a string literal/;
 /** The formats in which a double-quoted string is an error. The tools of all other formats accept double-quoted strings. */
-const STRICT_QUOTING_FORMATS: ReadonlySet<MigrationFormat> = new Set(['plain', 'Drizzle']);
+const STRICT_QUOTING_FORMATS: ReadonlySet<ToolFormat> = new Set(['plain', 'Drizzle']);
 
 /** Applies and records a migration. Returns false if another instance applied it first. */
 export async function applyMigration(
-  context: MigrationContext,
-  recorder: MigrationRecorder,
+  context: ApplyContext,
+  recorder: Recorder,
   migration: Migration,
 ): Promise<boolean> {
   const { db, call, warn } = context;
@@ -72,8 +72,8 @@ export async function applyMigration(
 
 /** Runs the migration with one setting of `foreign_keys`. If that setting proves wrong, rolls back and tries the other. */
 async function runWithForeignKeys(
-  context: MigrationContext,
-  recorder: MigrationRecorder,
+  context: ApplyContext,
+  recorder: Recorder,
   migration: Migration,
   script: FileScript,
 ): Promise<boolean> {
@@ -117,7 +117,7 @@ async function runWithForeignKeys(
 
 /** Returns the `foreign_keys` setting to try first, and a fallback in case that fails with a foreign key error. */
 async function chooseForeignKeySettings(
-  { db, call }: MigrationContext,
+  { db, call }: ApplyContext,
   { format, sql }: Migration,
   { foreignKeys, mayDelete, mayUpdate, mayInsert }: FileScript,
 ): Promise<readonly [ForeignKeys, ForeignKeys?]> {
@@ -146,7 +146,7 @@ function isForeignKeyError(error: unknown): boolean {
 
 /** Builds the migration's transaction as a single SQL string, so that the server can move a slow statement to another thread. */
 function buildTransaction(
-  recorder: MigrationRecorder,
+  recorder: Recorder,
   migration: Migration,
   { statements }: FileScript,
   keys: ForeignKeys,
@@ -195,7 +195,7 @@ function withoutRows(text: string, recordCondition: string): string {
 }
 
 async function runWithQuoteFallback(
-  context: MigrationContext,
+  context: ApplyContext,
   { name, format }: Migration,
   keys: ForeignKeys,
   sql: string,
@@ -217,7 +217,7 @@ async function runWithQuoteFallback(
 
 /** Runs a transaction that first claims the migration, which makes retries safe. Returns false if the claim fails. */
 export async function commitWithRetries(
-  { db, host, call }: MigrationContext,
+  { db, host, call }: ApplyContext,
   keys: ForeignKeys,
   sql: string,
 ): Promise<boolean> {

@@ -11,7 +11,7 @@ import {
   dieselVersion,
   flywayVersion,
   leadingNumber,
-  type MigrationFormat,
+  type ToolFormat,
   type Migration,
 } from './migration.ts';
 
@@ -84,8 +84,7 @@ function noMigrationsError(
 }
 
 function chooseComparator(migrations: readonly Migration[]): MigrationDirectory['compare'] {
-  const isAll = (format: MigrationFormat): boolean =>
-    migrations.every(item => item.format === format || item.isExternal);
+  const isAll = (format: ToolFormat): boolean => migrations.every(item => item.format === format || item.isExternal);
   if (isAll('Flyway')) return compareFlyway;
   if (isAll('Diesel')) return (a, b) => compare(dieselVersion(a), dieselVersion(b)) || compare(a, b);
   return isAll('Prisma') || isAll('dbmate') ? compare : compareNumbered;
@@ -103,7 +102,7 @@ function classifyLeftover(entry: DirEntry, reason: string): IgnoredEntry {
   return SQL_FILE.test(entry.name) ? ignore(entry, reason, true) : ignore(entry, 'is not an SQL file');
 }
 
-function codeMigration(entry: DirEntry, format: MigrationFormat): Migration {
+function codeMigration(entry: DirEntry, format: ToolFormat): Migration {
   return externalMigration(entry, format, {
     reason: 'is not an SQL file',
     hint: 'run it with its own tool and mark it as applied with --baseline, rewrite it in SQL, or move it out of the directory',
@@ -284,7 +283,7 @@ async function readFile(root: string, { name }: DirEntry): Promise<Migration | u
 async function readSubdirectory(
   root: string,
   { name, children }: DirEntry,
-  format: MigrationFormat,
+  format: ToolFormat,
 ): Promise<Migration | undefined> {
   if (children!.includes('migration.sql')) {
     if (format === 'plain' && leadingNumber(name) === undefined) return undefined;

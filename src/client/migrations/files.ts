@@ -4,7 +4,7 @@ import { readdir, readFile, stat } from 'node:fs/promises';
 import path from 'node:path';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
-import { hexDigest, type MigrationFormat, type Migration, type Rejection } from './migration.ts';
+import { hexDigest, type ToolFormat, type Migration, type Rejection } from './migration.ts';
 import { splitSections } from './sections.ts';
 
 export interface DirEntry {
@@ -53,12 +53,7 @@ export async function readText(root: string, file: string): Promise<{ bytes: Uin
 }
 
 /** Reads one migration. `format` is the caller's guess from the file name, which markers in a plain file can refine. */
-export async function readMigration(
-  root: string,
-  file: string,
-  name: string,
-  format: MigrationFormat,
-): Promise<Migration> {
+export async function readMigration(root: string, file: string, name: string, format: ToolFormat): Promise<Migration> {
   const { bytes, text } = await readText(root, file);
   const checksum = hexDigest('sha256', text.replaceAll('\r\n', '\n').trimEnd());
   // With bare CR as the line ending, the first comment would swallow the rest of the file.
@@ -72,6 +67,6 @@ export async function readMigration(
 }
 
 /** Returns a migration that only another tool can run. */
-export function externalMigration({ name, file }: DirEntry, format: MigrationFormat, rejection: Rejection): Migration {
+export function externalMigration({ name, file }: DirEntry, format: ToolFormat, rejection: Rejection): Migration {
   return { name, file, format, text: '', bytes: new Uint8Array(), sql: '', checksum: '', rejection, isExternal: true };
 }

@@ -45,7 +45,7 @@ export async function readHistory(
   let records = await readRecords(read);
   for (;;) {
     const tables = (await read("SELECT name FROM sqlite_master WHERE type = 'table'")).map(([name]) => String(name));
-    const { tools, unknownSources: unknown } = await readToolHistories(
+    const { tools, unknownSources: unknown } = await readTools(
       read,
       tables.filter(name => name !== RECORDS_TABLE && !isIgnored(name)),
     );
@@ -68,7 +68,7 @@ async function readRecords(read: QueryFunction): Promise<Map<string, string>> {
   }
 }
 
-async function readToolHistories(
+async function readTools(
   read: QueryFunction,
   names: readonly string[],
 ): Promise<{ tools: ToolHistory[]; unknownSources: string[] }> {

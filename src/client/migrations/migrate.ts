@@ -5,12 +5,12 @@ import type { Statements } from '../coordination/database.ts';
 import { withTable } from '../coordination/helper-table.ts';
 import type { ClientHost } from '../host.ts';
 import type { CallOptions } from '../types.ts';
-import { applyMigration, commitWithRetries, type MigrationContext } from './apply.ts';
+import { applyMigration, commitWithRetries, type ApplyContext } from './apply.ts';
 import { readDirectory, type MigrationDirectory } from './directory.ts';
 import { readHistory, RECORDS_TABLE } from './history.ts';
 import { compareVersions, flywayVersion, type Migration } from './migration.ts';
-import { isProblem, planMigrations, type MigrationStatus, type FileStep } from './plan.ts';
-import { RECORDS_DEFINITION, MigrationRecorder } from './records.ts';
+import { isProblem, buildPlan, type MigrationStatus, type FileStep } from './plan.ts';
+import { RECORDS_DEFINITION, Recorder } from './records.ts';
 
 export interface MigrationStatusOptions extends CallOptions {
   /** Other tools' history tables, or `user_version`, to ignore because they are unrelated to this directory. */
@@ -34,10 +34,7 @@ export async function migrationStatus(
   folder: string,
   { ignoreHistory = [], signal, timeoutMs }: MigrationStatusOptions = {},
 ): Promise<MigrationStatus[]> {
-  const { steps } = planMigrations(
-    await readDirectory(folder),
-    await readHistory(db, ignoreHistory, { signal, timeoutMs }),
-  );
+  const { steps } = buildPlan(await readDirectory(folder), await readHistory(db, ignoreHistory, { signal, timeoutMs }));
   return steps.map(({ name, state, migration, reason = migration?.warning, hint }) => ({
     name,
     state,
@@ -48,7 +45,7 @@ export async function migrationStatus(
 
 /** Returns the names of the migrations that this call has applied. Rejects with DqliteError. */
 export async function migrate(
-  clients: Pick<MigrationContext, 'db' | 'openLenientClient'>,
+  clients: Pick<ApplyContext, 'db' | 'openLenientClient'>,
   host: ClientHost,
   directory: MigrationDirectory,
   options: MigrateOptions = {},
@@ -64,7 +61,7 @@ export async function migrate(
   // Plan again whenever another instance has applied a migration first.
   for (let isFirst = true; ; isFirst = false) {
     const history = await readHistory(db, ignoreHistory, call);
-    const plan = planMigrations(directory, history);
+    const plan = buildPlan(directory, history);
     const skipped = isFirst ? plan.steps.filter(({ state }) => state === 'skipped') : [];
     for (const { name, reason } of skipped) warn(`skipped ${name}, which ${reason}`);
     const steps = baseline === false ? pendingSteps(plan.steps, done) : baselineSteps(plan.steps, baseline);
@@ -75,7 +72,7 @@ export async function migrate(
     await withTable({ exec: sql => db.exec(sql, [], call) }, RECORDS_TABLE, RECORDS_DEFINITION, async () =>
       db.query(`SELECT 1 FROM ${RECORDS_TABLE} LIMIT 1`, [], { ...call, rows: 'array' }),
     );
-    const recorder = new MigrationRecorder(plan, history.tables);
+    const recorder = new Recorder(plan, history.tables);
     if (baseline !== false) {
       if (await commitWithRetries(context, 'on', `BEGIN IMMEDIATE; ${recorder.baseline(steps)} COMMIT`)) return names;
       continue;

@@ -3,7 +3,7 @@
 import { createHash } from 'node:crypto';
 
 /** The tool that a migration was written for, judging by its name and content. */
-export type MigrationFormat =
+export type ToolFormat =
   | 'plain' // also wrangler, and sqlx without down files
   | 'up/down' // golang-migrate and sqlx
   | 'dbmate'
@@ -27,7 +27,7 @@ export interface Migration {
   readonly name: string;
   /** The path relative to the migration directory, with forward slashes. */
   readonly file: string;
-  readonly format: MigrationFormat;
+  readonly format: ToolFormat;
   /** The whole file. */
   readonly text: string;
   readonly bytes: Uint8Array;

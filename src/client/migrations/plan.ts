@@ -64,7 +64,7 @@ export const isProblem = ({ state }: MigrationStatus): boolean =>
 
 const RESTORE_HINT = 'restore the original file, and put the changes in a new migration';
 
-export function planMigrations(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
+export function buildPlan(directory: MigrationDirectory, history: AppliedHistory): MigrationPlan {
   const { migrations, ignored } = directory;
   const { own, withoutFile } = recordedSteps(directory, history.records);
   const recorded = new Set(own.keys());

@@ -13,7 +13,7 @@ export const RECORDS_DEFINITION: string = `CREATE TABLE IF NOT EXISTS ${RECORDS_
 type HistoryTarget = Pick<ToolHistory, 'tool' | 'table'>;
 
 /** Builds the statements that record the migrations of one plan. A new plan needs a new recorder. */
-export class MigrationRecorder {
+export class Recorder {
   readonly #targets: HistoryTarget[];
   /** Setup statements, which run only in the first transaction. */
   readonly #setupStatements: string[] = [];
@@ -41,10 +41,7 @@ export class MigrationRecorder {
       this.#setupStatements.push(recordSql(migration!, 'OR IGNORE'));
   }
 
-  /**
-   * Returns the opening statements of a migration's transaction. They violate a constraint on `dqlite_migration` if
-   * another instance or tool has applied the migration since the plan was made.
-   */
+  /** Returns the transaction's first statements. They violate a constraint if another instance or tool has applied the migration. */
   claim(migration: Migration): string {
     const { name, checksum } = migration;
     const outdated = `DELETE FROM ${RECORDS_TABLE} WHERE name = ${quoteText(name)} AND checksum <> '${checksum}';`;

@@ -81,7 +81,7 @@ export class ReusedKeyCheck {
     const keys = new Map<string, ParentKey>();
     for (const [json] of await db.query(FOREIGN_KEYS, [], { ...call, rows: 'array' })) {
       const foreignKey = JSON.parse(String(json)) as ForeignKey;
-      const key = resolveParentKey(foreignKey, dropped);
+      const key = toParentKey(foreignKey, dropped);
       if (key === undefined) continue;
       const id = JSON.stringify([key.table, key.columns]);
       keys.set(id, { ...key, children: [...(keys.get(id)?.children ?? []), ...key.children] });
@@ -146,10 +146,7 @@ export class ReusedKeyCheck {
 }
 
 /** Returns the parent key of a foreign key. Undefined if the key does not match the parent table, or its rows cannot be compared. */
-function resolveParentKey(
-  { child, parent, pairs, columns }: ForeignKey,
-  dropped: readonly string[],
-): ParentKey | undefined {
+function toParentKey({ child, parent, pairs, columns }: ForeignKey, dropped: readonly string[]): ParentKey | undefined {
   const sorted = pairs.toSorted(([a], [b]) => a - b);
   const key = sorted.flatMap(
     ([seq, , to]) =>

@@ -3,11 +3,11 @@
 import { scanSql } from '../../base/sql/statements.ts';
 import { tokenAt, tokensOf } from '../../base/sql/tokens.ts';
 import { mayReverse } from './effects.ts';
-import type { MigrationFormat, Rejection } from './migration.ts';
+import type { ToolFormat, Rejection } from './migration.ts';
 
 export interface Sections {
   /** Undefined if the file has no markers. */
-  readonly format: MigrationFormat | undefined;
+  readonly format: ToolFormat | undefined;
   readonly sql: string;
   readonly rejection?: Rejection | undefined;
   readonly warning?: string | undefined;
@@ -21,7 +21,7 @@ interface Comment {
 }
 
 interface Markers {
-  readonly format: MigrationFormat;
+  readonly format: ToolFormat;
   readonly up: RegExp;
   readonly down: RegExp;
 }

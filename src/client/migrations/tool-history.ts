@@ -86,15 +86,12 @@ const DRIZZLE_KEYS: readonly KeyExtractors[] = [
 ];
 
 /** Normalizes a version, because Flyway treats 1, 01 and 1.0 as the same. */
-const normalizeVersion = (key: string | undefined): string | undefined =>
+const normalizeKey = (key: string | undefined): string | undefined =>
   key !== undefined && /^[\d.]+$/.test(key) ? key.replaceAll(/\b0+(?=\d)|(?:\.0+)+$/g, '') : key;
 
 /** Pairs each migration with at most one row, and each row with at most one migration. */
 function pairRows({ tool, rows }: ToolHistory, migrations: readonly Migration[]): Map<Migration, ToolRow> {
-  const byKey: KeyExtractors = [
-    ({ key }) => normalizeVersion(key)!,
-    migration => normalizeVersion(tool.keyOf(migration)),
-  ];
+  const byKey: KeyExtractors = [({ key }) => normalizeKey(key)!, migration => normalizeKey(tool.keyOf(migration))];
   const matches = new Map<Migration, ToolRow>();
   // Prefer `applied` rows, because a migration that failed and then succeeded has a row in each state.
   const free = new Set((['applied', 'failed'] as const).flatMap(state => rows.filter(row => row.state === state)));
@@ -158,9 +155,7 @@ function stateWithoutRow(
       ? undefined
       : all.find(
           other =>
-            other !== migration &&
-            !isFlywayBaseline(other) &&
-            normalizeVersion(tool.keyOf(other)) === normalizeVersion(key),
+            other !== migration && !isFlywayBaseline(other) && normalizeKey(tool.keyOf(other)) === normalizeKey(key),
         );
   if (duplicate !== undefined) {
     const reason = `has the same version as ${duplicate.name}, so TABLE cannot distinguish them`;

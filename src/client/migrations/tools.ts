@@ -8,7 +8,7 @@ import {
   hexDigest,
   isRepeatable,
   leadingNumber,
-  type MigrationFormat,
+  type ToolFormat,
   type Migration,
 } from './migration.ts';
 
@@ -40,10 +40,10 @@ export interface Tool {
   /** Returns a condition that tests whether a migration is recorded, if the presence of its key is not enough. */
   readonly isRecordedSql?: (table: ToolTable, migration: Migration, key: string) => string;
   /** If set, dqlite-node creates the table when it applies migrations in this format. */
-  readonly autoCreate?: { readonly format: MigrationFormat; definition(migration: Migration): string };
+  readonly autoCreate?: { readonly format: ToolFormat; definition(migration: Migration): string };
 }
 
-const selectRowsSql = (
+const selectSql = (
   table: ToolTable,
   key: string,
   { state = "'applied'", checksum = 'NULL', name = 'NULL', where = 'true' } = {},
@@ -55,7 +55,7 @@ const isTrueSql = (column: string): string => `${column} IN (1, '1', 'true')`;
 
 /** Returns a `keyOf` for tools whose key is a file's leading number. It also accepts non-SQL migrations, which have no format. */
 const numberKeyFor =
-  (...formats: readonly MigrationFormat[]) =>
+  (...formats: readonly ToolFormat[]) =>
   ({ name, file, format, isExternal }: Migration): string | undefined =>
     name === file && (formats.includes(format) || isExternal) ? leadingNumber(name)?.toString() : undefined;
 
@@ -65,10 +65,7 @@ const prisma: Tool = {
   columns: /\bfinished_at .*migration_name rolled_back_at\b/,
   key: 'migration_name',
   select: table =>
-    selectRowsSql(table, 'migration_name', {
-      state: failedIfSql('finished_at IS NULL'),
-      where: 'rolled_back_at IS NULL',
-    }),
+    selectSql(table, 'migration_name', { state: failedIfSql('finished_at IS NULL'), where: 'rolled_back_at IS NULL' }),
   keyOf: ({ name, file }) => (file.endsWith('/migration.sql') ? name : undefined),
   isRecordedSql: ({ id }, _, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE migration_name = ${quoteText(key)} AND finished_at IS NOT NULL AND rolled_back_at IS NULL)`,
@@ -93,7 +90,7 @@ export const drizzle: Tool = {
   columns: /^(?:applied_at )?created_at hash id(?: name)?$/,
   key: 'created_at',
   select: table =>
-    selectRowsSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
+    selectSql(table, 'created_at', { checksum: 'hash', name: table.columns.includes('name') ? 'name' : 'NULL' }),
   keyOf: ({ timestampMs }) => timestampMs?.toString(),
   skipsOlder: hasJournal,
   isRecordedSql: ({ id }, { bytes }, key) =>
@@ -119,7 +116,7 @@ const dbmate: Tool = {
   table: 'schema_migrations',
   columns: /^version$/,
   key: 'version',
-  select: table => selectRowsSql(table, 'version'),
+  select: table => selectSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'dbmate' ? /^\d+/.exec(name)?.[0] : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES ('${key}')`,
 };
@@ -146,7 +143,7 @@ const goose: Tool = {
   table: 'goose_db_version',
   columns: /^id is_applied (?:tstamp )?version_id$/,
   key: 'version_id',
-  select: table => selectRowsSql(table, 'version_id', { where: gooseAppliedSql(table.id) }),
+  select: table => selectSql(table, 'version_id', { where: gooseAppliedSql(table.id) }),
   keyOf: numberKeyFor('goose'),
   isRecordedSql: ({ id }, _, key) =>
     `EXISTS (SELECT 1 FROM ${id} WHERE version_id = ${key} AND ${gooseAppliedSql(id)})`,
@@ -158,7 +155,7 @@ const sqlMigrate: Tool = {
   table: 'gorp_migrations',
   columns: /^applied_at id$/,
   key: 'id',
-  select: table => selectRowsSql(table, 'id'),
+  select: table => selectSql(table, 'id'),
   keyOf: ({ name, format }) => (format === 'sql-migrate' ? name : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (id, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
@@ -169,7 +166,7 @@ const sqlx: Tool = {
   columns: /^checksum description execution_time installed_on success version$/,
   key: 'version',
   select: table =>
-    selectRowsSql(table, 'version', {
+    selectSql(table, 'version', {
       state: failedIfSql(`NOT ${isTrueSql('success')}`),
       checksum: 'lower(hex(checksum))',
     }),
@@ -188,7 +185,7 @@ const wrangler: Tool = {
   table: 'd1_migrations',
   columns: /^applied_at id name$/,
   key: 'name',
-  select: table => selectRowsSql(table, 'name'),
+  select: table => selectSql(table, 'name'),
   keyOf: ({ file }) => file,
   record: ({ id }, _, key) => `INSERT INTO ${id} (name, applied_at) VALUES (${quoteText(key)}, datetime())`,
 };
@@ -198,7 +195,7 @@ const diesel: Tool = {
   table: '__diesel_schema_migrations',
   columns: /^run_on version$/,
   key: 'version',
-  select: table => selectRowsSql(table, 'version'),
+  select: table => selectSql(table, 'version'),
   keyOf: ({ name, format }) => (format === 'Diesel' ? dieselVersion(name) : undefined),
   record: ({ id }, _, key) => `INSERT INTO ${id} (version) VALUES (${quoteText(key)})`,
 };
@@ -219,7 +216,7 @@ const flyway: Tool = {
   columns: /^checksum description execution_time installed_by installed_on installed_rank script success type version$/,
   key: 'version',
   select: table =>
-    selectRowsSql(table, FLYWAY_KEY, {
+    selectSql(table, FLYWAY_KEY, {
       state: `CASE WHEN NOT ${isTrueSql('success')} THEN 'failed' WHEN type LIKE '%BASELINE' THEN 'baseline' ELSE 'applied' END`,
       checksum: 'checksum',
       where: flywayCurrentRowSql(table.id),
@@ -245,7 +242,7 @@ const postgrator: Tool = {
   table: 'schemaversion',
   columns: /^md5 name run_at version$/,
   key: 'version',
-  select: table => selectRowsSql(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
+  select: table => selectSql(table, 'version', { checksum: "nullif(md5, 'undefined')", where: 'version > 0' }),
   keyOf: numberKeyFor('Postgrator'),
   checksum: text => hexDigest('md5', text),
   skipsOlder: () => true,
@@ -258,7 +255,7 @@ const sqlite: Tool = {
   table: 'migrations',
   columns: /^down id name up$/,
   key: 'id',
-  select: table => selectRowsSql(table, 'id'),
+  select: table => selectSql(table, 'id'),
   keyOf: numberKeyFor('sqlite', 'plain'),
   skipsOlder: () => true,
   record({ id }, { name, text, sql }, key) {

@@ -1,7 +1,4 @@
-/**
- * A client's connection pool. It opens connections on demand, lends them to calls, checks idle ones, and drops those to a former
- * leader.
- */
+/** A client's connection pool. It opens connections on demand, lends them out, checks idle ones, and drops those to a former leader. */
 
 import { sleep, within } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
@@ -421,10 +418,7 @@ export class Pool implements LimitedPool {
     this.grow();
   }
 
-  /**
-   * Looks for a new leader when a server has not responded to a call. The call may just be slow, but it may also be
-   * stuck behind a network partition, which TCP takes about 15 minutes to detect.
-   */
+  /** Looks for a new leader if a call gets no response. The call may be stuck behind a partition, which TCP detects after 15 minutes. */
   #checkSilentConnections(): void {
     const nowMs = this.#settings.host.clock.monotonicMs();
     for (const session of this.#sessions) {
@@ -467,10 +461,7 @@ export class Pool implements LimitedPool {
     }
   }
 
-  /**
-   * Whether the server was unreachable while this connection was silent. TCP retransmits with exponential backoff, so
-   * the response could be delayed by as long as the outage lasted.
-   */
+  /** Whether the server was unreachable while this connection was silent. TCP's backoff can then delay the response by as long again. */
   #wasUnreachable({ connection, bytesAtLastCheck, silentSinceMs }: PooledSession): boolean {
     return (
       connection.receivedBytes === bytesAtLastCheck &&

@@ -3,7 +3,7 @@
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
 import type { ConnectionUse } from '../query/connection-state.ts';
-import type { BoundStatement, Plan } from '../query/plan.ts';
+import type { BoundSql, Plan } from '../query/plan.ts';
 import type { Collected } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';
@@ -54,7 +54,7 @@ export class PooledSession extends LeaderSession {
     return this.sharedCallCount > 0;
   }
 
-  override execute(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  override execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     if (this.#options.temporaryObjects?.needsTracking(this, bound.plan) !== true)
       return this.#execute(bound, format, cancellation);
     return this.#sendTracked(
@@ -64,8 +64,8 @@ export class PooledSession extends LeaderSession {
     );
   }
 
-  override stream(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
-    const send = (sent: BoundStatement): Promise<RowStream> => {
+  override stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+    const send = (sent: BoundSql): Promise<RowStream> => {
       this.#recordEffects(sent.plan);
       return super.stream(sent, format, cancellation);
     };
@@ -81,8 +81,8 @@ export class PooledSession extends LeaderSession {
 
   /** Runs `send`, and reports the outcome to `TemporaryObjects`. `watch` must call `end` when the statement ends. */
   async #sendTracked<T>(
-    bound: BoundStatement,
-    send: (bound: BoundStatement) => Promise<T>,
+    bound: BoundSql,
+    send: (bound: BoundSql) => Promise<T>,
     watch: (result: T, end: (isSuccess: boolean) => void) => void,
   ): Promise<T> {
     const { plan, end } = this.#options.temporaryObjects!.begin(this, bound.plan);
@@ -96,17 +96,13 @@ export class PooledSession extends LeaderSession {
     }
   }
 
-  #execute(bound: BoundStatement, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
+  #execute(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     this.#recordEffects(bound.plan);
     if (this.#options.directReads === undefined) return super.execute(bound, format, cancellation);
     return this.#readInThread(bound, format, cancellation);
   }
 
-  async #readInThread(
-    bound: BoundStatement,
-    format: RowFormat,
-    cancellation: Cancellation | undefined,
-  ): Promise<Collected> {
+  async #readInThread(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     const directReads = this.#options.directReads!;
     const pause = directReads.yieldIfDue();
     if (pause !== undefined) await pause;

@@ -21,7 +21,7 @@ export interface TempOwner {
   readonly inTransaction: boolean;
 }
 
-interface TrackedObject extends ObjectName {
+interface TempObject extends ObjectName {
   readonly connection: TempOwner;
   isReported?: boolean;
 }
@@ -37,11 +37,11 @@ interface TrackedRun {
 /** An undo record for the object with this key. `previous` is undefined if the statement created the object. */
 interface UndoRecord {
   readonly key: string;
-  readonly previous: TrackedObject | undefined;
+  readonly previous: TempObject | undefined;
 }
 
 /** A transaction or a savepoint. */
-interface TransactionLevel {
+interface UndoScope {
   /** The savepoint name, or undefined for a transaction opened with BEGIN. */
   readonly name: string | undefined;
   readonly changes: UndoRecord[];
@@ -50,12 +50,12 @@ interface TransactionLevel {
 /** Returns an object's key. Triggers have a separate namespace from tables, views and indexes. */
 const keyOf = ({ type, name }: ObjectName): string => `${type === 'trigger' ? type : 'table'} ${name}`;
 
-const changesOf = (levels: readonly TransactionLevel[]): UndoRecord[] => levels.flatMap(({ changes }) => changes);
+const changesOf = (levels: readonly UndoScope[]): UndoRecord[] => levels.flatMap(({ changes }) => changes);
 
 export class TemporaryObjects {
   #home: TempOwner | undefined = undefined;
-  #objects = new Map<string, TrackedObject>();
-  readonly #transactions = new Map<TempOwner, TransactionLevel[]>();
+  #objects = new Map<string, TempObject>();
+  readonly #transactions = new Map<TempOwner, UndoScope[]>();
   readonly #uses = new WeakMap<Plan, readonly ObjectUse[]>();
   readonly #hasOneConnection: boolean;
 
@@ -130,7 +130,7 @@ export class TemporaryObjects {
   }
 
   #check(
-    objects: Map<string, TrackedObject>,
+    objects: Map<string, TempObject>,
     connection: TempOwner,
     plan: Plan,
     use: ObjectUse,
@@ -164,11 +164,11 @@ export class TemporaryObjects {
   }
 
   /** Updates `objects` with the effects of a statement, and returns the undo records. */
-  #apply(objects: Map<string, TrackedObject>, connection: TempOwner, use: ObjectUse): UndoRecord[] {
+  #apply(objects: Map<string, TempObject>, connection: TempOwner, use: ObjectUse): UndoRecord[] {
     const { created, dropped, renamedTo, tables } = use;
     const { home } = this;
-    const removed: TrackedObject[] = [];
-    const added: TrackedObject[] = [];
+    const removed: TempObject[] = [];
+    const added: TempObject[] = [];
     const known = created && objects.get(keyOf(created));
     const isRecreated = known !== undefined && known.connection !== home && known.connection !== connection;
     for (const object of objects.values()) {

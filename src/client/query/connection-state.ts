@@ -1,7 +1,4 @@
-/**
- * Detects SQL that depends on connection state: settings, temporary tables, `last_insert_rowid()` and `changes()`. A
- * client's calls share a pool, so the next call may see another caller's state.
- */
+/** Detects SQL that is unsafe in a pool because it uses connection state: settings, temporary tables, `last_insert_rowid()`, `changes()`. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { appliedPragma, isOn } from '../../base/sql/pragma.ts';

@@ -6,7 +6,7 @@ import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
 import { checkCallOptions, type Settings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
-import type { BoundStatement, Plan, PlanCache } from './plan.ts';
+import type { BoundSql, Plan, PlanCache } from './plan.ts';
 import { Query, rejectedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';
@@ -64,10 +64,7 @@ export abstract class Executor {
     this.defaults = defaults;
   }
 
-  /**
-   * Creates a query from a SQL string. Pass an array for `?` parameters, or an object for `:a`, `@a` and `$a`. The
-   * query runs when it is awaited or iterated.
-   */
+  /** Creates a query, which runs when awaited or iterated. Pass an array for `?` parameters, or an object for `:a`, `@a` and `$a`. */
   query(
     sql: string,
     parameters: readonly Parameter[] | NamedParameters | undefined,
@@ -96,10 +93,7 @@ export abstract class Executor {
       throw new DqliteError(
         'USAGE',
         `a query must be a single statement, but this one has ${plan.statements.length} statements`,
-        {
-          hint: 'use exec() to run several statements, or batch() to run them as one transaction',
-          sql: plan.sql,
-        },
+        { hint: 'use exec() to run several statements, or batch() to run them as one transaction', sql: plan.sql },
       );
     }
     checkParameters(parameters, this.defaults.dateParameters);
@@ -170,21 +164,21 @@ export abstract class Executor {
   }
 
   /** @internal */
-  abstract collect(bound: BoundStatement, options: QueryOptions): Promise<Collected>;
+  abstract collect(bound: BoundSql, options: QueryOptions): Promise<Collected>;
 
   /** A write with RETURNING completes before the loop gets its first row. Other queries stream their rows. @internal */
-  iterate(bound: BoundStatement, options: QueryOptions): AsyncIterableIterator<unknown> {
+  iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown> {
     if (bound.plan.first.returning || !bound.plan.returnsRows) return this.#iterateCollected(bound, options);
     return new RowIterator(() => this.openStream(bound, options));
   }
 
-  async *#iterateCollected(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown, void> {
+  async *#iterateCollected(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown, void> {
     const { rows } = await this.collect(bound, options);
     yield* rows;
   }
 
   /** @internal */
-  live({ plan }: BoundStatement, _options: QueryOptions): AsyncGenerator<unknown[], void> {
+  live({ plan }: BoundSql, _options: QueryOptions): AsyncGenerator<unknown[], void> {
     throw new DqliteError('USAGE', 'a live query cannot run in a transaction or on a reserved connection', {
       hint: 'create the query with the client',
       sql: plan.sql,
@@ -192,7 +186,7 @@ export abstract class Executor {
   }
 
   /** Starts a streaming query. @internal */
-  protected abstract openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream>;
+  protected abstract openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream>;
 
   /** Frees the plan's prepared statements on the server. @internal */
   protected abstract finalize(plan: Plan): void;
@@ -214,7 +208,7 @@ export abstract class Executor {
   }
 
   /** Checks the statements of a `batch`, and returns them with their parameters. @internal */
-  protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): BoundStatement[] {
+  protected bindAll(statements: readonly (string | BatchStatement | Fragment)[]): BoundSql[] {
     return statements.map((statement, i) => {
       const { sql, parameters = [] } = typeof statement === 'string' ? { sql: statement } : statement;
       const plan = this.#plans.of(sql);

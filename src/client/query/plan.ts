@@ -121,7 +121,7 @@ function altersConnection(statement: StatementText): boolean {
 }
 
 /** A plan with its parameter values. */
-export interface BoundStatement {
+export interface BoundSql {
   readonly plan: Plan;
   readonly parameters: readonly Parameter[];
   /** The call's trace, if there are subscribers. */
@@ -154,7 +154,7 @@ export class PlanCache {
   }
 
   /** Returns the plan and the parameters of a tagged template. Throws DqliteError USAGE. */
-  ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): BoundStatement {
+  ofTemplate(strings: readonly string[], values: readonly TemplateValue[]): BoundSql {
     const cached = this.#byTemplate.get(strings);
     if (cached !== undefined && values.every(isParameter)) return { plan: cached, parameters: values as Parameter[] };
     const bound = this.ofFragment(buildFragment(strings, values));
@@ -163,17 +163,14 @@ export class PlanCache {
   }
 
   /** Returns the plan of a fragment. Throws DqliteError USAGE if its placeholders do not match its values. */
-  ofFragment({ sql, parameters }: Fragment): BoundStatement {
+  ofFragment({ sql, parameters }: Fragment): BoundSql {
     const plan = this.of(sql);
     const expected = plan.statements.reduce((sum, { parameterCount }) => sum + parameterCount, 0);
     if (expected !== parameters.length) {
       throw new DqliteError(
         'USAGE',
         `the template has ${parameters.length} values, but its SQL has ${expected} placeholders`,
-        {
-          hint: 'do not put quotes around ${}, and do not use ? or :name in a template',
-          sql,
-        },
+        { hint: 'do not put quotes around ${}, and do not use ? or :name in a template', sql },
       );
     }
     return { plan, parameters };

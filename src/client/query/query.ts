@@ -3,26 +3,26 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
-import { Plan, type BoundStatement } from './plan.ts';
+import { Plan, type BoundSql } from './plan.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 
 /** Runs queries. Implemented by the client and by transactions. */
 export interface Runner {
-  collect(bound: BoundStatement, options: QueryOptions): Promise<Collected>;
-  iterate(bound: BoundStatement, options: QueryOptions): AsyncIterableIterator<unknown>;
-  live(bound: BoundStatement, options: QueryOptions): AsyncGenerator<unknown[], void>;
+  collect(bound: BoundSql, options: QueryOptions): Promise<Collected>;
+  iterate(bound: BoundSql, options: QueryOptions): AsyncIterableIterator<unknown>;
+  live(bound: BoundSql, options: QueryOptions): AsyncGenerator<unknown[], void>;
 }
 
 export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R> {
   readonly [Symbol.toStringTag] = 'Query';
   readonly #runner: Runner;
-  readonly #bound: BoundStatement;
+  readonly #bound: BoundSql;
   readonly #options: QueryOptions;
   #rows: Promise<R[]> | undefined = undefined;
 
   /** @internal */
-  constructor(runner: Runner, bound: BoundStatement, options: QueryOptions) {
+  constructor(runner: Runner, bound: BoundSql, options: QueryOptions) {
     super(bound.plan.sql, bound.parameters);
     this.#runner = runner;
     this.#bound = bound;
@@ -99,7 +99,7 @@ export class Query<R> extends Fragment implements Promise<R[]>, AsyncIterable<R>
   }
 }
 
-const PLACEHOLDER: BoundStatement = { plan: new Plan('BEGIN'), parameters: [] };
+const PLACEHOLDER: BoundSql = { plan: new Plan('BEGIN'), parameters: [] };
 
 /** Returns a query that rejects with `error` without being sent, so that usage errors surface like all others. */
 export function rejectedQuery<R>(error: unknown): Query<R> {

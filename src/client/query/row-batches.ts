@@ -3,7 +3,7 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { BoundStatement } from './plan.ts';
+import type { BoundSql } from './plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';
@@ -20,7 +20,7 @@ export interface RowBatches {
 /** Starts a query and resolves with its first rows, by which time most errors are known. Calls `cancellation.end` when the query ends. */
 export async function openBatches(
   session: LeaderSession,
-  bound: BoundStatement,
+  bound: BoundSql,
   format: RowFormat,
   cancellation: Cancellation,
 ): Promise<RowBatches> {

@@ -10,7 +10,7 @@ import type { PooledSession } from '../pool/pooled-session.ts';
 import type { Retries } from '../pool/retries.ts';
 import type { SingleCaller } from '../pool/single-caller.ts';
 import type { Channels } from '../tracing/events.ts';
-import type { StatementObserver } from '../transactions/transaction.ts';
+import type { Observer } from '../transactions/transaction.ts';
 import type { Collected } from '../transport/call.ts';
 import { Cancellation } from '../transport/cancellation.ts';
 import { expectKind } from '../transport/connection.ts';
@@ -19,7 +19,7 @@ import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import { transactionLeftOpenError } from './connection-state.ts';
-import type { BoundStatement } from './plan.ts';
+import type { BoundSql } from './plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */
@@ -48,7 +48,7 @@ export class StatementRunner {
     return Cancellation.of(this.#deps.clock, signal, timeoutMs ?? this.#deps.settings.timeoutMs);
   }
 
-  async collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
+  async collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
     const cancellation = this.#createCancellation(options);
     const run = (session: PooledSession, pool: Pool): Promise<Collected> =>
       this.#execute(session, pool, bound, options, cancellation);
@@ -62,7 +62,7 @@ export class StatementRunner {
   async #execute(
     session: PooledSession,
     pool: Pool,
-    bound: BoundStatement,
+    bound: BoundSql,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
   ): Promise<Collected> {
@@ -96,7 +96,7 @@ export class StatementRunner {
     if (this.#deps.replica === undefined && this.#deps.pool.tryUnpark(error)) throw new RetryElsewhere();
   }
 
-  readonly observe: StatementObserver = (session, { sql }, startMs, rowCount, error) => {
+  readonly observe: Observer = (session, { sql }, startMs, rowCount, error) => {
     const { query } = this.#deps.channels;
     if (!query.hasSubscribers) return;
     const durationMs = this.#deps.clock.monotonicMs() - startMs;
@@ -105,7 +105,7 @@ export class StatementRunner {
     query.publish({ database, server, sql, durationMs, rowCount, ...(error === undefined ? {} : { error }) });
   };
 
-  async openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
+  async openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     const cancellation = this.#createCancellation(options);
     try {
       const open = (session: PooledSession, pool: Pool): Promise<OpenedStream> =>
@@ -120,7 +120,7 @@ export class StatementRunner {
   async #openStreamOn(
     session: PooledSession,
     pool: Pool,
-    bound: BoundStatement,
+    bound: BoundSql,
     options: QueryOptions,
     cancellation: Cancellation | undefined,
   ): Promise<OpenedStream> {
@@ -178,9 +178,7 @@ export async function requestToken({ connection, canShareReads }: LeaderSession)
     throw new DqliteError(
       'UNSUPPORTED',
       'the leader does not support read tokens: it runs C dqlite or an older version',
-      {
-        hint: 'upgrade all members, or read from the leader',
-      },
+      { hint: 'upgrade all members, or read from the leader' },
     );
   }
   const leader = await connection.call({ kind: 'leader' });

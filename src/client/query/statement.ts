@@ -1,7 +1,7 @@
 /** A prepared statement. It is compiled once per connection and then executed by id. */
 
 import { checkParameters } from '../values/parameters.ts';
-import { Plan, type BoundStatement } from './plan.ts';
+import { Plan, type BoundSql } from './plan.ts';
 import { Query, rejectedQuery, type Runner } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {
@@ -63,7 +63,7 @@ export class Statement<R> {
     return new Query<R>(this.#runner, this.#bind(parameters), options).run();
   }
 
-  #bind(parameters: readonly Parameter[] | NamedParameters): BoundStatement {
+  #bind(parameters: readonly Parameter[] | NamedParameters): BoundSql {
     const { plan } = this;
     if (this.#isClosed) throw new DqliteError('CLOSED', 'the statement was closed', { sql: plan.sql });
     const values = plan.orderParameters(parameters);

@@ -5,10 +5,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
 import { summaryOf, withoutLiterals } from '../../base/sql/summary.ts';
 
-/**
- * The message published on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and
- * `dqlite-node:connect`. All events for one call share the same object.
- */
+/** The message on the tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. One object per call. */
 export interface Trace {
   /** A name for the span: `SELECT user`, `TRANSACTION app.db` or `CONNECT app.db`. */
   readonly name: string;

@@ -1,7 +1,7 @@
 /** Traces calls on Node's tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
-import type { BoundStatement } from '../query/plan.ts';
+import type { BoundSql } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type TraceSubject } from './trace.ts';
 
@@ -19,20 +19,17 @@ export class Traces {
   }
 
   /** Traces a statement or script. `run` receives the statement with the trace attached. */
-  query<T>(bound: BoundStatement, run: (bound: BoundStatement) => Promise<T>): Promise<T> {
+  query<T>(bound: BoundSql, run: (bound: BoundSql) => Promise<T>): Promise<T> {
     if (!this.#query.hasSubscribers) return run(bound);
     return traced(this.#query, this.#createTrace(bound.plan), trace => run({ ...bound, trace }));
   }
 
   /** Opens a stream. The trace ends when the stream does. */
-  stream(bound: BoundStatement, open: (bound: BoundStatement) => Promise<OpenedStream>): Promise<OpenedStream> {
+  stream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
     return this.#query.hasSubscribers ? this.#tracedStream(bound, open) : open(bound);
   }
 
-  async #tracedStream(
-    bound: BoundStatement,
-    open: (bound: BoundStatement) => Promise<OpenedStream>,
-  ): Promise<OpenedStream> {
+  async #tracedStream(bound: BoundSql, open: (bound: BoundSql) => Promise<OpenedStream>): Promise<OpenedStream> {
     const trace = this.#createTrace(bound.plan);
     let opening!: Promise<OpenedStream>;
     let succeed!: () => void;

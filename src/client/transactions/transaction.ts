@@ -10,7 +10,7 @@ import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor, type Defaults } from '../query/executor.ts';
-import type { BoundStatement, Plan, PlanCache } from '../query/plan.ts';
+import type { BoundSql, Plan, PlanCache } from '../query/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { Collected } from '../transport/call.ts';
@@ -26,20 +26,14 @@ import { LazyBegin } from './lazy-begin.ts';
 const DRAIN_TIMEOUT_MS = 30_000;
 
 /** Called after each statement. */
-export type StatementObserver = (
-  session: PooledSession,
-  plan: Plan,
-  startMs: number,
-  rowCount: number,
-  error: unknown,
-) => void;
+export type Observer = (session: PooledSession, plan: Plan, startMs: number, rowCount: number, error: unknown) => void;
 
 /** The parts of a client that all its transactions share. */
 export interface ClientContext {
   readonly plans: PlanCache;
   readonly defaults: Defaults;
   readonly host: ClientHost;
-  readonly observe: StatementObserver;
+  readonly observe: Observer;
   readonly traces: Traces;
   readonly finalize: (plan: Plan) => void;
 }
@@ -157,30 +151,26 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  override collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
+  override collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
     return this.#track(() => this.#client.traces.query(bound, traced => this.#collect(traced, options)));
   }
 
-  async #collect(bound: BoundStatement, options: QueryOptions): Promise<Collected> {
+  async #collect(bound: BoundSql, options: QueryOptions): Promise<Collected> {
     this.#checkUsable();
     const { host } = this.#client;
-    const callCancellation = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
     try {
-      return await this.#queue.run(() => this.#runNow(bound, options, callCancellation));
+      return await this.#queue.run(() => this.#runNow(bound, options, perCall));
     } finally {
-      callCancellation?.end();
+      perCall?.end();
     }
   }
 
   /** Runs a statement that has reached the front of the queue. */
-  async #runNow(
-    bound: BoundStatement,
-    options: QueryOptions,
-    callCancellation: Cancellation | undefined,
-  ): Promise<Collected> {
+  async #runNow(bound: BoundSql, options: QueryOptions, perCall: Cancellation | undefined): Promise<Collected> {
     this.#checkOpen(bound.plan);
     const { host, observe } = this.#client;
-    const cancellation = callCancellation ?? this.#cancellation;
+    const cancellation = perCall ?? this.#cancellation;
     const startMs = host.clock.monotonicMs();
     try {
       const format = this.format(options);
@@ -212,10 +202,7 @@ export class Transaction extends Executor {
       this.#closeReason ??= new DqliteError(
         error.code,
         `the transaction ended because its connection closed: ${error.message}`,
-        {
-          cause: error,
-          committed: false,
-        },
+        { cause: error, committed: false },
       );
     } else if ((await this.session.transactionStatus(this.#cancellation)) !== 'open') {
       this.#closeReason ??= rolledBackError(error);
@@ -269,15 +256,15 @@ export class Transaction extends Executor {
   }
 
   /** @internal */
-  protected override openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
+  protected override openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     return this.#client.traces.stream(bound, traced => this.#openStream(traced, options));
   }
 
-  async #openStream(bound: BoundStatement, options: QueryOptions): Promise<OpenedStream> {
+  async #openStream(bound: BoundSql, options: QueryOptions): Promise<OpenedStream> {
     this.#checkUsable();
     const { host, observe } = this.#client;
-    const callCancellation = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
-    const cancellation = callCancellation ?? this.#cancellation;
+    const perCall = Cancellation.of(host.clock, options.signal, options.timeoutMs ?? this.defaults.timeoutMs);
+    const cancellation = perCall ?? this.#cancellation;
     return new Promise((resolve, reject) => {
       // Other statements wait until the stream ends.
       const finished = this.#queue.run(async () => {
@@ -306,7 +293,7 @@ export class Transaction extends Executor {
           }
           observe(session, bound.plan, startMs, stream.rowCount, error);
         } finally {
-          callCancellation?.end();
+          perCall?.end();
         }
         if (error !== undefined) throw error;
       });
@@ -335,7 +322,7 @@ export class Transaction extends Executor {
   }
 
   /** Runs the statements one by one, and combines their results. @internal */
-  async collectAll(statements: readonly BoundStatement[], options: CallOptions): Promise<ExecResult> {
+  async collectAll(statements: readonly BoundSql[], options: CallOptions): Promise<ExecResult> {
     const results: ExecResult[] = [];
     for (const bound of statements) results.push(await this.collect(bound, options));
     return combineResults(results, this.defaults.integers);
@@ -396,10 +383,7 @@ export class Transaction extends Executor {
     return this.#closeReason instanceof DqliteError ? this.#closeReason : undefined;
   }
 
-  /**
-   * Stops an open stream and waits for statements that the caller did not await. Rejects if one of them fails, or if
-   * the transaction has ended or was canceled. @internal
-   */
+  /** Stops an open stream and waits for unawaited statements. Rejects if one fails, or the transaction ended or was canceled. @internal */
   async waitForStatements(): Promise<void> {
     const settle = async (): Promise<void> => {
       while (this.#running.size > 0) await Promise.all(this.#running);

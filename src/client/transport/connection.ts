@@ -286,10 +286,7 @@ export class WireConnection implements ConnectionHandlers {
   }
 }
 
-/**
- * Resolves with whether the server grants a feature. Ask before sending the feature's requests, because C dqlite 1.11.1
- * never responds to an unknown request (wire spec section 1.5).
- */
+/** Whether the server grants a feature. Ask first, because C dqlite 1.11.1 never answers an unknown request (wire spec section 1.5). */
 export async function hasFeature(connection: WireConnection, wanted: number): Promise<boolean> {
   const welcome = await connection.call({ kind: 'client', id: EXTENSION_ID, features: wanted });
   return welcome.kind === 'welcome' && ((welcome.features ?? 0) & wanted) !== 0;

@@ -9,7 +9,7 @@ import { LeaderFinder } from './leader.ts';
 import { checkServers } from '../options.ts';
 import { LeaderSession } from './session.ts';
 
-const CONNECT_TIMEOUT_MS = 5000;
+const TIMEOUT_MS = 5000;
 /** How long to wait for a leader. A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
 const LEADER_WAIT = { acquireTimeoutMs: 10_000, failsIfAllUnreachable: true };
 
@@ -36,12 +36,8 @@ export class LeaderAccess {
     checkServers(servers);
     this.#host = host;
     this.#doubleQuotedStrings = doubleQuotedStrings;
-    this.#finder = new LeaderFinder(host, servers, CONNECT_TIMEOUT_MS, clientChannels(), clusterId);
-    this.cluster = new Cluster(host, this.#finder, {
-      connectTimeoutMs: CONNECT_TIMEOUT_MS,
-      ...LEADER_WAIT,
-      ...settings,
-    });
+    this.#finder = new LeaderFinder(host, servers, TIMEOUT_MS, clientChannels(), clusterId);
+    this.cluster = new Cluster(host, this.#finder, { connectTimeoutMs: TIMEOUT_MS, ...LEADER_WAIT, ...settings });
   }
 
   /** The id of the leader's cluster, if its servers report one. */
@@ -66,19 +62,14 @@ export class LeaderAccess {
 
   /** Like `connect`, but connections that are open at the same time share a socket. */
   openChannel(): Promise<WireConnection> {
-    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, CONNECT_TIMEOUT_MS));
+    const sockets = (this.#sockets ??= new NodeSockets(this.#finder, this.#host, TIMEOUT_MS));
     return this.#finder.retry(LEADER_WAIT, () => sockets.connect());
   }
 
   async #open(database: string, epoch: string | undefined): Promise<LeaderSession> {
     const connection = await this.#finder.connect();
     const doubleQuotedStrings = this.#doubleQuotedStrings;
-    const options = {
-      host: this.#host,
-      connectTimeoutMs: CONNECT_TIMEOUT_MS,
-      cancelGraceMs: Infinity,
-      doubleQuotedStrings,
-    };
+    const options = { host: this.#host, connectTimeoutMs: TIMEOUT_MS, cancelGraceMs: Infinity, doubleQuotedStrings };
     try {
       return await LeaderSession.open(connection, database, { ...options, epoch, create: this.create });
     } catch (error) {

@@ -336,10 +336,7 @@ async function tryRequestMembers(connection: WireConnection): Promise<Server[] |
   }
 }
 
-/**
- * Returns whether a server is the leader, by sending a statement without opening a database. The leader reports that no
- * database is open, and any other server responds with "not leader".
- */
+/** Tests for leadership by sending a statement without a database: the leader says that none is open, and others say "not leader". */
 export async function probeLeadership(connection: WireConnection): Promise<boolean> {
   const statement = { kind: 'execSql', database: 0, sql: encodeUtf8(''), parameters: ParameterTuple.of([]) } as const;
   try {

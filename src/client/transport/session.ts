@@ -20,7 +20,7 @@ import {
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { Plan, impliedStatus, type BoundStatement } from '../query/plan.ts';
+import { Plan, impliedStatus, type BoundSql } from '../query/plan.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';
@@ -203,7 +203,7 @@ export class LeaderSession {
   }
 
   /** Runs a statement to completion. Rejects with DqliteError, or with RangeError for a value that `format` cannot represent. */
-  async execute(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
+  async execute(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<Collected> {
     const { plan } = bound;
     if (this.#needsPreparation(bound)) {
       const collected = await this.#prepareToSend(bound, format, cancellation);
@@ -220,7 +220,7 @@ export class LeaderSession {
   }
 
   /** Starts a statement and streams its rows. Rejects with DqliteError. */
-  async stream(bound: BoundStatement, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
+  async stream(bound: BoundSql, format: RowFormat, cancellation?: Cancellation): Promise<RowStream> {
     if (this.#needsPreparation(bound)) await this.#prepareToSend(bound, format, cancellation);
     const stream = this.#startStream(bound, format, true);
     if (bound.plan.first.verb !== 'PRAGMA') return stream;
@@ -241,7 +241,7 @@ export class LeaderSession {
     }
   }
 
-  #startStream(bound: BoundStatement, format: RowFormat, wantsRows: boolean): RowStream {
+  #startStream(bound: BoundSql, format: RowFormat, wantsRows: boolean): RowStream {
     const stream = new RowStream(bound.plan, format, this.connection);
     this.#start(stream, bound, wantsRows);
     return stream;
@@ -312,7 +312,7 @@ export class LeaderSession {
 
   // --- Single requests ------------------------------------------------------------------------------------------
 
-  #run(call: Collected, bound: BoundStatement, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
+  #run(call: Collected, bound: BoundSql, wantsRows: boolean, cancellation?: Cancellation): Promise<CallEnd> {
     if (cancellation?.error !== undefined) throw notSentError(cancellation.error, bound.plan);
     this.#start(call, bound, wantsRows);
     return cancellation === undefined ? call.ended : call.ended.finally(this.watch(call, cancellation));
@@ -339,7 +339,7 @@ export class LeaderSession {
     return this.connection.closeAfter(this.#options.host.clock, limitMs, message, true);
   }
 
-  #start(call: Call, { plan, parameters, trace, beginsTransaction }: BoundStatement, wantsRows: boolean): void {
+  #start(call: Call, { plan, parameters, trace, beginsTransaction }: BoundSql, wantsRows: boolean): void {
     const { connection } = this;
     trace?.sentTo(connection.address);
     if (connection.error !== undefined) throw notSentError(connection.error, plan);
@@ -383,7 +383,7 @@ export class LeaderSession {
 
   // --- Statements that need several requests --------------------------------------------------------------------
 
-  #needsPreparation({ plan, parameters }: BoundStatement): boolean {
+  #needsPreparation({ plan, parameters }: BoundSql): boolean {
     return (
       (plan.prepared && !this.#prepared.has(plan)) ||
       parameters.length > MAX_SCHEMA_0_PARAMETERS ||
@@ -396,7 +396,7 @@ export class LeaderSession {
    * for a write with RETURNING, runs it here and returns its result; otherwise returns undefined.
    */
   async #prepareToSend(
-    bound: BoundStatement,
+    bound: BoundSql,
     format: RowFormat,
     cancellation?: Cancellation,
   ): Promise<Collected | undefined> {
@@ -438,7 +438,7 @@ export class LeaderSession {
 
   /** Wraps a write with RETURNING in a transaction. Otherwise old servers lose it and crash at the next write (wire spec section 3.6). */
   async #runReturningInTransaction(
-    bound: BoundStatement,
+    bound: BoundSql,
     format: RowFormat,
     cancellation?: Cancellation,
   ): Promise<Collected> {
@@ -511,11 +511,7 @@ export class LeaderSession {
   }
 
   /** Takes the write lock and runs a statement, in one request if the server supports that. */
-  async beginWith(
-    bound: BoundStatement,
-    format: RowFormat,
-    cancellation: Cancellation | undefined,
-  ): Promise<Collected> {
+  async beginWith(bound: BoundSql, format: RowFormat, cancellation: Cancellation | undefined): Promise<Collected> {
     const beginsTransaction = this.supports(feature.lazyBegin);
     if (beginsTransaction) this.#inTransaction = true;
     else await this.begin('immediate', cancellation);
@@ -601,15 +597,15 @@ export class LeaderSession {
   }
 }
 
-export function plainSql(sql: string): BoundStatement {
+export function plainSql(sql: string): BoundSql {
   return { plan: new Plan(sql), parameters: [] };
 }
 
-export const BEGIN: BoundStatement = plainSql('BEGIN');
-export const BEGIN_IMMEDIATE: BoundStatement = plainSql('BEGIN IMMEDIATE');
-const BEGIN_CONCURRENT: BoundStatement = plainSql('BEGIN CONCURRENT');
-export const COMMIT: BoundStatement = plainSql('COMMIT');
-export const ROLLBACK: BoundStatement = plainSql('ROLLBACK');
+export const BEGIN: BoundSql = plainSql('BEGIN');
+export const BEGIN_IMMEDIATE: BoundSql = plainSql('BEGIN IMMEDIATE');
+const BEGIN_CONCURRENT: BoundSql = plainSql('BEGIN CONCURRENT');
+export const COMMIT: BoundSql = plainSql('COMMIT');
+export const ROLLBACK: BoundSql = plainSql('ROLLBACK');
 
 function committedWhenStopped(sent: SentStatement, tookEffect: boolean): boolean | 'unknown' | undefined {
   if (sent.isRead) return undefined;

@@ -8,10 +8,7 @@ export function isDateType(type: string | undefined): boolean {
   return type !== undefined && DATE_TYPE.test(type);
 }
 
-/**
- * Formats a date like SQLite: `2026-05-05 12:00:00`, with `.sss` only if the milliseconds are not 0. The result
- * compares correctly with values from CURRENT_TIMESTAMP and `datetime()`.
- */
+/** Formats a date as `2026-05-05 12:00:00`, plus `.sss` unless that is 0, so it compares correctly with SQLite's CURRENT_TIMESTAMP. */
 export function formatSqliteDate(date: Date): string {
   return date
     .toISOString()

@@ -25,10 +25,7 @@ brandClass(Fragment, 'Fragment');
 export interface SqlHelpers {
   /** Quotes a table or column name. Several parts form a qualified name: `identifier('main', 'user')`. */
   identifier(...parts: readonly string[]): Fragment;
-  /**
-   * Builds a comma-separated list, as in `IN (${list(ids)})`. Nested arrays get parentheses, as in `VALUES
-   * ${list(rows)}`.
-   */
+  /** Builds a comma-separated list, as in `IN (${list(ids)})`. Nested arrays get parentheses, as in `VALUES ${list(rows)}`. */
   list(values: readonly (TemplateValue | readonly TemplateValue[])[]): Fragment;
   /** Joins fragments with a separator (default `, `): `join(conditions, ' AND ')`. */
   join(fragments: readonly Fragment[], separator?: string): Fragment;

@@ -27,17 +27,14 @@ export function orderedByName(values: NamedParameters, statement: StatementText,
   }
   const names = new Set<string>();
   const ordered: Parameter[] = [];
-  for (const prefixedName of parameterNames) {
-    const name = prefixedName.slice(1);
+  for (const label of parameterNames) {
+    const name = label.slice(1);
     if (!Object.hasOwn(values, name)) {
-      throw new DqliteError('USAGE', `the parameter ${prefixedName} has no value`, {
-        hint: `pass { ${name}: ... }`,
-        sql,
-      });
+      throw new DqliteError('USAGE', `the parameter ${label} has no value`, { hint: `pass { ${name}: ... }`, sql });
     }
     const value = values[name]!;
     const problem = valueError(value);
-    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${prefixedName} ${problem}`, { sql });
+    if (problem !== undefined) throw new DqliteError('USAGE', `parameter ${label} ${problem}`, { sql });
     names.add(name);
     ordered.push(value);
   }

@@ -1,7 +1,4 @@
-/**
- * Decodes the rows in ROWS messages to JavaScript values (wire spec sections 2.4, 4.4). The client spends most of its
- * time here, so it allocates only the rows and their values.
- */
+/** Decodes ROWS messages (wire spec sections 2.4, 4.4). This is the client's hot path, so it allocates only the rows and their values. */
 
 import { DecodeError, WORD_SIZE, pad8 } from '../../base/lib/bytes.ts';
 import {

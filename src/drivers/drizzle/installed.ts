@@ -1,7 +1,4 @@
-/**
- * The installed Drizzle. Versions 0.x and 1.0 export different classes, and a named import of a missing export fails
- * when the module is linked. So exports that differ are looked up by name.
- */
+/** Looks up the exports of the installed Drizzle by name, because 0.x and 1.0 differ, and a named import of a missing export fails. */
 
 import * as orm from 'drizzle-orm';
 import * as core from 'drizzle-orm/sqlite-core';

@@ -1,7 +1,4 @@
-/**
- * The Kysely dialect, published as `dqlite-node/kysely`. It needs no HTTP. Like the client, it retries statements that
- * had no effect, so the application sees no error when the leader changes.
- */
+/** The Kysely dialect, published as `dqlite-node/kysely`. It needs no HTTP, and retries statements that had no effect across failovers. */
 
 import {
   SqliteIntrospector,

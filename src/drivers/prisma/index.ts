@@ -17,10 +17,7 @@ import { columnTypesOf, toParameter, toPrismaValue, type TimestampFormat } from 
 const NAME = 'dqlite-node';
 
 export interface PrismaDqliteOptions {
-  /**
-   * How DateTime values are written: as text (`iso8601`, the default), or as numbers, as Prisma did before version 7
-   * (`unixepoch-ms`). Both formats can be read.
-   */
+  /** How DateTime values are written: as text (`iso8601`, default), or as numbers like Prisma 6 (`unixepoch-ms`). Both can be read. */
   readonly timestampFormat?: TimestampFormat | undefined;
   /**
    * - `immediate` (default): a transaction takes the write lock at the start.
