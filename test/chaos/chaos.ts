@@ -343,8 +343,8 @@ export class Chaos extends AnyCluster {
     await this.#each(machine => machine.stop());
     for (const machine of this.#machines) machine.backUp();
     await this.#each(machine => machine.start());
-    // Some of the writes that are acknowledged first may have committed before the copies were made.
-    const target = history.acknowledged + 100;
+    // The first write that each client counts may have committed before the copies were made.
+    const target = history.acknowledged + CLIENTS + this.#applications.size + 1;
     await until(() => history.acknowledged >= target, 'writes that the copies do not contain', 60_000);
     await this.#each(machine => machine.kill());
     for (const machine of this.#machines) machine.restore();
