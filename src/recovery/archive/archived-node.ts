@@ -57,7 +57,6 @@ export interface ArchivedNode {
   /** The last entry that this node has committed and applied. */
   readonly appliedIndex: Index;
   readonly log: Pick<Log, 'firstIndex' | 'lastIndex' | 'snapshot' | 'readEntries' | 'openSnapshot' | 'bytesAfter'>;
-  /** Returns the term of an entry, if the node has it. */
   termAt(index: Index): Term | undefined;
   /** Requests a snapshot at this index or later. */
   wantSnapshot(index: Index): void;

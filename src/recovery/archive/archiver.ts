@@ -138,12 +138,10 @@ export class Archiver {
     return this.#verifier.prove();
   }
 
-  /** Must be called when the node's secrets have changed. */
   secretsChanged(): void {
     this.#keyCheck?.secretsChanged();
   }
 
-  /** Must be called when entries were applied. */
   onApplied(index: Index): void {
     const { node, clock } = this.#options;
     this.#timestamps.record(index, clock.wallMs());

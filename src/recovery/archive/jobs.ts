@@ -52,7 +52,6 @@ export class Jobs {
     return packPart(number, pages, quality, key);
   }
 
-  /** Returns the pages of a snapshot part. */
   unpackPart(packed: PackedObject, number: number): Uint8Array {
     return reportingDamage(packed.source, () => concatParts([...this.#unpackBlocks(packed, number)]));
   }

@@ -74,7 +74,6 @@ export class PageSums implements SnapshotSink {
   #currentDatabase = new DatabaseSums();
   #term: Term = 0;
 
-  /** The number of pages of all databases. */
   get pageCount(): number {
     return [...this.#databases.values()].reduce((sum, { pageCount }) => sum + pageCount, 0);
   }

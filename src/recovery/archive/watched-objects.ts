@@ -26,7 +26,6 @@ export class WatchedObjects implements Objects {
     this.#clock = clock;
   }
 
-  /** How long the oldest pending request has been waiting. */
   get waitingMs(): number {
     const [oldest] = this.#pending;
     return oldest === undefined ? 0 : this.#clock.monotonicMs() - oldest.startMs;

@@ -23,7 +23,6 @@ export type DirectoryState =
     }
   | {
       readonly kind: 'damaged';
-      /** What is damaged, and where. */
       readonly message: string;
       readonly hint: string;
       /** The index of the newest readable snapshot; 0 if there is none. */
@@ -58,11 +57,7 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
     try {
       const { snapshot, lastIndex } = salvaged;
       const { message, hint = '' } = error;
-      const highestIndex = Math.max(
-        lastIndex,
-        ...report.segments.map(highestIndexIn),
-        ...report.snapshots.map(highestIndexIn),
-      );
+      const highestIndex = Math.max(lastIndex, ...report.segments.map(maxIndex), ...report.snapshots.map(maxIndex));
       const snapshotIndex = snapshot?.index ?? 0;
       const mayHaveMore = report.segments.some(segment => segment.kind === 'open' && isBadEnd(segment.end));
       return {
@@ -81,7 +76,7 @@ export async function assess(host: Host, report: Survey): Promise<DirectoryState
 }
 
 /** Returns the last entry that a file contains, or should contain according to its name. */
-function highestIndexIn(file: { readonly file: string; readonly lastIndex?: number }): number {
+function maxIndex(file: { readonly file: string; readonly lastIndex?: number }): number {
   const name = parseFileName(file.file);
   if (name?.kind === 'closed') return Math.max(name.last, file.lastIndex ?? 0);
   return name?.kind === 'snapshot' ? name.index : (file.lastIndex ?? 0);

@@ -14,9 +14,7 @@ const RECOVERY_TERM = 1;
 export interface Recoverable {
   readonly term: number;
   readonly lastIndex: number;
-  /** The term of the last entry. */
   readonly lastTerm: number;
-  /** The members in the directory's current configuration. */
   readonly configuration: Configuration;
 }
 

@@ -99,7 +99,6 @@ export class SalvagedLog implements LogContent {
   }
 }
 
-/** Returns whether a segment ends with an invalid batch. */
 export function isBadEnd(end: SegmentReport['end']): boolean {
   return end === 'truncated' || end === 'invalid' || end === 'malformed' || end === 'wrongFormat';
 }

@@ -34,7 +34,6 @@ export interface SnapshotReport {
   readonly file: string;
   readonly term: number;
   readonly index: number;
-  /** The size of the file in bytes. */
   readonly size: number;
   readonly configurationIndex?: number;
   readonly configuration?: Configuration;
@@ -73,19 +72,16 @@ export interface EntryReport {
   readonly type: RaftEntryType;
   readonly file: string;
   readonly offset: number;
-  /** The size of the entry's data in bytes. */
   readonly size: number;
   /** Always `ok`: entries of a batch with a wrong checksum are not listed. */
   readonly checksum: 'ok';
   readonly command?: 'open' | 'frames' | 'undo' | 'checkpoint';
   readonly database?: string;
-  /** Only for a FRAMES command. */
   readonly pageNumbers?: readonly number[];
   /** Set if the command is a fork: the database that it copies. */
   readonly source?: string;
   /** Set if a FRAMES command is part of a large transaction. */
   readonly part?: { readonly pagesBefore: number; readonly isLast: boolean };
-  /** Set only for a configuration entry. */
   readonly configuration?: Configuration;
   /** Why the data cannot be decoded. */
   readonly damage?: string;
@@ -96,11 +92,10 @@ export interface DatabaseReport {
   /** The number of transactions in the log that change the database. `pageImages` counts the pages they write. */
   readonly transactions: number;
   readonly pageImages: number;
-  /** The number of pages in the newest readable snapshot. */
   readonly snapshotPages?: number;
 }
 
-interface IncompatibleEntryReport {
+interface IncompatibleEntry {
   readonly index: number;
   readonly database: string;
 }
@@ -108,17 +103,17 @@ interface IncompatibleEntryReport {
 export interface Survey {
   readonly directory: string;
   readonly metadata: readonly MetadataReport[];
-  /** Oldest first. */
+  /** The snapshots in the directory, oldest first. */
   readonly snapshots: readonly SnapshotReport[];
   readonly segments: readonly SegmentReport[];
   readonly configurations: readonly { readonly index: number; readonly configuration: Configuration }[];
   readonly databases: readonly DatabaseReport[];
   /** The last log entry that shrinks a database. While it is in the log, C dqlite 1.11.1 must not use the directory. */
-  readonly shrink?: IncompatibleEntryReport;
+  readonly shrink?: IncompatibleEntry;
   /** The last log entry that is part of a large transaction. While it is in the log, C dqlite cannot use the directory. */
-  readonly part?: IncompatibleEntryReport;
+  readonly part?: IncompatibleEntry;
   /** The last fork in the log. While it is in the log, C dqlite and versions before 0.5.0 cannot use the directory. */
-  readonly fork?: IncompatibleEntryReport;
+  readonly fork?: IncompatibleEntry;
   readonly otherFiles: readonly { readonly file: string; readonly what: string }[];
 }
 
@@ -158,10 +153,10 @@ class DirectoryInspector {
   readonly #configurations: { index: number; configuration: Configuration }[] = [];
   readonly #databases = new Map<string, { transactions: number; pageImages: number }>();
   readonly #sizes = new DatabaseSizes();
-  readonly #incompatibleEntries: {
-    shrink?: IncompatibleEntryReport;
-    part?: IncompatibleEntryReport;
-    fork?: IncompatibleEntryReport;
+  readonly #incompatible: {
+    shrink?: IncompatibleEntry;
+    part?: IncompatibleEntry;
+    fork?: IncompatibleEntry;
   } = {};
   #total = 0;
   #done = 0;
@@ -187,7 +182,7 @@ class DirectoryInspector {
       await this.#inspectEntries(index, report.file, snapshots);
     }
     const newest = snapshots.findLast(({ damage, damagedPages }) => damage === undefined || damagedPages !== undefined);
-    for (const { name } of newest?.databases ?? []) this.#ensureDatabase(name);
+    for (const { name } of newest?.databases ?? []) this.#countsFor(name);
     return {
       directory,
       metadata,
@@ -198,7 +193,7 @@ class DirectoryInspector {
         const pages = newest?.databases.find(database => database.name === name)?.pages;
         return { name, ...counts, ...(pages === undefined ? {} : { snapshotPages: pages }) };
       }),
-      ...this.#incompatibleEntries,
+      ...this.#incompatible,
       otherFiles: [...allNames].sort().flatMap(file => {
         const what = purposeOf(file, names);
         return what === undefined ? [] : [{ file, what }];
@@ -288,12 +283,12 @@ class DirectoryInspector {
       const before = snapshots.find(snapshot => snapshot.index === index - 1);
       for (const database of before?.databases ?? []) this.#sizes.set(database.name, database.pages);
       const obstacle = this.#sizes.apply({ type, data });
-      if (obstacle !== undefined) this.#incompatibleEntries[obstacle.kind] = { index, database: obstacle.database };
+      if (obstacle !== undefined) this.#incompatible[obstacle.kind] = { index, database: obstacle.database };
       if (content.configuration !== undefined) {
         this.#configurations.push({ index, configuration: content.configuration });
       }
       if (content.pageNumbers !== undefined) {
-        const database = this.#ensureDatabase(content.database!);
+        const database = this.#countsFor(content.database!);
         if (content.part?.isLast !== false) database.transactions++;
         database.pageImages += content.pageNumbers.length;
       }
@@ -301,7 +296,7 @@ class DirectoryInspector {
     }
   }
 
-  #ensureDatabase(name: string): { transactions: number; pageImages: number } {
+  #countsFor(name: string): { transactions: number; pageImages: number } {
     let database = this.#databases.get(name);
     if (database === undefined) {
       database = { transactions: 0, pageImages: 0 };
@@ -358,7 +353,7 @@ export async function surveySegments(
   return surveyed;
 }
 
-/** `last`: the last index in the name of a closed segment. */
+/** Scans one segment file. `last` is the last index in the name of a closed segment, or undefined for an open segment. */
 async function surveySegment(
   files: Files,
   directory: string,
@@ -402,7 +397,6 @@ async function surveySegment(
   return { report, index };
 }
 
-/** Describes the data of an entry. */
 function describeEntryData(
   type: RaftEntryType,
   data: Uint8Array,

@@ -113,7 +113,7 @@ export function tableFilter(tables: readonly string[] | undefined): (name: strin
   return name => names.has(fold(name));
 }
 
-/** `changes` are newest first. */
+/** Summarizes one window of commits. `changes` are ordered newest first. */
 async function readWindow(
   { archive, database, spool, onProgress }: HistorySource<DatabaseSelector>,
   timeline: RestorePoint['timeline'],

@@ -95,7 +95,7 @@ export class QueryEngine {
     engine.writeFailed(() => new SqlError(SQLITE_READONLY, message));
     const net = (this.#net = new ChannelNet(() => Promise.reject(new Error(message)), clock));
     const node = {
-      ...historicalQueryNode(engine, clock, index, message),
+      ...readOnlyNode(engine, clock, index, message),
       archived: archivedDatabases(engine, keys, sourceOf),
     };
     this.#acceptor = new Acceptor({
@@ -163,7 +163,7 @@ function archivedDatabases(
 }
 
 /** Answers requests about the node and its cluster. `refusal` is the error message for cluster changes. */
-function historicalQueryNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
+function readOnlyNode(engine: Engine, clock: Clock, index: number, refusal: string): GatewayNode {
   const refuse = (connection: Connection): ProtocolHandler => {
     connection.destroy();
     return { received() {}, close() {} };

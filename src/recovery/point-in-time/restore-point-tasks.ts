@@ -74,7 +74,6 @@ export interface RestorePointMethods<Options> {
   replay(task: FeedTask, options: Options, hasKeyCallback: boolean): Promise<ReplayBatch>;
 }
 
-/** The methods that the thread calls on the node. */
 export interface RestorePointCallbacks {
   progress(progress: RestoreProgress): void;
   keys(): Promise<S3Keys>;

@@ -66,7 +66,6 @@ export interface RestoredState {
 }
 
 export interface RestoreOptions {
-  /** Where temporary files are created. */
   readonly directory: string;
   /** The memory limit for pages if the disk has no room for a temporary file. Default: no limit. */
   readonly maxSpoolBytes?: number | undefined;

@@ -26,7 +26,7 @@ export class RestoredSource {
     await this.#cache.fill(this.key, onProgress);
   }
 
-  /** The caller must close the result. */
+  /** Opens the database for SQL queries. The caller must close the result. */
   async open(): Promise<SourceDatabase> {
     return openVersion(await this.#cache.version(this.key));
   }

@@ -67,7 +67,6 @@ export interface ImportResult {
 
 /** The largest file that is loaded in one transaction. Its table and index pages must fit the server's transaction size limit. */
 export const ONE_TRANSACTION_BYTES: number = 16 * 1024 * 1024;
-/** The amount of row data per transaction for larger files. */
 const TRANSACTION_BYTES = 4 * 1024 * 1024;
 const TRANSACTION_ROWS = 50_000;
 export const MARKER = 'dqlite-node import, unfinished';

@@ -12,12 +12,9 @@ export interface ImportedObject {
   readonly sql: string;
 }
 
-/** The rows of one table. */
 export interface RowCopy {
   readonly table: string;
-  /** The query that reads the rows from the source. */
   readonly select: string;
-  /** The query that counts these rows. */
   readonly count: string;
   /** `INSERT INTO ... `, up to VALUES. */
   readonly insert: string;
@@ -34,7 +31,6 @@ export interface ImportPlan {
   /** The indexes, in an order in which they can be created. */
   readonly indexes: readonly ImportedObject[];
   readonly viewsAndTriggers: readonly ImportedObject[];
-  /** SQLite's internal tables, which are filled last. */
   readonly internalTables: readonly InternalTable[];
   readonly pragmas: readonly string[];
   /** Notes for the user on what will differ after the import. */
@@ -45,7 +41,6 @@ export interface ImportPlan {
 
 /** A table that SQLite creates automatically, for AUTOINCREMENT or ANALYZE. */
 export interface InternalTable {
-  /** The statement that creates the table, if one is needed. */
   readonly createSql?: string;
   readonly copy: RowCopy;
 }

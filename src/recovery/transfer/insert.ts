@@ -22,7 +22,6 @@ export interface Insert {
 
 const strictUtf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
-/** Returns the statements in the order of the rows. */
 export function* buildInserts(
   copy: Pick<RowCopy, 'insert' | 'columnCount'>,
   rows: Iterable<SourceValue[]>,

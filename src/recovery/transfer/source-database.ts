@@ -48,7 +48,6 @@ const SECTOR_SIZE = 4096;
 
 export interface SourceOptions {
   readonly main: SyncFile;
-  /** The `-wal` file, if there is one. */
   readonly wal?: SyncFile | undefined;
   /** Called after each read with the number of bytes. */
   readonly onRead?: (size: number) => void;
@@ -61,7 +60,6 @@ export interface SourceOptions {
 interface Output {
   readonly file: TemporaryFile;
   size: number;
-  /** The error that a write threw. */
   error?: unknown;
 }
 
@@ -381,7 +379,6 @@ const outputAccess = (output: Output): FileAccess => ({
   size: () => output.size,
 });
 
-/** Returns a pointer to the I/O methods of a file. */
 function fileMethods(instance: WasmInstance, file: FileAccess, characteristics: number): Pointer {
   const { heap } = instance;
   return instance.struct('sqlite3_io_methods', {

@@ -29,7 +29,6 @@ export function isUploadable(source: SourceDatabase): boolean {
   return source.size > 0 && source.read(first, 0) && headerError(first) === undefined;
 }
 
-/** Returns whether the leader supports uploads. */
 export async function acceptsUploads({ host, servers }: DatabaseAddress): Promise<boolean> {
   const connection = await new LeaderAccess(host, servers).connect();
   try {

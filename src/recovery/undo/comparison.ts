@@ -27,7 +27,6 @@ export const isUnchanged = ({ inserted, deleted, updated }: RowChanges): boolean
 export class Comparison {
   /** The database at the restore point. */
   readonly historical: DatabaseState;
-  /** The live database. */
   readonly live: DatabaseState;
   readonly #livePages: LivePages;
   readonly #history: KeyHistory;

@@ -7,7 +7,7 @@ import { countRows, type RowReader } from './reader.ts';
 export const PRAGMAS = ['user_version', 'application_id'] as const;
 
 export interface AutoincrementCounters {
-  /** Keyed by case-folded table name. */
+  /** The AUTOINCREMENT counters, keyed by case-folded table name. */
   readonly sequences: ReadonlyMap<string, bigint>;
   readonly pragmas: Readonly<Record<string, number>>;
 }

@@ -1,4 +1,4 @@
-/** Describes a plan for the user. */
+/** Describes to the user what an undo plan would change. */
 
 import { quoteName } from '../../base/sql/quote.ts';
 import { isUnchanged } from './comparison.ts';

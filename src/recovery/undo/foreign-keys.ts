@@ -19,7 +19,6 @@ interface Warning {
   readonly side: DatabaseState;
   readonly child: UndoTable;
   readonly broken: readonly BrokenReference[];
-  /** A description of the parent rows, for the message. */
   readonly parentsText: string;
 }
 

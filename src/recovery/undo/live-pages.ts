@@ -30,7 +30,7 @@ interface LaterLog {
 export interface UndoTarget extends DatabaseAddress {
   /** Resolves with undefined if the restore point is not in the cluster's history. `everyCommit` disables `rewrite` and combining. */
   readonly laterLog?: ((everyCommit: boolean) => Promise<LaterLog | undefined>) | undefined;
-  /** Default: pages stay in memory. */
+  /** Where to store changed pages. By default, they stay in memory. */
   readonly spool?: SpoolOptions | undefined;
 }
 

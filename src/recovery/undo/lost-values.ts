@@ -6,7 +6,6 @@ import type { Reversal } from './reversal.ts';
 import { addToGroup, RowIds, type RowId } from './row-ids.ts';
 import { batches, toRowId, isSameValue, rowsById } from './rows.ts';
 
-/** The states before and after the entry. */
 export interface Versions {
   readonly before: RowReader;
   readonly after: RowReader;

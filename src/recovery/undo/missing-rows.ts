@@ -11,7 +11,6 @@ import type { UndoOptions } from './scope.ts';
 interface TableRows {
   readonly table: UndoTable;
   readonly restorable: RowIds;
-  /** The skipped rows, grouped by reason. */
   readonly skipped: Map<string, RowIds>;
   /** The rows whose parent is identified only by an AUTOINCREMENT counter, grouped by parent table. */
   readonly unproven: Map<string, RowIds>;

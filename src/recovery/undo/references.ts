@@ -9,7 +9,6 @@ import { hasColumn, type ForeignKey, type UndoTable, type DatabaseState } from '
 
 export interface BrokenReference extends ParentVerdict {
   readonly row: RowId;
-  /** The values of the foreign key. */
   readonly values: UndoRow;
   /** Whether the child row is missing from the other state, or has different foreign key values there. */
   readonly isNew: boolean;
@@ -65,6 +64,5 @@ export class References {
   }
 }
 
-/** Describes the parents of `unproven` references. */
 export const unprovenParents = (parent: string): string =>
   `rows of ${parent} whose keys may have been reused (only if sqlite_sequence was lowered after the restore point)`;

@@ -36,7 +36,6 @@ export interface ReversalOptions {
   /** The state after the entry. */
   readonly after: RowReader;
   readonly merge: boolean;
-  /** Whether a VACUUM may have run since the entry. */
   readonly mayBeVacuumed: boolean;
 }
 

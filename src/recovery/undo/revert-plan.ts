@@ -45,7 +45,7 @@ interface EntryKeys {
 export interface RevertedEntry {
   readonly index: number;
   readonly after: DatabaseState;
-  /** By case-folded name of the table or virtual table. */
+  /** The keys that the entry changed, by case-folded name of the table or virtual table. */
   readonly tables: ReadonlyMap<string, EntryKeys>;
 }
 

@@ -60,7 +60,6 @@ export class RowIds implements Iterable<RowId> {
   }
 }
 
-/** Returns the number of bounds that do not exceed a value. */
 function boundsUpTo(bounds: readonly number[], value: number): number {
   let [low, high] = [0, bounds.length];
   while (low < high) {

@@ -84,7 +84,6 @@ export async function rowsById(...query: Parameters<typeof readRows>): Promise<M
   return found;
 }
 
-/** Yields rows in the order of their keys. */
 export async function* scanRows(
   reader: RowReader,
   table: UndoTable,

@@ -104,7 +104,6 @@ export class UndoSchema {
     return this.#byKey.get(lookupKey(other));
   }
 
-  /** Returns the table, view or index with this name. */
   objectByName(name: string): UndoSchemaObject | undefined {
     return this.counterpart({ type: 'table', name });
   }
@@ -284,7 +283,6 @@ async function readForeignKeys(reader: RowReader, table: string): Promise<Foreig
   }));
 }
 
-/** Groups sorted rows by their first value. */
 function groupByFirstValue(rows: readonly string[][]): string[][][] {
   const all: string[][][] = [];
   for (const row of rows) {

@@ -46,7 +46,6 @@ export function needsOtherStatements(schema: UndoSchema, index: UndoTable, trigg
   return usesRowid || tablesRead(schema, index, trigger).some(name => others.includes(name));
 }
 
-/** Replaces each `OLD.column` and `NEW.column`. */
 function replaceRowReferences(words: readonly Word[], replace: (row: keyof Change, column: string) => string): string {
   const parts: string[] = [];
   for (let position = 0; position < words.length; position++) {

@@ -29,7 +29,6 @@ export interface IndexStep {
 export interface TableEffects {
   readonly missing: boolean;
   readonly isWhole: boolean;
-  /** Whether the rows of one log entry are reverted. */
   readonly isRevert?: boolean;
   /** The tables that will exactly match the restore point. */
   readonly exact: ReadonlySet<string>;

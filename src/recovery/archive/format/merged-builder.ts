@@ -102,7 +102,7 @@ export class MergedBuilder {
     return Math.max(bytes, this.#pageCount / MAX_PAGES, (this.#kinds.length + this.#pages.length) / MAX_VERSIONS);
   }
 
-  /** Keeps no reference to the entry's data. */
+  /** Appends the next entry. Copies what it needs, so the caller may reuse the entry's data. */
   add(entry: RaftEntry, ms: number, isLate: boolean): void {
     const index = this.last + 1;
     if (entry.term !== this.term) {

@@ -8,7 +8,6 @@ export interface LogRange {
   readonly last: Index;
   /** The term of the entry before the first one. It shows whether two objects belong to the same history. */
   readonly previousTerm: Term;
-  /** The term of the last entry. */
   readonly term: Term;
   /** The earliest and the latest commit time. */
   readonly fromMs: number;

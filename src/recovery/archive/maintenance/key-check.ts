@@ -39,7 +39,6 @@ export class KeyCheck {
   #isRunning = false;
   #nextMs = 0;
 
-  /** `wake` requests that `tick` be called soon. */
   constructor(options: ArchiverOptions, writer: ChunkWriter, wake: () => void) {
     this.#options = options;
     this.#writer = writer;

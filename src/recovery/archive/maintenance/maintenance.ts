@@ -56,7 +56,7 @@ interface Cycle {
 export class ArchiveMaintenance {
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #dependencies: MaintenanceDependencies;
+  readonly #deps: MaintenanceDependencies;
   readonly #retention: ArchiveRetention;
   readonly #snapshots: SnapshotWriter;
   readonly #cloneDetector: CloneDetector;
@@ -83,7 +83,7 @@ export class ArchiveMaintenance {
   constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: MaintenanceDependencies) {
     this.#options = options;
     this.#writer = writer;
-    this.#dependencies = dependencies;
+    this.#deps = dependencies;
     this.#snapshots = new SnapshotWriter(options);
     this.#retention = new ArchiveRetention(options);
     this.#cloneDetector = new CloneDetector(options, writer.cluster);
@@ -105,14 +105,14 @@ export class ArchiveMaintenance {
   }
 
   get findings(): Finding[] {
-    const onDuty = this.#dependencies.isOnDuty() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
-    return [...this.#dependencies.formats.findings, ...onDuty];
+    const onDuty = this.#deps.isOnDuty() ? [...this.#retention.findings, ...this.#cloneDetector.findings] : [];
+    return [...this.#deps.formats.findings, ...onDuty];
   }
 
   /** Any node may call this, even if it is not responsible for archiving. */
   wantSnapshot(index: Index): void {
     this.#wantedSnapshotIndex = Math.max(this.#wantedSnapshotIndex ?? 0, index);
-    this.#dependencies.wake();
+    this.#deps.wake();
   }
 
   /** Starts whatever is due. Returns the monotonic time at which to call it again. */
@@ -121,14 +121,14 @@ export class ArchiveMaintenance {
   }
 
   get #detectsClones(): boolean {
-    return !this.#isStopped && this.#dependencies.isOnDuty();
+    return !this.#isStopped && this.#deps.isOnDuty();
   }
 
   #tickCycle(): number {
     const { node, clock } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#running !== undefined || this.#isStopped || !this.#writer.isOnTimeline) return Infinity;
-    const isOnDuty = this.#dependencies.isOnDuty();
+    const isOnDuty = this.#deps.isOnDuty();
     if (!isOnDuty && this.#wantedSnapshotIndex === undefined) this.#failure = undefined;
     const isAwaited = this.#wantedSnapshotIndex !== undefined && !this.#hasWantedSnapshot;
     if (isAwaited) node.wantSnapshot(this.#wantedSnapshotIndex!);
@@ -141,7 +141,7 @@ export class ArchiveMaintenance {
     if (dueMs > nowMs) return isAwaited ? nowMs : dueMs;
     this.#running = this.#runCycle().finally(() => {
       this.#running = undefined;
-      this.#dependencies.wake();
+      this.#deps.wake();
     });
     return Infinity;
   }
@@ -223,7 +223,7 @@ export class ArchiveMaintenance {
     const errors: unknown[] = [];
     const step = async <Result>(isDue: boolean, work: () => Promise<Result>): Promise<Result | undefined> =>
       isDue && !this.#isStopped ? work().catch((error: unknown) => void errors.push(error)) : undefined;
-    const { isOnDuty } = this.#dependencies;
+    const { isOnDuty } = this.#deps;
     const isRecordDue = isHourly || this.#addresses.join() !== this.#recordedAddresses;
     await step(isOnDuty() && isRecordDue, () => this.#updateClusterRecord());
     await step(isOnDuty(), () => this.#inspect(cycle));
@@ -232,7 +232,7 @@ export class ArchiveMaintenance {
     await step(this.#hasWantedSnapshot && isCurrent, () => this.#uploadSnapshot(cycle));
     await step(isOnDuty() && isRecordDue, async () => {
       // The responses are remembered, in case a member is down when the first merge or base snapshot is due.
-      const { members } = await this.#dependencies.formats.ask();
+      const { members } = await this.#deps.formats.ask();
       await this.#retention.run(reader, this.#writer.timelines, members);
       this.#nextHourlyMs = clock.monotonicMs() + HOUR_MS;
     });
@@ -280,8 +280,8 @@ export class ArchiveMaintenance {
     this.#previousCycle = { end, ms: nowMs };
     const base = basis.snapshot?.index ?? 0;
     const last = basis.chain.at(-1)?.last ?? base;
-    const landmarks = basis.chain.map(({ object }) => lastEntryRef(object));
-    const foreign = landmarks.find(landmark => relationByTerm(node, landmark) === 'foreign');
+    const entryRefs = basis.chain.map(({ object }) => lastEntryRef(object));
+    const foreign = entryRefs.find(entryRef => relationByTerm(node, entryRef) === 'foreign');
     const isLost = previous !== undefined && last < previous.end && nowMs - previous.ms >= GRACE_MS;
     if (foreign !== undefined || isLost || last > node.appliedIndex) this.#writer.invalidateEnd(foreign);
     const suspected = this.#suspectedGap;
@@ -301,7 +301,7 @@ export class ArchiveMaintenance {
     const { index } = await this.#snapshots.upload({ timeline, format, run, key });
     if (index >= this.#wantedSnapshotIndex! && timeline === this.#writer.timeline)
       this.#wantedSnapshotIndex = undefined;
-    this.#dependencies.onSnapshot();
+    this.#deps.onSnapshot();
   }
 
   #merge({ timeline, reader, key }: Cycle): ReturnType<Merger['run']> {
@@ -311,8 +311,7 @@ export class ArchiveMaintenance {
     const isSnapshotReady = (): boolean => this.#hasWantedSnapshot && this.#failure === undefined;
     return this.#merger.run({
       ...{ reader, key, mayWrite: () => this.#mayUseNewFormat() },
-      shouldYield: () =>
-        this.#isStopped || !this.#dependencies.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
+      shouldYield: () => this.#isStopped || !this.#deps.isOnDuty() || isSnapshotReady() || clock.monotonicMs() > endMs,
     });
   }
 
@@ -321,7 +320,7 @@ export class ArchiveMaintenance {
     const { objects, logger } = this.#options;
     const { cluster } = this.#writer;
     const isMarked = await hasFormatMarker(objects, cluster);
-    const behind = isMarked ? undefined : (await this.#dependencies.formats.ask()).outdatedMember;
+    const behind = isMarked ? undefined : (await this.#deps.formats.ask()).outdatedMember;
     const reason =
       behind && `${behind.address} ${behind.format === 'unknown' ? 'is not responding' : 'runs an earlier version'}`;
     if (reason !== undefined && reason !== this.#formatUpgradeBlocker) {

@@ -23,7 +23,7 @@ export interface RetentionRecord extends ClockReading {
   readonly runningMs: number;
   /** The last known retention period of each member, by ID. 0 if the member has responded without one. */
   readonly days: Readonly<Record<string, number>>;
-  /** Oldest first. */
+  /** When each snapshot was first seen, oldest first. */
   readonly sightings: readonly SnapshotSighting[];
 }
 
@@ -75,7 +75,7 @@ export function clockStepMs(from: ClockReading, to: ClockReading): number {
 }
 
 /** Returns each member's retention period, or its recorded period if it reports none. Omits members that have never responded. */
-export function retentionDaysByMember(
+export function daysByMember(
   members: readonly MemberResponse[],
   recorded: RetentionRecord['days'],
 ): RetentionRecord['days'] {

@@ -20,7 +20,7 @@ import { Remover } from './remover.ts';
 import {
   advance,
   clockStepMs,
-  retentionDaysByMember,
+  daysByMember,
   expiredSighting,
   periodMs,
   retentionRecords,
@@ -101,7 +101,7 @@ export class ArchiveRetention {
     const newest = (await timeline.snapshots.around(() => true)).at(-1)?.index ?? 0;
     return retentionRecords(objects, timeline.cluster).update(record => {
       const now = { process, monotonicMs: Math.floor(clock.monotonicMs()), wallMs: Math.floor(clock.wallMs()) };
-      const days = { ...retentionDaysByMember(members, record?.days ?? {}), [String(node.id)]: own };
+      const days = { ...daysByMember(members, record?.days ?? {}), [String(node.id)]: own };
       this.#membersWithoutPeriod = members
         .filter(member => member.days === undefined)
         .map(({ id, address }) => ({ address, days: days[String(id)] }));

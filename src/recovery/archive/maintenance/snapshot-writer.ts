@@ -211,7 +211,7 @@ async function release({ parts, stream }: UploadProgress): Promise<void> {
   await stream.close().catch(() => {});
 }
 
-/** Ends with a part of kind `index` or `last`. */
+/** Splits a local snapshot into parts to upload. The final part has the kind `index` or `last`. */
 async function* splitIntoParts(stream: SnapshotStream, format: number): AsyncGenerator<Part, void> {
   const parts = new PartSplitter(stream.size);
   const slots = format === 1 ? undefined : new SlotWriter(parts);

@@ -37,7 +37,6 @@ export interface VerificationOptions {
   readonly clock: Clock;
   /** Consecutive numbers select different samples of the base snapshot. If undefined, all of it is read. */
   readonly sample: number | undefined;
-  /** Whether the node is being stopped. */
   readonly isStopped: () => boolean;
   readonly isOnTimeline: () => boolean;
   /** Called while the archive does not have the entry. */

@@ -35,7 +35,7 @@ export interface VerifierDependencies {
 
 export class Verifier {
   readonly #options: ArchiverOptions;
-  readonly #dependencies: VerifierDependencies;
+  readonly #deps: VerifierDependencies;
   #packer: Packer | undefined = undefined;
   #timer: Timer | undefined = undefined;
   #running: Promise<ArchiveVerification> | undefined = undefined;
@@ -55,7 +55,7 @@ export class Verifier {
 
   constructor(options: ArchiverOptions, dependencies: VerifierDependencies) {
     this.#options = options;
-    this.#dependencies = dependencies;
+    this.#deps = dependencies;
     // Adding the node ID makes the followers verify different samples.
     this.#sample = Math.floor(options.clock.wallMs() / INTERVAL_MS) + Number(options.node.id % 1000n);
   }
@@ -147,7 +147,7 @@ export class Verifier {
 
   async #verifyArchive(sample: number | undefined): Promise<ArchiveVerification> {
     const { objects, clock, logger, node, secrets, threads } = this.#options;
-    const { isOnTimeline, onMissing, onUnreadable } = this.#dependencies;
+    const { isOnTimeline, onMissing, onUnreadable } = this.#deps;
     const cluster = node.clusterId ?? node.provisionalId;
     const pinned = node.pin();
     if (cluster === undefined || pinned === undefined) {

@@ -16,7 +16,6 @@ import { readExtent, oldestObjects } from './spans.ts';
 import type { BaseSnapshot, Timeline } from './timeline.ts';
 
 export interface ReadProgress {
-  /** The last entry that was read. */
   readonly entry: Index;
   /** The fraction of the stored bytes read so far, from 0 to 1. */
   readonly share: number;

@@ -106,7 +106,6 @@ interface Slot {
   readonly page: number;
 }
 
-/** Iterates over the slots of a format 2 snapshot. */
 class SlotIterator {
   readonly #databases: readonly SnapshotDatabase[];
   #database = 0;

@@ -99,7 +99,6 @@ export function termByName({ first, last, previousTerm, term }: LogRange, index:
   return index === last || (index >= first && index < last && previousTerm === term) ? term : undefined;
 }
 
-/** Returns the part of a chain from `first` to `last`. */
 export function clipChain(chain: readonly Slice[], first: Index, last: Index): Slice[] {
   return chain
     .map(slice => ({ ...slice, first: Math.max(slice.first, first), last: Math.min(slice.last, last) }))

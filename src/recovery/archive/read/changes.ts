@@ -141,7 +141,6 @@ async function* commandsBetween(
   }
 }
 
-/** Estimates the memory needed for the commands of a slice. */
 const estimateMemory = ({ object }: Slice): number =>
   object.kind === 'chunk' ? object.size : 200 * (object.last - object.first);
 

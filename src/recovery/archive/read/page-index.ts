@@ -130,7 +130,7 @@ export class PageIndex {
     for (const stored of await reader.trackingDamage(path, () =>
       reader.readDecoded(indexPath, undefined, decodeSnapshotIndex),
     )) {
-      const database = this.#ensureDatabase(stored.name);
+      const database = this.#getDatabase(stored.name);
       [database.baseSize, database.slots] = [stored.pageCount, new DatabaseSlots(stored, firstSlot)];
       firstSlot += slotCount(stored);
     }
@@ -141,7 +141,7 @@ export class PageIndex {
   #spoolingSink(entry: Index): SnapshotSink {
     let database: IndexedDatabase;
     return {
-      beginDatabase: name => void (database = this.#ensureDatabase(name)),
+      beginDatabase: name => void (database = this.#getDatabase(name)),
       page: (page, bytes) => this.#addSpooled(database, page, bytes, entry, true),
       endDatabase: pageCount => {
         database.baseSize = pageCount;
@@ -199,7 +199,7 @@ export class PageIndex {
       object,
       first,
       last,
-      databases: index.databases.map(({ name }) => this.#ensureDatabase(name)),
+      databases: index.databases.map(({ name }) => this.#getDatabase(name)),
     };
     const firstBlock = this.#blocks.length;
     let offset = indexSize + index.commitsSize;
@@ -228,7 +228,7 @@ export class PageIndex {
       const { type, data } = chunk.entries[entry - chunk.first]!;
       const command = type === 'command' ? decodeFrames(entry, data) : undefined;
       if (command === undefined) continue;
-      const database = this.#ensureDatabase(command.name);
+      const database = this.#getDatabase(command.name);
       if (!this.#finders.has(database)) this.#finders.set(database, new BoundaryFinder());
       const boundary = this.#finders.get(database)!.next(entry, command);
       if (boundary !== undefined) this.#addBoundary(database, boundary);
@@ -239,7 +239,7 @@ export class PageIndex {
   }
 
   #addBoundary(database: IndexedDatabase, boundary: Boundary): void {
-    const source = boundary.source && this.#ensureDatabase(boundary.source);
+    const source = boundary.source && this.#getDatabase(boundary.source);
     if (source !== undefined && source.lastSize === undefined) {
       throw new DecodeError(`the source of the fork in entry ${boundary.entry} is missing`, 0);
     }
@@ -264,7 +264,7 @@ export class PageIndex {
     database.newest.set(page, record);
   }
 
-  #ensureDatabase(name: Uint8Array): IndexedDatabase {
+  #getDatabase(name: Uint8Array): IndexedDatabase {
     const key = String.fromCharCode(...name);
     if (!this.databases.has(key)) this.databases.set(key, new IndexedDatabase(key));
     return this.databases.get(key)!;

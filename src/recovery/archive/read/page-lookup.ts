@@ -37,7 +37,6 @@ interface PageRequest {
   readonly target: IndexedDatabase;
   readonly database: IndexedDatabase;
   readonly page: number;
-  /** The record to try next. */
   readonly record: number;
 }
 

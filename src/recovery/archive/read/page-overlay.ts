@@ -157,7 +157,6 @@ export class PageOverlay {
     this.#size = this.#stagedSize;
   }
 
-  /** Drops the staged pages. */
   discard(): void {
     for (const page of this.#staged) this.#spool.free(this.#staged.get(page)!);
     this.#staged.clear();

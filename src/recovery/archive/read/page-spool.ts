@@ -69,7 +69,6 @@ export class PageSpool {
     this.#free.push(slot);
   }
 
-  /** Frees all slots, the memory and the file. */
   clear(): void {
     this.#file?.close();
     [this.#file, this.#slabs, this.#free, this.#slotCount, this.#memoryBytes] = [undefined, [], [], 0, 0];

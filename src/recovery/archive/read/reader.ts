@@ -92,7 +92,7 @@ export class ArchiveReader {
 
   /**
    * Returns a function to call after each failed attempt. The function resolves if the caller should retry with a fresh listing,
-   * and otherwise rejects with the error. The backoff restarts whenever `position` changes. Do not call `retries` again to
+   * and otherwise rejects with the error. The backoff restarts whenever `position` changes. Do not call `createRetrier` again to
    * restart it: the new function would miss the objects that read-ahead has found unreadable.
    */
   createRetrier(position: () => Index = () => 0): (error: unknown) => Promise<void> {
@@ -108,7 +108,7 @@ export class ArchiveReader {
     };
   }
 
-  /** Retries an operation that lists and reads objects. See `retries`. */
+  /** Retries an operation that lists and reads objects. See `createRetrier`. */
   async withRetries<Result>(attempt: () => Promise<Result>): Promise<Result> {
     const retry = this.createRetrier();
     for (;;) {
@@ -120,7 +120,6 @@ export class ArchiveReader {
     }
   }
 
-  /** Reads, unpacks and decodes an object or a range of it. */
   readDecoded<Result>(
     path: string,
     range: ByteRange | undefined,

@@ -31,7 +31,6 @@ type Run = { -readonly [Field in keyof Extent]: Extent[Field] } & { isLate: bool
 /** How many names to list to find the oldest object: enough to skip the format marker and any stray files. */
 const OLDEST_NAMES = 20;
 
-/** Returns the oldest chunks and merged objects. */
 export async function oldestObjects({ chunks, merged }: Timeline): Promise<LogObject[]> {
   const pages = await Promise.all([chunks.page(0, OLDEST_NAMES), merged.page(0, OLDEST_NAMES)]);
   return [...pages[0].items, ...pages[1].items].toSorted((a, b) => a.first - b.first);

@@ -216,7 +216,6 @@ export async function* combinedCommands(log: DatabaseLog): AsyncGenerator<Frames
   for await (const batch of batchesOf(log, true)) for (const { command } of batch) yield command;
 }
 
-/** Yields every command of the log. */
 export async function* commandsOf(log: DatabaseLog): AsyncGenerator<FramesCommand> {
   for await (const batch of batchesOf(log, false)) for (const { command } of batch) yield command;
 }

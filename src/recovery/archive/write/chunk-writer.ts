@@ -19,10 +19,9 @@ import type { RunJob } from '../jobs.ts';
 import { ensureKeys, type Keys } from '../keys.ts';
 import { ArchiveReader } from '../read/reader.ts';
 import { Timeline } from '../read/timeline.ts';
-import { lastEntryRef, relationByTerm, relationByContent, type ArchivedEntryRef } from './history-check.ts';
+import { lastEntryRef, relationByTerm, relationByContent, type EntryRef } from './history-check.ts';
 import type { CommitTimestamps } from './timestamps.ts';
 
-/** The target amount of entry data per chunk. */
 const CHUNK_BYTES = 4 * 1024 * 1024;
 /** Brotli quality levels. `QUICK_QUALITY` applies while the backlog exceeds `BEHIND_BYTES`. */
 const QUALITY = 3;
@@ -33,7 +32,7 @@ const HINT_ENTRIES = 500;
 
 export class ChunkWriter {
   readonly cluster: string;
-  /** The last element is the current timeline. */
+  /** All timelines of the cluster, oldest first. The last element is the current timeline. */
   readonly timelines: Timeline[];
   /** The last archived entry; undefined until the first `findEnd`. */
   end: Index | undefined = undefined;
@@ -49,8 +48,8 @@ export class ChunkWriter {
   #endTerm: Term = 0;
   #endSearchHint: Index | undefined = undefined;
   /** Archived entries that must be compared with the log before the next chunk is written. */
-  #uncheckedEntries: ArchivedEntryRef[] = [];
-  #suspectEntry: ArchivedEntryRef | undefined = undefined;
+  #uncheckedEntries: EntryRef[] = [];
+  #suspectEntry: EntryRef | undefined = undefined;
   #hasBranched = false;
   #keys: (Keys & { readonly secrets: string }) | undefined = undefined;
 
@@ -77,11 +76,11 @@ export class ChunkWriter {
   /** Whether the current timeline matches this node's history, as far as the node has checked. */
   get isOnTimeline(): boolean {
     const { node } = this.#options;
-    return this.end !== undefined && this.#uncheckedEntries.every(landmark => relationByTerm(node, landmark) === 'own');
+    return this.end !== undefined && this.#uncheckedEntries.every(entryRef => relationByTerm(node, entryRef) === 'own');
   }
 
   /** Forces `findEnd` to run before the next write. `suspect` is an entry that may belong to another history. */
-  invalidateEnd(suspect?: ArchivedEntryRef): void {
+  invalidateEnd(suspect?: EntryRef): void {
     this.isStale = true;
     this.#suspectEntry ??= suspect;
   }
@@ -110,12 +109,12 @@ export class ChunkWriter {
     const head = tail.at(-1)?.object;
     const isRoutine = continued !== undefined && this.#endSearchHint !== undefined && later.length === 0;
     const base = isRoutine ? undefined : (await timeline.snapshotsUpTo(Infinity).next()).value;
-    const snapshot: ArchivedEntryRef | undefined = base && { last: base.index, term: base.term };
+    const snapshot: EntryRef | undefined = base && { last: base.index, term: base.term };
     const end = continued ?? ((snapshot?.last ?? 0) > (head?.last ?? 0) ? snapshot : head);
     const suspect = later.length === 0 ? this.#suspectEntry : undefined;
     this.timelines.push(...later);
     this.floorMs = tail.findLast(({ object }) => !object.isLate && object.last <= (end?.last ?? 0))?.object.toMs;
-    this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(landmark => landmark !== undefined);
+    this.#uncheckedEntries = [head && lastEntryRef(head), snapshot, suspect].filter(entryRef => entryRef !== undefined);
     [this.end, this.#endTerm, this.#endSearchHint] = [end?.last ?? 0, end?.term ?? 0, (continued ?? head)?.first ?? 0];
     [this.isStale, this.#suspectEntry] = [false, undefined];
     if (!node.isLeading) this.#timestamps.forget(Math.min(this.end, node.appliedIndex));
@@ -140,17 +139,17 @@ export class ChunkWriter {
     const { objects, clock, node } = this.#options;
     const { all: keys } = await this.keys();
     const reader = new ArchiveReader({ objects, clock, keys, run: this.#run, parallel: BACKGROUND_REQUESTS });
-    for (const landmark of this.#uncheckedEntries) {
-      const relation = await relationByContent(node, reader, landmark);
+    for (const entryRef of this.#uncheckedEntries) {
+      const relation = await relationByContent(node, reader, entryRef);
       if (relation === 'ahead') return false;
-      if (relation === 'foreign') return this.#branch(landmark);
+      if (relation === 'foreign') return this.#branch(entryRef);
     }
     this.#uncheckedEntries = [];
     return true;
   }
 
   /** Starts a new timeline. Only a confirmed leader may do so, because a follower may itself belong to the abandoned history. */
-  async #branch(foreign: ArchivedEntryRef): Promise<true> {
+  async #branch(foreign: EntryRef): Promise<true> {
     const { objects, node, clock, logger } = this.#options;
     if (this.#hasBranched || !node.isLeading || !(await node.confirmLeadership())) {
       this.invalidateEnd(foreign);

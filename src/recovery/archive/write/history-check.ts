@@ -8,19 +8,19 @@ import type { LogObject } from '../read/chain.ts';
 import type { ArchiveReader } from '../read/reader.ts';
 
 /** An archived entry to compare with the node's log: the last entry of `object`, or of a base snapshot if `object` is undefined. */
-export interface ArchivedEntryRef {
+export interface EntryRef {
   readonly last: Index;
   readonly term: Term;
   readonly object?: LogObject | undefined;
 }
 
-export const lastEntryRef = (object: LogObject): ArchivedEntryRef => ({ last: object.last, term: object.term, object });
+export const lastEntryRef = (object: LogObject): EntryRef => ({ last: object.last, term: object.term, object });
 
 /** How an archived entry relates to this node's history. `ahead`: the node has not applied that index yet, so it cannot compare. */
 export type HistoryRelation = 'own' | 'ahead' | 'foreign';
 
 /** Compares terms only. An entry that was compacted out of the log is assumed to match. */
-export function relationByTerm(node: ArchivedNode, { last, term }: ArchivedEntryRef): HistoryRelation {
+export function relationByTerm(node: ArchivedNode, { last, term }: EntryRef): HistoryRelation {
   if (last > node.appliedIndex) return 'ahead';
   return (node.termAt(last) ?? term) === term ? 'own' : 'foreign';
 }
@@ -32,21 +32,21 @@ export function relationByTerm(node: ArchivedNode, { last, term }: ArchivedEntry
 export async function relationByContent(
   node: ArchivedNode,
   reader: ArchiveReader,
-  landmark: ArchivedEntryRef,
+  entryRef: EntryRef,
 ): Promise<HistoryRelation> {
-  const isInLog = (): boolean => node.termAt(landmark.last) === landmark.term;
-  if (relationByTerm(node, landmark) === 'ahead' && node.isLeading && !isInLog()) {
+  const isInLog = (): boolean => node.termAt(entryRef.last) === entryRef.term;
+  if (relationByTerm(node, entryRef) === 'ahead' && node.isLeading && !isInLog()) {
     const isConfirmed = await node.confirmLeadership();
-    if (isConfirmed && relationByTerm(node, landmark) === 'ahead' && !isInLog()) return 'foreign';
+    if (isConfirmed && relationByTerm(node, entryRef) === 'ahead' && !isInLog()) return 'foreign';
   }
-  const relation = relationByTerm(node, landmark);
-  return relation === 'own' && (await contentDiffers(node, reader, landmark)) ? 'foreign' : relation;
+  const relation = relationByTerm(node, entryRef);
+  return relation === 'own' && (await contentDiffers(node, reader, entryRef)) ? 'foreign' : relation;
 }
 
 async function contentDiffers(
   { log }: ArchivedNode,
   reader: ArchiveReader,
-  { last, object }: ArchivedEntryRef,
+  { last, object }: EntryRef,
 ): Promise<boolean> {
   if (object === undefined || last < log.firstIndex || last > log.lastIndex) return false;
   const [entry] = await log.readEntries(last, last, 0);

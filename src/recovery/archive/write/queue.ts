@@ -41,7 +41,6 @@ export class ArchiveQueue {
     return kept;
   }
 
-  /** What to report while the archive cannot be written. */
   get outageFindings(): Finding[] {
     const limit = this.#limitBytes;
     if (limit === MAX_BYTES) return [];

@@ -17,7 +17,7 @@ import { findRestoreBasis, type RestoreBasis } from '../read/archived-log.ts';
 import { gapsIn, type Gap } from '../read/chain.ts';
 import { ArchiveReader, isDamage, isMissing } from '../read/reader.ts';
 import type { ChunkWriter } from './chunk-writer.ts';
-import { lastEntryRef, relationByTerm, type ArchivedEntryRef } from './history-check.ts';
+import { lastEntryRef, relationByTerm, type EntryRef } from './history-check.ts';
 
 const INTERVAL_MS = MINUTE_MS;
 /** Without new entries, a passing result is extended for up to this long without a request. */
@@ -33,7 +33,7 @@ export interface RestoreCheckDependencies {
   readonly isSnapshotWanted: () => boolean;
   readonly wantSnapshot: (index: Index) => void;
   /** Called when the writer must find the end of the archive again. */
-  readonly invalidateEnd: (suspect?: ArchivedEntryRef) => void;
+  readonly invalidateEnd: (suspect?: EntryRef) => void;
   /** Called when objects have disappeared. */
   readonly onLoss: () => void;
 }
@@ -43,17 +43,17 @@ export class RestoreCheck {
   missingRange: Gap | undefined = undefined;
   readonly #options: ArchiverOptions;
   readonly #writer: ChunkWriter;
-  readonly #dependencies: RestoreCheckDependencies;
+  readonly #deps: RestoreCheckDependencies;
   /** The term in which this node is responsible for archiving. */
   #term: Term | undefined = undefined;
   /** Changes whenever the result of a running check becomes outdated. */
   #version = 0;
   #checkedMs = -Infinity;
   /** The last check, if it found nothing wrong. */
-  #lastPassedCheck: { readonly end: Index; readonly startMs: number } | undefined = undefined;
+  #lastSuccess: { readonly end: Index; readonly startMs: number } | undefined = undefined;
   #failure: string | undefined = undefined;
   /** The last entry that a listing has shown. If an entry up to this index is missing later, a lagging listing is not the cause. */
-  #lastListedIndex: Index = 0;
+  #listedIndex: Index = 0;
   #suspectedGap: { readonly first: Index; readonly sinceMs: number; isRewriteTried?: boolean } | undefined = undefined;
   /** The path of the base snapshot (or first log object) that was last decrypted successfully. */
   #decryptedBasePath: string | undefined = undefined;
@@ -64,7 +64,7 @@ export class RestoreCheck {
   constructor(options: ArchiverOptions, writer: ChunkWriter, dependencies: RestoreCheckDependencies) {
     this.#options = options;
     this.#writer = writer;
-    this.#dependencies = dependencies;
+    this.#deps = dependencies;
   }
 
   /** Returns why the archive is not known to be restorable in this term, or undefined if a recent check is still valid. */
@@ -76,14 +76,13 @@ export class RestoreCheck {
   /** `term` is undefined if the node is not responsible for archiving. Results from another term are discarded. */
   setTerm(term: Term | undefined): void {
     if (term === this.#term) return;
-    [this.#term, this.#checkedMs, this.#lastListedIndex] = [term, -Infinity, 0];
+    [this.#term, this.#checkedMs, this.#listedIndex] = [term, -Infinity, 0];
     this.missingRange = this.#failure = this.#suspectedGap = this.#decryptedBasePath = undefined;
     this.#invalidate();
   }
 
-  /** Records that the writer had to skip entries. */
-  recordSkipped(shortfall: Gap): void {
-    this.missingRange ??= shortfall;
+  recordSkipped(missingRange: Gap): void {
+    this.missingRange ??= missingRange;
     this.#invalidate();
   }
 
@@ -103,7 +102,7 @@ export class RestoreCheck {
 
   #invalidate(): void {
     this.#version++;
-    this.#lastPassedCheck = undefined;
+    this.#lastSuccess = undefined;
     this.#timer?.cancel();
     this.#timer = undefined;
   }
@@ -111,11 +110,11 @@ export class RestoreCheck {
   async #run(): Promise<void> {
     const { clock } = this.#options;
     const [version, startMs, end] = [this.#version, clock.monotonicMs(), this.#writer.end!];
-    if (end === this.#lastPassedCheck?.end && startMs - this.#lastPassedCheck.startMs < IDLE_MS) {
+    if (end === this.#lastSuccess?.end && startMs - this.#lastSuccess.startMs < IDLE_MS) {
       this.#checkedMs = startMs;
       return this.#schedule(INTERVAL_MS);
     }
-    [this.#isRunning, this.#lastPassedCheck] = [true, undefined];
+    [this.#isRunning, this.#lastSuccess] = [true, undefined];
     let delayMs = 0;
     try {
       const basis = await this.#usableBasis();
@@ -150,20 +149,20 @@ export class RestoreCheck {
       objects,
       clock,
       keys,
-      run: this.#dependencies.run,
+      run: this.#deps.run,
       parallel: BACKGROUND_REQUESTS,
     });
     const basis = await findRestoreBasis(reader, timeline, Infinity);
     const { snapshot, chain } = basis;
-    const landmarks = chain.map(({ object }) => lastEntryRef(object));
-    if (snapshot !== undefined) landmarks.push({ last: snapshot.index, term: snapshot.term });
+    const entryRefs = chain.map(({ object }) => lastEntryRef(object));
+    if (snapshot !== undefined) entryRefs.push({ last: snapshot.index, term: snapshot.term });
     // Unapplied entries are foreign only to the leader. A deputy may just be behind the node that archived them.
-    const isForeign = (landmark: ArchivedEntryRef): boolean =>
-      (node.isLeading || landmark.last <= node.appliedIndex) && relationByTerm(node, landmark) !== 'own';
-    const foreign = landmarks.find(isForeign);
+    const isForeign = (entryRef: EntryRef): boolean =>
+      (node.isLeading || entryRef.last <= node.appliedIndex) && relationByTerm(node, entryRef) !== 'own';
+    const foreign = entryRefs.find(isForeign);
     if (later.length > 0 || foreign !== undefined) {
       this.#checkedMs = -Infinity;
-      this.#dependencies.invalidateEnd(foreign);
+      this.#deps.invalidateEnd(foreign);
       throw new DqliteError('CONFIGURATION', `${objects.name} ends with a different history of this cluster`);
     }
     if (!(await this.#isBaseUsable(reader, basis))) return { snapshot: undefined, chain: [] };
@@ -199,29 +198,29 @@ export class RestoreCheck {
     const last = Math.max(end, chain.at(-1)?.last ?? base);
     const [gap] = gapsIn(chain, base + 1, last);
     if (gap === undefined) {
-      [this.#checkedMs, this.#lastListedIndex, this.#suspectedGap, this.missingRange] = [
+      [this.#checkedMs, this.#listedIndex, this.#suspectedGap, this.missingRange] = [
         startMs,
         last,
         undefined,
         undefined,
       ];
-      this.#lastPassedCheck = { end, startMs };
+      this.#lastSuccess = { end, startMs };
       return INTERVAL_MS;
     }
     if (this.#suspectedGap?.first !== gap.first) this.#suspectedGap = { first: gap.first, sinceMs: startMs };
     const isConfirmed = startMs - this.#suspectedGap.sinceMs >= CONFIRM_MS;
-    const isLoss = gap.first <= this.#lastListedIndex;
+    const isLoss = gap.first <= this.#listedIndex;
     // The previous result stays valid for a while, so a listing that merely lags causes no report.
-    if (!isConfirmed && !isLoss && this.#lastListedIndex > 0 && this.missingRange === undefined) return CONFIRM_MS;
+    if (!isConfirmed && !isLoss && this.#listedIndex > 0 && this.missingRange === undefined) return CONFIRM_MS;
     if (isLoss && this.missingRange === undefined) {
       logger.error(gap, 'objects have disappeared from the archive: repairing it');
-      this.#dependencies.onLoss();
+      this.#deps.onLoss();
     }
     [this.#checkedMs, this.missingRange] = [startMs, gap];
-    if (this.#dependencies.isSnapshotWanted()) return INTERVAL_MS;
+    if (this.#deps.isSnapshotWanted()) return INTERVAL_MS;
     // Let the writer refill the gap from the log first, because that is cheaper than a base snapshot.
-    this.#dependencies.invalidateEnd();
-    if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#dependencies.wantSnapshot(node.appliedIndex);
+    this.#deps.invalidateEnd();
+    if (isConfirmed && this.#suspectedGap.isRewriteTried) this.#deps.wantSnapshot(node.appliedIndex);
     this.#suspectedGap.isRewriteTried = true;
     return CONFIRM_MS;
   }

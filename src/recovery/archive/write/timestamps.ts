@@ -21,7 +21,6 @@ export class CommitTimestamps {
     this.#last = known;
   }
 
-  /** Must be called whenever entries were committed. */
   record(index: Index, wallMs: number): void {
     if (index <= this.#last) return;
     this.#append({ index: this.#last + 1, ms: Math.floor(wallMs) });

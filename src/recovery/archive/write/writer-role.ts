@@ -35,7 +35,6 @@ export class WriterRole {
   #earliestCreateIdMs = 0;
   #isAsking = false;
 
-  /** `changed` is called after the members have responded. */
   constructor(options: ArchiverOptions, formats: MemberFormats, changed: () => void) {
     this.#options = options;
     this.#formats = formats;
