@@ -48,10 +48,7 @@ export async function checkOutput({ files, path, force }: Omit<OutputOptions, 'r
 
 const directoryOf = (files: Files, path: string): string => files.join(path, '..');
 
-/**
- * Creates a temporary file, lets `write` fill it, and renames it. Rejects with `FileError`, DqliteError CONFIGURATION
- * or the error from `write`, and leaves an existing file unchanged in that case.
- */
+/** Lets `write` fill a temporary file, then renames it. A failure (`FileError`, CONFIGURATION, or from `write`) changes no file. */
 export async function createOutput(options: OutputOptions, write: (file: File) => Promise<void>): Promise<void> {
   const { files, random, path, force } = options;
   const temporary = `${path.replace(BASE_NAME, name => name.slice(0, TEMPORARY_CHARACTERS))}.part-${random.uint32().toString(16)}`;

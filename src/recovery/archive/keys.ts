@@ -1,7 +1,4 @@
-/**
- * Manages an archive's encryption key. The key is random, and is stored once under each cluster secret, so rotating a
- * secret rewrites no data. Without any of the secrets, the archive is unreadable.
- */
+/** The random archive key, stored once under each cluster secret so that a rotation rewrites no data. Reading needs one secret. */
 
 import { decrypted, encrypted, secretName, type Objects, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';

@@ -33,10 +33,7 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
   });
 }
 
-/**
- * Appends the configuration, and resolves with its index once the entry is durable. Rejects with DqliteError LOCKED,
- * DAMAGED or IO. A failure leaves only temporary files, which the next start removes.
- */
+/** Durably appends the configuration and returns its index. A failure (LOCKED, DAMAGED or IO) leaves only harmless temporary files. */
 export async function recover(host: Host, directory: string, configuration: Configuration): Promise<number> {
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {

@@ -1,7 +1,4 @@
-/**
- * Reads the intact data in a damaged directory: the newest readable snapshot and the entries after it,
- * up to the first damaged or missing one. Damaged pages of a root file are read as zeros.
- */
+/** Reads a damaged directory: its newest readable snapshot, with zeros for damaged pages, and the log up to the first damage or gap. */
 
 import { parseFileName, type SnapshotSink } from '../../core/disk-format/index.ts';
 import type { Clock, Files, Logger } from '../../base/host/types.ts';

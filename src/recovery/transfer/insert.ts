@@ -1,7 +1,4 @@
-/**
- * Builds INSERT statements for the rows of a source database, with as many rows as the parameter limit allows. Text
- * that contains a NUL or is not UTF-8 is sent as a blob and cast back to text.
- */
+/** Builds multi-row INSERTs within the parameter limit. Text with a NUL or invalid UTF-8 is sent as a blob and cast back to text. */
 
 import type { RowCopy } from './import-plan.ts';
 import { SourceText, type SourceValue } from './source-database.ts';

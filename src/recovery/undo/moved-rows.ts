@@ -77,10 +77,7 @@ export class MovedRows {
     return rowsById(reader, this.#reversal.table, this.#columns, ids);
   }
 
-  /**
-   * Removes from `rows` and returns the updated rows that did not move. Such a row has a unique string in a column that the entry
-   * never updated; a move would have changed that column.
-   */
+  /** Extracts from `rows` the updated rows that did not move, as shown by a unique string in a column that the entry never updated. */
   async #takeUnmoved(rows: Map<RowId, UndoRow>): Promise<Map<RowId, UndoRow>> {
     const { inserted, updated, columns: written } = this.#reversal.original;
     const isUnwritten = this.#columns.map(name => !written.has(fold(name)));

@@ -1,7 +1,4 @@
-/**
- * Encodes the difference between two byte strings of equal length (docs/internals/archive-format.md, "Deltas"). A delta
- * consists of moves within the old bytes, followed by runs of new bytes.
- */
+/** Encodes the difference between two equally long byte strings as moves and runs (docs/internals/archive-format.md, "Deltas"). */
 
 import { DecodeError, type Reader, type Writer } from '../../../base/lib/bytes.ts';
 import { readVarint, writeVarint } from './varint.ts';

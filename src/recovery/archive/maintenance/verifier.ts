@@ -1,7 +1,4 @@
-/**
- * Verifies daily that the databases can be restored (`verification.ts`). Runs on followers to spare the leader, unless it is the
- * only voter.
- */
+/** Verifies daily that the databases can be restored (`verification.ts`). The leader does so only if it is the only voter. */
 
 import type { ArchiveVerification } from '../../../client/index.ts';
 import type { Timer } from '../../../base/host/types.ts';

@@ -115,10 +115,7 @@ export class ArchivedLog {
     return new ArchivedLog(reader, timeline, { snapshot: undefined, chain }, last);
   }
 
-  /**
-   * Lists the same log again, avoiding unreadable objects. An unreadable snapshot is replaced by an earlier one and more
-   * of the log, if they exist. Rejects with `MissingError` if the listing has a gap.
-   */
+  /** Lists the log again, avoiding unreadable objects and snapshots if there are alternatives. Rejects with `MissingError` on a gap. */
   async relist(): Promise<ArchivedLog> {
     const { reader, timeline, snapshot, lastIndex } = this;
     if (snapshot !== undefined && reader.unreadable.has(snapshot.path)) {

@@ -10,10 +10,7 @@ import { readTimelines, type Timeline } from './timeline.ts';
 
 export interface ArchivedCluster {
   readonly cluster: string;
-  /**
-   * The oldest and newest entries and their times, not checked for gaps. Undefined if the archive has no entries. The
-   * entries belong to the current timeline, but `fromMs` includes abandoned ones.
-   */
+  /** The current timeline's oldest and newest entries, if any, not checked for gaps. `fromMs` also covers abandoned timelines. */
   readonly extent: Extent | undefined;
   /** Exact for up to 1,000 log objects, then extrapolated. All snapshots are assumed to be as large as the newest. */
   readonly approximateBytes: number;

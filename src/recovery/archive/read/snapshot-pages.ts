@@ -48,10 +48,7 @@ export class SnapshotPages {
     this.#snapshot = snapshot;
   }
 
-  /**
-   * Reads the blocks that contain the slots of `wanted`. `use` receives the items of one block, and a function that
-   * returns the page in any slot of that block. Rejects with DqliteError.
-   */
+  /** Reads the blocks that hold `wanted`. For each block, `use` gets its items and a page lookup by slot. Rejects with DqliteError. */
   read<Item extends { readonly slot: number }>(
     wanted: readonly Item[],
     use: (items: readonly Item[], pageIn: (slot: number) => Uint8Array | undefined) => void,

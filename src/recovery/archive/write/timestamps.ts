@@ -10,10 +10,7 @@ export class CommitTimestamps {
   #commitTimes: CommitTime[] = [];
   /** The newest entry whose commit was observed. */
   #last: Index;
-  /**
-   * Entries committed within the same interval all get the latest of their commit times. A restore can therefore omit a
-   * commit made just before the restore point, but never includes a later one.
-   */
+  /** Commits in one interval all get its latest time, so a restore may omit a just-earlier commit but never includes a later one. */
   #intervalMs = 1;
 
   /** `known` is the end of the log when this node started. The commit times up to there are unknown. */
