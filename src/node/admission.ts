@@ -5,7 +5,7 @@ import { DqliteError } from '../base/lib/errors.ts';
 import { findServer } from '../core/raft/index.ts';
 import { checkArchive } from './bootstrap/archive-check.ts';
 import { stageRestore, type StagedRestore } from './bootstrap/auto-restore.ts';
-import { formerOf } from './directory/moved-directory.ts';
+import { formerIdentity } from './directory/moved-directory.ts';
 import type { NodeParts } from './directory/open-directory.ts';
 import { archiveOf } from './options.ts';
 import type { Replica } from '../core/replica/index.ts';
@@ -18,7 +18,7 @@ export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replic
       return replica.isNew;
     },
     get formerMembership() {
-      return replica.isNew ? formerOf(idFile) : undefined;
+      return replica.isNew ? formerIdentity(idFile) : undefined;
     },
     get isVoterWithLeader() {
       return raft.leader !== undefined && findServer(raft.configuration, self.id)?.role === 'voter';

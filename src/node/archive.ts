@@ -75,11 +75,11 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
     askMembers: () => askMembers(parts, report()),
     termAt: index => raft.log.termAt(index),
     wantSnapshot: index => replica.wantSnapshot(index),
-    pin: () => pin(parts, replica),
+    pin: () => pinSnapshot(parts, replica),
   };
 }
 
-function pin({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
+function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<ArchivedNode['pin']> {
   if (engine.splitTransactions.size > 0 || appliedIndex === 0) return undefined;
   const content = engine.snapshot();
   let isReleased = false;
@@ -93,17 +93,17 @@ function pin({ engine }: NodeParts, { appliedIndex }: Replica): ReturnType<Archi
   };
 }
 
-async function askMembers({ encryption }: NodeParts, own: NodeReport): Promise<MemberResponse[]> {
+async function askMembers({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberResponse[]> {
   const { survey } = await import('../client/cluster/index.ts');
-  const answers = await survey(encryption.host, [], own);
-  return own.members.map(({ id, address, role }) => {
+  const answers = await survey(encryption.host, [], localReport);
+  return localReport.members.map(({ id, address, role }) => {
     const report = answers.find(answer => answer.report?.id === id)?.report;
-    const dialled = answers.find(answer => answer.address === address);
-    const isC = dialled !== undefined && dialled.error === undefined && dialled.report === undefined;
+    const surveyed = answers.find(answer => answer.address === address);
+    const isCNode = surveyed !== undefined && surveyed.error === undefined && surveyed.report === undefined;
     const { archive, cluster } = report ?? {};
     return {
       ...{ id, address, clusterId: cluster, restoredFrom: archive?.restoredFrom },
-      format: report === undefined ? (isC ? 'other' : 'unknown') : (report.archiveFormat ?? 1),
+      format: report === undefined ? (isCNode ? 'other' : 'unknown') : (report.archiveFormat ?? 1),
       canArchive: role !== 'spare' && archive !== undefined && archive.problem === undefined,
       days: archive?.days,
       provisionalId: cluster === undefined ? archive?.cluster : undefined,

@@ -38,7 +38,7 @@ export interface OwnClientOptions extends Omit<ConnectOptions, 'servers' | 'data
 /** The options of `node.connectMany`: the `connectMany` options that the node does not set itself. */
 export type OwnDatabasesOptions = Omit<ConnectManyOptions, 'servers' | 'dial' | keyof Protection>;
 
-const FIXED_OPTIONS: readonly string[] = [
+const RESERVED_OPTIONS: readonly string[] = [
   'servers',
   'database',
   'dial',
@@ -52,13 +52,13 @@ const invalid = (message: string): never => {
 };
 
 function checkOptions(method: string, options: object): void {
-  const known = FIXED_OPTIONS.find(name => name in options);
+  const known = RESERVED_OPTIONS.find(name => name in options);
   if (known !== undefined)
     invalid(`node.${method} does not accept the option "${known}", because the node sets it automatically`);
 }
 
 /** When the node stops, running calls get this long to finish. */
-const CLOSE_MS = 5000;
+const CLOSE_TIMEOUT_MS = 5000;
 
 export class NodeClients {
   readonly #node: RunningNode;
@@ -78,13 +78,13 @@ export class NodeClients {
     this.#options = options;
     this.#protection = options;
     const host = options.host ?? nodeHost();
-    const others = (): Net => (this.#net ??= this.#netTo(host));
+    const remoteNet = (): Net => (this.#net ??= this.#createNet(host));
     const { address } = node.self;
     // Do not use in-process connections in simulations, where the simulator must be able to cut every connection.
     const isDirect = (to: string): boolean => to === address && options.host === undefined;
     this.#host = withNet(host, {
-      listen: (to, accept) => others().listen(to, accept),
-      connect: async (to, timeoutMs) => (isDirect(to) ? node.connect(timeoutMs) : others().connect(to, timeoutMs)),
+      listen: (to, accept) => remoteNet().listen(to, accept),
+      connect: async (to, timeoutMs) => (isDirect(to) ? node.connect(timeoutMs) : remoteNet().connect(to, timeoutMs)),
       flush: () => {},
     });
   }
@@ -100,7 +100,7 @@ export class NodeClients {
         invalid(`maxStalenessMs must be a number greater than 0, not ${String(maxStalenessMs)}`);
     }
     const { Client } = await import('../client/index.ts');
-    const { servers, host } = this.#access();
+    const { servers, host } = this.#clientTarget();
     const { self } = this.#node;
     const limit = { maxStalenessMs: maxStalenessMs ?? Infinity };
     const client: Client = Client.create(
@@ -125,7 +125,7 @@ export class NodeClients {
   async connectMany(options: OwnDatabasesOptions): Promise<Databases> {
     checkOptions('connectMany', options);
     const { Databases } = await import('../client/index.ts');
-    const { servers, host } = this.#access();
+    const { servers, host } = this.#clientTarget();
     const databases: Databases = new Databases({ ...options, servers }, host, false, () =>
       this.#clients.delete(databases),
     );
@@ -134,7 +134,7 @@ export class NodeClients {
   }
 
   /** Returns the server list and the host for a new client. Throws DqliteError CLOSED. */
-  #access(): {
+  #clientTarget(): {
     readonly servers: string[];
     readonly host: Host & { embeddedAddress: string; sameThreadAddress: string | undefined };
   } {
@@ -168,11 +168,11 @@ export class NodeClients {
   /** Rejects new calls and waits for running calls to finish. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await Promise.all([...this.#clients].map(client => client.close({ timeoutMs: CLOSE_MS })));
+    await Promise.all([...this.#clients].map(client => client.close({ timeoutMs: CLOSE_TIMEOUT_MS })));
   }
 
   /** Returns the network for reaching members. During a migration to TLS, it falls back to plaintext. Throws DqliteError. */
-  #netTo(host: Host): Net {
+  #createNet(host: Host): Net {
     const { secret, secretFile, tls } = this.#protection;
     const { dial, plainTextUntil } = this.#options;
     const mayBePlain = (): boolean => host.clock.wallMs() < (plainTextUntil?.getTime() ?? 0);

@@ -30,11 +30,11 @@ import { PlainTextLimit } from './plain-text.ts';
 
 const DAY_MS = 86_400_000;
 /** How long before its certificate expires a node begins to warn. It warns once a day. */
-const WARNING_MS = 14 * DAY_MS;
+const EXPIRY_WARNING_MS = 14 * DAY_MS;
 /** How often the secret file is reloaded. */
-const RENEWAL_MS = 10_000;
+const RELOAD_INTERVAL_MS = 10_000;
 /** The key in `dqlite-node-id` that records that the node uses encryption. */
-const NOTE = 'encryption';
+const ENCRYPTION_KEY = 'encryption';
 
 const rejectDial: Dial = () => Promise.reject(new Error('this transport accepts only incoming connections'));
 
@@ -55,8 +55,8 @@ export class Encryption {
   #credentials: Credentials | undefined;
   #protection: Protection;
   readonly #address: string;
-  #expiry: Timer | undefined = undefined;
-  #renewal: Timer | undefined = undefined;
+  #expiryTimer: Timer | undefined = undefined;
+  #reloadTimer: Timer | undefined = undefined;
 
   /** Loads the credentials. Throws DqliteError CONFIGURATION for an invalid secret or certificate. */
   constructor(options: NodeOptions, host: Host, logger: Logger) {
@@ -88,7 +88,7 @@ export class Encryption {
     }
     const net = this.#hasDial ? this.channels : (this.#plainText ?? this.#net);
     this.host = net === undefined ? host : withNet(host, net);
-    this.#checkName();
+    this.#checkCertificateName();
     this.#watchExpiry();
     this.#watchSecret(file);
   }
@@ -146,8 +146,8 @@ export class Encryption {
 
   close(): void {
     this.#plainText?.close();
-    this.#expiry?.cancel();
-    this.#renewal?.cancel();
+    this.#expiryTimer?.cancel();
+    this.#reloadTimer?.cancel();
   }
 
   /** Replaces the secret or the certificates for new connections. Throws DqliteError USAGE or CONFIGURATION. */
@@ -162,7 +162,7 @@ export class Encryption {
     this.#net.renew(credentials);
     this.#credentials = credentials;
     this.#protection = protection;
-    this.#checkName();
+    this.#checkCertificateName();
     this.#watchExpiry();
     this.#watchSecret(file);
     this.onRenewed();
@@ -170,9 +170,9 @@ export class Encryption {
 
   /** Polls `file` for changes, and stops polling the previous file. */
   #watchSecret(file: SecretFile | undefined): void {
-    this.#renewal?.cancel();
+    this.#reloadTimer?.cancel();
     if (file === undefined) return;
-    this.#renewal = this.host.clock.setTimer(RENEWAL_MS, () => {
+    this.#reloadTimer = this.host.clock.setTimer(RELOAD_INTERVAL_MS, () => {
       this.#readSecret(file);
       this.#watchSecret(file);
     });
@@ -219,8 +219,8 @@ export class Encryption {
    * Throws DqliteError CONFIGURATION if a previously encrypted node starts without encryption. A forgotten option must not expose
    * its databases.
    */
-  checkForgotten({ directory, insecure }: NodeOptions, idFile: IdFile): void {
-    if (this.isOn || insecure === true || idFile.note(NOTE) === undefined) return;
+  checkStillEncrypted({ directory, insecure }: NodeOptions, idFile: IdFile): void {
+    if (this.isOn || insecure === true || idFile.note(ENCRYPTION_KEY) === undefined) return;
     throw new DqliteError(
       'CONFIGURATION',
       `${directory}: its node was encrypted, but is now being started without a secret`,
@@ -231,9 +231,9 @@ export class Encryption {
   }
 
   /** Records in the directory whether the node is encrypted. Rejects with FileError. */
-  async remember(self: Identity, idFile: IdFile): Promise<void> {
+  async recordState(self: Identity, idFile: IdFile): Promise<void> {
     const note = this.isOn ? 'on' : undefined;
-    if (idFile.note(NOTE) !== note) await idFile.write(self, { [NOTE]: note });
+    if (idFile.note(ENCRYPTION_KEY) !== note) await idFile.write(self, { [ENCRYPTION_KEY]: note });
   }
 
   get #mayBePlain(): boolean {
@@ -246,7 +246,7 @@ export class Encryption {
   }
 
   /** Logs an error if the certificate does not cover this node's address. Otherwise only its peers would see the failure. */
-  #checkName(): void {
+  #checkCertificateName(): void {
     const address = this.#address;
     const parsed = parseAddress(address);
     if (parsed.kind !== 'tcp' || this.#credentials?.mayServe(parsed.host) !== false) return;
@@ -254,15 +254,15 @@ export class Encryption {
   }
 
   #watchExpiry(): void {
-    this.#expiry?.cancel();
+    this.#expiryTimer?.cancel();
     const expiresMs = this.#credentials?.expiresMs;
     if (expiresMs === undefined) return;
     const { clock } = this.host;
     const leftMs = expiresMs - clock.wallMs();
     const expires = new Date(expiresMs).toISOString();
     if (leftMs <= 0) this.#logger.error({ expires }, 'the certificate of this node has expired: others refuse it');
-    else if (leftMs < WARNING_MS)
+    else if (leftMs < EXPIRY_WARNING_MS)
       this.#logger.warn({ expires }, 'the certificate of this node expires soon: replace it');
-    this.#expiry = clock.setTimer(DAY_MS, () => this.#watchExpiry());
+    this.#expiryTimer = clock.setTimer(DAY_MS, () => this.#watchExpiry());
   }
 }

@@ -10,13 +10,13 @@ import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 
 /** A replay fails if the archive's thread returns nothing for this long. */
-const REPLAY_MS = 30_000;
+const REPLAY_TIMEOUT_MS = 30_000;
 
 export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
   const { options, host, raft, engine, logger } = parts;
   const archive = archiveOf(options);
   // Use a separate thread: the one for historical queries stops whenever a client asks for another restore point.
-  const past = archive && new HistoryThread(parts, replica.identity, archive);
+  const replayThread = archive && new HistoryThread(parts, replica.identity, archive);
   /** Asks other members to retain changes. Loaded on first use, because it imports the client. */
   let notices: Promise<RetainNotices> | undefined;
   return {
@@ -28,9 +28,9 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
     termAt: index => raft.log.termAt(index),
     oldestTerm: () => raft.log.termAt(raft.log.firstIndex - 1) ?? raft.log.termAt(raft.log.firstIndex),
     readArchive:
-      past &&
+      replayThread &&
       (task =>
-        past.replay(task, REPLAY_MS).catch((error: unknown) => {
+        replayThread.replay(task, REPLAY_TIMEOUT_MS).catch((error: unknown) => {
           logger.info(
             { database: task.database, reason: messageOf(error) },
             'a change feed could not resume from the archive, and is reset',
@@ -38,7 +38,7 @@ export function feedNode(parts: NodeParts, replica: Replica): FeedNode {
           throw error;
         })),
     close: () => {
-      past?.close();
+      replayThread?.close();
       void notices?.then(links => links.send([], []));
     },
     whenApplied: listener => replica.whenApplied(listener),

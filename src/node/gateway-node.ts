@@ -43,7 +43,7 @@ export function gatewayNode(
     connection.destroy();
     return { received() {}, close() {} };
   };
-  const complaints = new PeerWarnings(host.clock, logger);
+  const warnings = new PeerWarnings(host.clock, logger);
   return {
     id: raft.id,
     engine,
@@ -77,10 +77,10 @@ export function gatewayNode(
     httpConnected: connection => {
       if (!encryption.acceptsMember(connection, 'tried to forward HTTP requests as a member'))
         return refuse(connection);
-      return http.connected(connection);
+      return http.acceptForwarded(connection);
     },
     logAdminRequest: ({ user, peer }, request, isRefused) => {
-      if (isRefused) return complaints.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
+      if (isRefused) return warnings.warn(user, `${peer} sent ${request.kind.toUpperCase()}`, NOT_ADMINISTRATOR);
       const name = engine.permissions.state.grants.find(({ client }) => client === user)?.name;
       const by = { by: user, ...(name === undefined || name === '' ? {} : { name }), peer };
       // Convert the fields through JSON, because many loggers cannot print a bigint.

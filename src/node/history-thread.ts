@@ -27,13 +27,13 @@ import type { NodeParts } from './directory/open-directory.ts';
 import type { HistoryReader } from './http/index.ts';
 
 /** The worker's module. It is referenced by URL instead of imported, because it imports the node's code. */
-const PROGRAM = {
+const WORKER_PROGRAM = {
   module: new URL('../recovery/point-in-time/restore-point-program.js', import.meta.url).href,
   isBackground: true,
   borrowsDirectories: true,
 };
 
-const IDLE_MS = 60_000;
+const IDLE_TIMEOUT_MS = 60_000;
 const MAX_JOBS = 100;
 /** A query needs `MEMORY_FACTOR` times the size of the databases in free memory, but never more than this. */
 const MAX_MEMORY_BYTES = 192 * 1024 * 1024;
@@ -49,20 +49,20 @@ interface HistorySource extends Protection {
   readonly scratch: { readonly directory: string; readonly maxSpoolBytes: number };
 }
 
-type Remote = Rpc<RestorePointMethods<HistorySource>>;
+type WorkerRpc = Rpc<RestorePointMethods<HistorySource>>;
 type OnProgress = (progress: RestoreProgress) => void;
 
 export class HistoryThread implements HistoryReader {
   readonly #parts: NodeParts;
   readonly #identity: ClusterIdentity;
   readonly #archive: PlaceOptions;
-  #worker: { readonly thread: Thread; readonly rpc: Remote } | undefined = undefined;
+  #worker: { readonly thread: Thread; readonly rpc: WorkerRpc } | undefined = undefined;
   /** The restore point that the thread has loaded. */
   #restorePoint: RestorePointText | undefined = undefined;
   /** Another name for that restore point, usually its last log index. Queries that use it need no new restore. */
   #alias: RestorePointText | undefined = undefined;
   readonly #listeners = new Set<OnProgress>();
-  #idle: Timer | undefined = undefined;
+  #idleTimer: Timer | undefined = undefined;
 
   constructor(parts: NodeParts, identity: ClusterIdentity, archive: PlaceOptions) {
     this.#parts = parts;
@@ -106,13 +106,13 @@ export class HistoryThread implements HistoryReader {
   /** Makes a call on the worker thread, starting it if needed. With `checksMemory`, starting it requires enough free memory. */
   #run<T>(
     checksMemory: boolean,
-    call: (rpc: Remote, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
+    call: (rpc: WorkerRpc, source: HistorySource, hasKeyCallback: boolean) => Promise<T>,
   ): Promise<T> {
     if ((this.#worker?.rpc.pendingCount ?? 0) >= MAX_JOBS) {
       throw new DqliteError('CONFIGURATION', `${MAX_JOBS} historical queries are running or waiting: try again later`);
     }
     if (this.#worker === undefined && checksMemory) this.#checkMemory();
-    this.#idle?.cancel();
+    this.#idleTimer?.cancel();
     const { encryption, raft, options } = this.#parts;
     const scratch = { directory: options.directory, maxSpoolBytes: MAX_SPOOL_BYTES };
     const servers = raft.configuration.servers.map(({ address }) => address);
@@ -137,9 +137,9 @@ export class HistoryThread implements HistoryReader {
     });
   }
 
-  #start(keys: S3KeySource | undefined): { readonly thread: Thread; readonly rpc: Remote } {
-    const rpc: Remote = new Rpc({ post: message => thread.post(message) });
-    const thread: Thread = this.#parts.host.threads.start(PROGRAM, {
+  #start(keys: S3KeySource | undefined): { readonly thread: Thread; readonly rpc: WorkerRpc } {
+    const rpc: WorkerRpc = new Rpc({ post: message => thread.post(message) });
+    const thread: Thread = this.#parts.host.threads.start(WORKER_PROGRAM, {
       received: rpc.serve<RestorePointCallbacks>({
         keys: () => loadKeys(keys!),
         progress: progress => {
@@ -156,12 +156,12 @@ export class HistoryThread implements HistoryReader {
 
   #stopWhenIdle(): void {
     if (this.#worker?.rpc.pendingCount !== 0) return;
-    this.#idle?.cancel();
-    this.#idle = this.#parts.host.clock.setTimer(IDLE_MS, () => this.#stop(''));
+    this.#idleTimer?.cancel();
+    this.#idleTimer = this.#parts.host.clock.setTimer(IDLE_TIMEOUT_MS, () => this.#stop(''));
   }
 
   #stop(reason: string): void {
-    this.#idle?.cancel();
+    this.#idleTimer?.cancel();
     this.#worker?.rpc.rejectAll(new DqliteError('CLOSED', reason));
     this.#worker?.thread.stop();
     this.#worker = this.#restorePoint = this.#alias = undefined;

@@ -31,15 +31,15 @@ export class HttpAccess {
   }
 
   /** Takes over a connection on which another member forwards HTTP requests. */
-  connected(connection: Connection): ProtocolHandler {
-    let successor: ProtocolHandler | undefined;
-    let isOver = false;
-    const early: Uint8Array[] = [];
+  acceptForwarded(connection: Connection): ProtocolHandler {
+    let handler: ProtocolHandler | undefined;
+    let isClosed = false;
+    const bufferedChunks: Uint8Array[] = [];
     this.#load().then(
       service => {
-        successor = service.accept(connection);
-        for (const bytes of early) successor.received(bytes);
-        if (isOver) successor.close();
+        handler = service.accept(connection);
+        for (const bytes of bufferedChunks) handler.received(bytes);
+        if (isClosed) handler.close();
       },
       (error: unknown) => {
         this.#node.logger.error({ error: messageOf(error) }, 'the HTTP module could not be loaded');
@@ -48,13 +48,13 @@ export class HttpAccess {
     );
     return {
       received: bytes => {
-        if (successor === undefined) early.push(bytes);
-        else successor.received(bytes);
+        if (handler === undefined) bufferedChunks.push(bytes);
+        else handler.received(bytes);
       },
-      drained: () => successor?.drained?.(),
+      drained: () => handler?.drained?.(),
       close: () => {
-        isOver = true;
-        successor?.close();
+        isClosed = true;
+        handler?.close();
       },
     };
   }
@@ -69,7 +69,7 @@ export class HttpAccess {
   }
 
   /** Stops listening for clients and finishes their pending requests. Requests that members forward are still served. */
-  async finish(): Promise<void> {
+  async stopListening(): Promise<void> {
     const listener = this.#listener;
     this.#listener = undefined;
     await listener?.close();
@@ -77,7 +77,7 @@ export class HttpAccess {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.finish();
+    await this.stopListening();
     const service = await this.#service;
     service?.close();
   }

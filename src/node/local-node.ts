@@ -32,17 +32,17 @@ import { appliedIndexOf, closeUnstarted, makeServices, type Services } from './s
 /** A stopping leader hands over only if it has heard from another voter within this time. */
 const SUCCESSOR_SILENCE_MS = 1000;
 /** How long a stopping leader waits for the handover. It then stops anyway, because the other voters may be stopping too. */
-const HANDOVER_MS = 2000;
+const HANDOVER_TIMEOUT_MS = 2000;
 export class LocalNode implements RunningNode {
   readonly self: NodeSelf;
   readonly #parts: NodeParts;
   readonly #services: Services;
   readonly #applied: AppliedIndex;
   /** Aborts the attempts to join a cluster. */
-  readonly #leaving = new AbortController();
+  readonly #joinController = new AbortController();
   #joined: Promise<void> = Promise.resolve();
   #roleManager: RoleManager | undefined = undefined;
-  #renouncing: Timer | undefined = undefined;
+  #renounceTimer: Timer | undefined = undefined;
   /** Set if the node is stopping because of an error, in which case it skips the handover. */
   #hasFailed = false;
   #closing: Promise<void> | undefined = undefined;
@@ -119,7 +119,7 @@ export class LocalNode implements RunningNode {
 
   /** Makes this node a member of its cluster, in the background. */
   #join(joiner: Joiner, failed: (error: unknown) => void): void {
-    const { signal } = this.#leaving;
+    const { signal } = this.#joinController;
     this.#joined = joiner.run(signal).catch((error: unknown) => {
       if (!signal.aborted) failed(error);
     });
@@ -218,7 +218,7 @@ export class LocalNode implements RunningNode {
     const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // A handover needs a majority of the voters, counting this node.
-    if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_MS, this.handover());
+    if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_TIMEOUT_MS, this.handover());
     await this.#services.replica.witness.leave();
     await this.#services.acceptor.leave();
     const { servers } = this.#parts.raft.configuration;
@@ -233,7 +233,7 @@ export class LocalNode implements RunningNode {
   #renounceLeases(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES) === NO_LEASES) return;
     const { clock } = this.#services.replica;
-    this.#renouncing = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
+    this.#renounceTimer = clock.setTimer(electionTimeoutMs, () => void this.#recordLeases(NO_LEASES));
   }
 
   /**
@@ -252,13 +252,13 @@ export class LocalNode implements RunningNode {
   }
 
   async #close(): Promise<void> {
-    this.#leaving.abort();
+    this.#joinController.abort();
     this.#roleManager?.close();
     await this.#joined;
     this.#services.httpReads.close();
     this.#services.feeds.close();
     // Finish HTTP requests before the handover: a write that waits for the lock gets it only while this node leads.
-    await this.#services.http.finish();
+    await this.#services.http.stopListening();
     if (!this.#hasFailed) await this.#leave();
     this.#services.events.end();
     await this.#services.http.close();
@@ -269,7 +269,7 @@ export class LocalNode implements RunningNode {
     this.#services.past?.close();
     this.#parts.engine.close();
     await this.#services.acceptor.close();
-    this.#renouncing?.cancel();
+    this.#renounceTimer?.cancel();
     await this.#recordLeases(undefined);
     await this.#parts.engine.writeRunners?.close();
     await this.#parts.log.close();

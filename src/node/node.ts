@@ -38,7 +38,7 @@ export class Node {
   /** The address of the HTTP endpoint. Undefined unless `http` is set. */
   readonly httpAddress: string | undefined;
   readonly #node: RunningNode;
-  readonly #listens: boolean;
+  readonly #ownsListener: boolean;
   readonly #clients: NodeClients;
   /** The port of the application's HTTPS server, if the node uses it. */
   readonly #port: HttpsPort | undefined;
@@ -71,7 +71,7 @@ export class Node {
   private constructor(node: RunningNode, options: NodeOptions, port: HttpsPort | undefined) {
     this.#port = port;
     this.#node = node;
-    this.#listens = options.dial === undefined;
+    this.#ownsListener = options.dial === undefined;
     this.#clients = new NodeClients(node, options);
     const { id, address, boundAddress, httpAddress } = node.self;
     this.id = id;
@@ -164,7 +164,7 @@ export class Node {
    * verified. Only members can replicate. Clients get the permissions of `everybody` (docs/operations/security.md).
    */
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
-    if (this.#listens) {
+    if (this.#ownsListener) {
       throw new DqliteError(
         'USAGE',
         'accept() requires the dial option: without dial, the node listens for connections itself',

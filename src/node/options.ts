@@ -185,7 +185,7 @@ export const RANGES = {
   voters: [1, 99],
   archiveDays: [1, 36_500],
 } as const;
-const MAX = Number.MAX_SAFE_INTEGER;
+const MAX_INTEGER = Number.MAX_SAFE_INTEGER;
 
 type Check = (name: string, value: unknown) => void;
 
@@ -259,13 +259,13 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
   dedicatedThread: ofType('boolean'),
   slowStatementMs: range(...RANGES.slowStatementMs),
   doubleQuotedStrings: ofType('boolean'),
-  maxConnections: range(1, MAX),
-  maxRequestBytes: range(1, MAX),
-  maxBufferedBytes: range(1, MAX),
+  maxConnections: range(1, MAX_INTEGER),
+  maxRequestBytes: range(1, MAX_INTEGER),
+  maxBufferedBytes: range(1, MAX_INTEGER),
   engine: (_name, value) => checkEngine(value),
-  logCacheBytes: range(0, MAX),
-  snapshotThreshold: range(0, MAX),
-  snapshotTrailing: range(0, MAX),
+  logCacheBytes: range(0, MAX_INTEGER),
+  snapshotThreshold: range(0, MAX_INTEGER),
+  snapshotTrailing: range(0, MAX_INTEGER),
   supervisedApplication: ofType('string'),
   isStandalone: ofType('boolean'),
   host: ofType('object'),
@@ -273,16 +273,16 @@ const CHECKS: Readonly<Record<keyof NodeOptions, Check>> = {
 
 export const OPTION_NAMES: readonly string[] = Object.keys(CHECKS);
 
-const NEEDED = ['address', 'directory'] as const;
+const REQUIRED_OPTIONS = ['address', 'directory'] as const;
 
 /** Validates the options. Throws DqliteError USAGE, or CONFIGURATION for an invalid address. */
 export function checkOptions(options: NodeOptions): void {
   if (typeof options !== 'object' || options === null)
-    invalid('Node.start requires an options object', `the required options are ${NEEDED.join(', ')}`);
+    invalid('Node.start requires an options object', `the required options are ${REQUIRED_OPTIONS.join(', ')}`);
   checkNames(options, OPTION_NAMES);
   for (const [name, check] of Object.entries(CHECKS)) {
     const value = options[name as keyof NodeOptions];
-    if (value !== undefined || (NEEDED as readonly string[]).includes(name)) check(name, value);
+    if (value !== undefined || (REQUIRED_OPTIONS as readonly string[]).includes(name)) check(name, value);
   }
   if (options.server !== undefined) {
     if (options.tls === undefined)
@@ -324,9 +324,9 @@ const ROLE_CHECKS: Readonly<Record<keyof RoleOptions, Check>> = {
     if ((value as number) % 2 === 0)
       invalid(`${name} must be odd, not ${value as number}: an even number adds no fault tolerance`);
   },
-  standbys: range(0, MAX),
-  replaceAfterMs: range(1, MAX),
-  removeAfterMs: range(1, MAX),
+  standbys: range(0, MAX_INTEGER),
+  replaceAfterMs: range(1, MAX_INTEGER),
+  removeAfterMs: range(1, MAX_INTEGER),
 };
 
 function checkRoles(value: unknown): void {
@@ -434,7 +434,7 @@ function checkEngine(value: unknown): void {
   checkNames(sqlite, Object.keys(defaultEngineOptions.sqlite), 'engine.sqlite.');
   for (const [name, limit] of Object.entries({ ...limits, ...sqlite })) {
     const isUnlimited = limit === Infinity && UNLIMITED_BY_DEFAULT.has(name);
-    if (limit !== undefined && !isUnlimited) range(0, MAX)(`engine: ${name}`, limit);
+    if (limit !== undefined && !isUnlimited) range(0, MAX_INTEGER)(`engine: ${name}`, limit);
   }
 }
 
@@ -449,7 +449,7 @@ const MEMORY_SHARE = 0.8;
 const BASE_MEMORY_BYTES = 512 * 2 ** 20;
 const MIN_CACHE_BYTES = 16 * 2 ** 20;
 
-function derivedFrom(memoryBytes: number): Partial<EngineOptions> {
+function limitsForMemory(memoryBytes: number): Partial<EngineOptions> {
   const bufferBytes = bufferBytesOf({ maxMemoryBytes: memoryBytes });
   return {
     spillBytes: bufferBytes,
@@ -463,7 +463,7 @@ function derivedFrom(memoryBytes: number): Partial<EngineOptions> {
 export function engineOptionsOf(given: PartialEngineOptions = {}, usableBytes?: number): EngineOptions {
   const { sqlite = {}, ...limits } = given;
   const memoryBytes = limits.maxMemoryBytes || (usableBytes && usableBytes * MEMORY_SHARE);
-  const defaults = { ...defaultEngineOptions, ...(memoryBytes ? derivedFrom(memoryBytes) : {}) };
+  const defaults = { ...defaultEngineOptions, ...(memoryBytes ? limitsForMemory(memoryBytes) : {}) };
   const maxMemoryBytes = Math.floor(memoryBytes ?? 0);
   const all = withDefaults({ ...limits, maxMemoryBytes, maxStatementMs: statementLimit(limits) }, defaults);
   return { ...all, sqlite: withDefaults(sqlite, defaultEngineOptions.sqlite) };

@@ -3,7 +3,7 @@
 import type { Clock, Connection, ConnectionHandlers, Listener, Logger, Net, Timer } from '../base/host/index.ts';
 
 /** How often to recheck the deadline. The system clock can change, and Node.js timers are limited to 24 days. */
-const CHECK_MS = 3_600_000;
+const CHECK_INTERVAL_MS = 3_600_000;
 
 export class PlainTextLimit implements Net {
   readonly #net: Net;
@@ -18,21 +18,21 @@ export class PlainTextLimit implements Net {
     this.#clock = clock;
     this.#logger = logger;
     this.#untilMs = untilMs;
-    this.#check();
+    this.#checkDeadline();
   }
 
   listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     return this.#net.listen(address, connection => {
-      this.#opened(connection);
-      return this.#watched(accept(connection), () => connection);
+      this.#track(connection);
+      return this.#untrackOnClose(accept(connection), () => connection);
     });
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     const attach = await this.#net.connect(address, timeoutMs);
     return handlers => {
-      const connection = attach(this.#watched(handlers, () => connection));
-      this.#opened(connection);
+      const connection = attach(this.#untrackOnClose(handlers, () => connection));
+      this.#track(connection);
       return connection;
     };
   }
@@ -45,11 +45,11 @@ export class PlainTextLimit implements Net {
     this.#timer?.cancel();
   }
 
-  #opened(connection: Connection): void {
+  #track(connection: Connection): void {
     if (connection.kind === undefined && connection.defect === undefined) this.#open.add(connection);
   }
 
-  #watched(handlers: ConnectionHandlers, connection: () => Connection): ConnectionHandlers {
+  #untrackOnClose(handlers: ConnectionHandlers, connection: () => Connection): ConnectionHandlers {
     return {
       received: bytes => handlers.received(bytes),
       drained: () => handlers.drained(),
@@ -61,10 +61,10 @@ export class PlainTextLimit implements Net {
     };
   }
 
-  #check(): void {
+  #checkDeadline(): void {
     const leftMs = this.#untilMs - this.#clock.wallMs();
     if (leftMs > 0) {
-      this.#timer = this.#clock.setTimer(Math.min(leftMs, CHECK_MS), () => this.#check());
+      this.#timer = this.#clock.setTimer(Math.min(leftMs, CHECK_INTERVAL_MS), () => this.#checkDeadline());
       return;
     }
     if (this.#open.size === 0) return;

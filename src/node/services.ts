@@ -21,16 +21,16 @@ import { makeLeases } from './leases.ts';
 import { archiveOf, timingOf } from './options.ts';
 import { HistoryThread } from './history-thread.ts';
 import { EventStream } from './report/event-stream.ts';
-import { exposition } from './report/exposition.ts';
+import { formatMetrics } from './report/exposition.ts';
 import { MetricHistory } from './report/history.ts';
 import { Journal } from './report/journal.ts';
-import { Observations } from './report/observations.ts';
+import { DurationRecorder } from './report/observations.ts';
 import { Reporter } from './report/reporter.ts';
 import { StorageMeter } from './report/storage.ts';
 import { initialWitness, openWitness } from './witness.ts';
 
 /** The timeout for connecting to a peer. TCP retransmits a lost SYN after 1 s and again after 3 s, so a new attempt after 2 s is faster. */
-const PEER_CONNECT_MS = 2000;
+const PEER_CONNECT_TIMEOUT_MS = 2000;
 /**
  * A peer counts as down once it has been silent for an election timeout, but at least this long. A busy machine may be silent for
  * longer than a short election timeout.
@@ -67,7 +67,7 @@ export interface Services {
 }
 
 /** The replica's dependencies on the other services. */
-type ReplicaLinks = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
+type ReplicaDependencies = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
 };
 
@@ -79,12 +79,12 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
   const events = new EventStream<ReplicaEvent>();
   const identity = new ClusterIdentity({ id: raft.id, address: raft.address }, idFile, host.clock, logger);
   const journal = logger instanceof Journal ? logger : undefined;
-  const observations = new Observations(logger, options.slowStatementMs ?? Infinity, journal);
+  const observations = new DurationRecorder(logger, options.slowStatementMs ?? Infinity, journal);
   if (options.http !== undefined || options.slowStatementMs !== undefined) engine.observer = observations;
   const silenceMs = Math.max(PEER_SILENCE_MS, timingOf(options).electionTimeoutMs);
   const followers = new Followers(logger, silenceMs);
   const onEvent = (event: ReplicaEvent): void => {
-    reporter.noted(event);
+    reporter.onEvent(event);
     events.emit(event);
     if (!isFollowing(raft)) httpReads.close();
   };
@@ -105,11 +105,11 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
       metrics: async process => {
         const report = reporter.report();
         const isHealthy = report.state === 'leader' ? (await reporter.status()).isHealthy : undefined;
-        return exposition(report, isHealthy, observations, process);
+        return formatMetrics(report, isHealthy, observations, process);
       },
       status: async () => toJson(await reporter.status()),
-      history: after => history?.after(after) ?? '{"columns":[],"rows":[]}',
-      events: after => journal?.after(after) ?? '[]',
+      history: after => history?.rowsAfter(after) ?? '{"columns":[],"rows":[]}',
+      events: after => journal?.eventsAfter(after) ?? '[]',
       administration: () => gateway,
       past,
       replica: replicaState(replica, httpReads),
@@ -177,7 +177,10 @@ export async function closeUnstarted(
   await replica.stop();
 }
 
-function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaLinks): Replica {
+function makeReplica(
+  parts: NodeParts,
+  { identity, followers, silenceMs, onEvent, failed }: ReplicaDependencies,
+): Replica {
   const { options, host, logger, log, raft, engine } = parts;
   return new Replica(raft, log, engine, {
     clock: host.clock,
@@ -248,7 +251,7 @@ function makePeers(
       logger,
       self: { id: raft.id, address: raft.address },
       cluster: () => identity.id,
-      connectTimeoutMs: PEER_CONNECT_MS,
+      connectTimeoutMs: PEER_CONNECT_TIMEOUT_MS,
       silenceMs,
       allocate: size => engine.entryBuffers.allocate(size),
     },

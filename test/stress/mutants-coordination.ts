@@ -51,7 +51,7 @@ export const COORDINATION_MUTANTS: readonly CoordinationMutant[] = [
   {
     what: 'an HTTP request reports the error of its retry after an unknown outcome',
     file: 'node/http/plain/doubt',
-    find: 'this.#isRaised ||= isUnknown;',
+    find: 'this.#mayHaveCommitted ||= isUnknown;',
     replace: '',
     violation: TOOK_EFFECT,
   },

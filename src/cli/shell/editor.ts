@@ -77,7 +77,7 @@ export class Editor {
     this.#readline.write(null, { ctrl: true, name: 'u' });
   }
 
-  /** Resolves the pending `line` call with an empty string. */
+  /** Resolves the pending `readLine` call with an empty string. */
   skip(): void {
     this.#deliver('');
   }

@@ -192,7 +192,7 @@ function matchHeaderColumns(
 const normalizeName = (name: string): string => name.trim().toLowerCase();
 
 /** Makes duplicate names unique by appending their positions, as sqlite3's `.import` does. */
-function uniqueNames(names: readonly string[], say: (text: string) => void): readonly string[] {
+function uniqueNames(names: readonly string[], notify: (text: string) => void): readonly string[] {
   const isUnique = (all: readonly string[]): boolean => new Set(all.map(fold)).size === all.length;
   if (isUnique(names)) return names;
   const isDuplicate = names.map(name => names.filter(other => fold(other) === fold(name)).length > 1);
@@ -203,7 +203,7 @@ function uniqueNames(names: readonly string[], say: (text: string) => void): rea
     );
   }
   const changes = names.flatMap((name, i) => (isDuplicate[i] === true ? [`"${name}" to "${renamed[i]}"`] : []));
-  say(`(duplicate column names were renamed: ${changes.join(', ')})\n`);
+  notify(`(duplicate column names were renamed: ${changes.join(', ')})\n`);
   return renamed;
 }
 

@@ -105,14 +105,14 @@ export class ShellScript {
 
   /** Runs a script until a statement fails or the shell exits. Returns false on failure. */
   async runFile(chunks: AsyncIterable<string>): Promise<boolean> {
-    const { scriptForeignKeys: scriptKeys } = this.#shell;
-    scriptKeys.enter();
+    const { scriptForeignKeys } = this.#shell;
+    scriptForeignKeys.enter();
     let succeeded = false;
     try {
       succeeded = await this.#runLines(chunks);
     } finally {
       const where = this.#name === undefined ? '' : ` in ${this.#name}`;
-      if (!(await this.#attempt(() => scriptKeys.leave(succeeded), { where }))) succeeded = false;
+      if (!(await this.#attempt(() => scriptForeignKeys.leave(succeeded), { where }))) succeeded = false;
     }
     return succeeded;
   }
@@ -157,10 +157,10 @@ export class ShellScript {
   }
 
   #mayBatch(sql: string): boolean {
-    const { isTimed, scriptForeignKeys: scriptKeys, options } = this.#shell;
+    const { isTimed, scriptForeignKeys, options } = this.#shell;
     const isReported = this.#name === undefined && options.reportsChanges;
     if (isReported || isTimed || sql.length > MAX_BATCH_LENGTH) return false;
-    if (!isBatchable(sql, scriptKeys.inTransaction)) return false;
+    if (!isBatchable(sql, scriptForeignKeys.inTransaction)) return false;
     return !/\bRETURNING\b/i.test(sql) || scanSql(sql).statements[0]?.returning === false;
   }
 
@@ -197,9 +197,9 @@ export class ShellScript {
     work: () => Promise<void>,
     context: { readonly sql?: string; readonly where: string },
   ): Promise<boolean> {
-    const { isOutputOnce: isOutputForOne } = this.#shell;
+    const { isOutputOnce } = this.#shell;
     const succeeded = await this.#shell.attempt(work, context);
-    if (isOutputForOne) await this.#shell.redirectOutput(undefined);
+    if (isOutputOnce) await this.#shell.redirectOutput(undefined);
     if (succeeded) return true;
     this.#shell.hasFailed = true;
     return !this.#shell.stopsAtErrors && !this.#shell.signal.aborted;

@@ -14,7 +14,7 @@ import { within, type Host, type Logger, type Objects } from '../../base/host/in
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
-export const REACH_MS = 10_000;
+export const REACH_TIMEOUT_MS = 10_000;
 
 export interface CheckContext {
   readonly host: Host;
@@ -29,7 +29,7 @@ export interface CheckContext {
 export async function checkArchive(
   context: CheckContext,
   addresses: readonly string[],
-  reachMs: number = REACH_MS,
+  reachMs: number = REACH_TIMEOUT_MS,
 ): Promise<ArchivedCluster | undefined> {
   const objects = await openLocation(context.host, context.archive);
   // Close the store, because a request that timed out would keep the process alive.
@@ -66,7 +66,7 @@ async function checkObjects(
   const source = chooseCluster(clusters, addresses, objects.name, archive.autoRestore === true);
   if (source === undefined && clusters.length > 0) {
     logger.warn(
-      { place: objects.name, clusters: clusters.map(describe).join('; ') },
+      { place: objects.name, clusters: clusters.map(describeCluster).join('; ') },
       'BOOTSTRAPPING AN EMPTY CLUSTER although the archive contains clusters with other addresses: if you need the data of one of those clusters, stop the nodes and restore that cluster',
     );
   }
@@ -80,20 +80,25 @@ export function chooseCluster(
   location: string,
   autoRestore: boolean,
 ): ArchivedCluster | undefined {
-  const own = new Set(addresses.map(address => address.toLowerCase()));
-  const candidates = clusters.filter(cluster => cluster.addresses?.some(one => own.has(one.toLowerCase())) ?? true);
+  const localAddresses = new Set(addresses.map(address => address.toLowerCase()));
+  const candidates = clusters.filter(
+    cluster => cluster.addresses?.some(address => localAddresses.has(address.toLowerCase())) ?? true,
+  );
   const [newest] = candidates;
   const refusal = (reason: string, named: readonly ArchivedCluster[]): DqliteError =>
     new DqliteError('CONFIGURATION', `cannot bootstrap an empty cluster, because ${location} ${reason}`, {
-      hint: remedies(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
+      hint: remedyHint(location, named[0]!, autoRestore ? clusters : candidates, autoRestore),
     });
   if (!autoRestore) {
     if (newest === undefined) return undefined;
-    throw refusal(`contains data from ${describe(newest)}`, candidates);
+    throw refusal(`contains data from ${describeCluster(newest)}`, candidates);
   }
   if (clusters.length === 0) return undefined;
   if (newest === undefined) {
-    throw refusal(`has data only for clusters with other addresses: ${clusters.map(describe).join('; ')}`, clusters);
+    throw refusal(
+      `has data only for clusters with other addresses: ${clusters.map(describeCluster).join('; ')}`,
+      clusters,
+    );
   }
   // Look for a cluster restored from `newest`. One exists if the cluster changed addresses or if clocks were out of
   // order.
@@ -105,19 +110,19 @@ export function chooseCluster(
         cluster.beganMs! > newest.extent!.toMs ||
         (cluster.originEnd !== undefined && !hasOutlived(newest, cluster))),
   );
-  const replaced = replacedBy(newest, clusters);
+  const replaced = replacedOrigins(newest, clusters);
   const unrelated = candidates.find(cluster => cluster !== newest && !replaced.has(cluster));
   const rival = successor ?? unrelated;
   if (rival === undefined) return newest;
   throw refusal(
-    `has two clusters that could be restored: ${describe(newest)}; ${describe(rival)}. ` +
+    `has two clusters that could be restored: ${describeCluster(newest)}; ${describeCluster(rival)}. ` +
       'To choose one, pass the ID of the other to --archive-ignore',
     [newest],
   );
 }
 
 /** Returns the chain of clusters that `cluster` was restored from, stopping before one that may have kept running afterwards. */
-function replacedBy(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
+function replacedOrigins(cluster: ArchivedCluster, clusters: readonly ArchivedCluster[]): Set<ArchivedCluster> {
   const replaced = new Set<ArchivedCluster>();
   for (let copy = cluster; copy.origin?.kind === 'restored';) {
     const id = copy.origin.cluster;
@@ -142,12 +147,12 @@ function hasOutlived({ extent, copies }: ArchivedCluster, { cluster, origin, ori
 
 const shortId = ({ cluster }: ArchivedCluster): string => cluster.slice(0, 8);
 
-function describe(cluster: ArchivedCluster): string {
+function describeCluster(cluster: ArchivedCluster): string {
   const time = new Date(cluster.extent!.toMs).toISOString();
   return `cluster ${shortId(cluster)} (members ${cluster.addresses?.join(', ') ?? 'unknown'}, last written ${time})`;
 }
 
-function remedies(
+function remedyHint(
   location: string,
   likely: ArchivedCluster,
   obstacles: readonly ArchivedCluster[],

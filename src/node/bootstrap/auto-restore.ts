@@ -25,7 +25,7 @@ export interface StagedRestore {
   writeIdentity(): Promise<void>;
 }
 
-const PROGRESS_MS = 10_000;
+const PROGRESS_LOG_MS = 10_000;
 
 /** Restores the archive into a snapshot without installing it. A failure leaves the node empty. Rejects with DqliteError or FileError. */
 export async function stageRestore(
@@ -35,25 +35,30 @@ export async function stageRestore(
 ): Promise<StagedRestore> {
   const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
-  const tools = await import('../../recovery/index.ts');
+  const recovery = await import('../../recovery/index.ts');
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
     'all nodes are empty: restoring the cluster from the archive',
   );
   let loggedMs = clock.monotonicMs();
-  const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });
+  const opened = await recovery.openArchive({
+    host,
+    place: archive,
+    cluster: source.cluster,
+    secrets: context.secrets(),
+  });
   const onProgress = (entry: number, last: number, share: number): void => {
     signal?.throwIfAborted();
-    if (clock.monotonicMs() - loggedMs < PROGRESS_MS) return;
+    if (clock.monotonicMs() - loggedMs < PROGRESS_LOG_MS) return;
     loggedMs = clock.monotonicMs();
     logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
   };
-  const restored = await tools.restore(host, opened, undefined, { directory, onProgress });
+  const restored = await recovery.restore(host, opened, undefined, { directory, onProgress });
   const { lastIndex } = restored.point;
-  const snapshot = await tools
+  const snapshot = await recovery
     .stageSnapshot(log, restored, self, share => onProgress(lastIndex, lastIndex, share))
     .finally(() => restored.pages.close());
-  const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
+  const [cluster, from] = [newClusterId(host.random), recovery.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
     await updateRecord(await openLocation(host, archive), cluster, async () => ({
@@ -82,7 +87,7 @@ export async function stageRestore(
  * For a node without a join list: checks the archive and restores it if needed. Resolves with false if an empty cluster
  * may be bootstrapped. Rejects like `checkArchive` and `stageRestore`.
  */
-export async function restoreAlone(context: RestoreContext): Promise<boolean> {
+export async function restoreSingleNode(context: RestoreContext): Promise<boolean> {
   const { log, idFile, self } = context;
   const source = await checkArchive(context, [self.address]);
   if (source === undefined) return false;

@@ -6,9 +6,10 @@
 import { promisify } from 'node:util';
 import { gunzip } from 'node:zlib';
 
-const NOT_BUILT = '<!doctype html><html lang="en"><p>This build has no console. Run <code>npm run build</code>.</html>';
+const NOT_BUILT_PAGE =
+  '<!doctype html><html lang="en"><p>This build has no console. Run <code>npm run build</code>.</html>';
 
-const TYPES: Readonly<Record<string, string>> = {
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
   html: 'text/html; charset=utf-8',
   css: 'text/css; charset=utf-8',
   js: 'text/javascript; charset=utf-8',
@@ -16,7 +17,7 @@ const TYPES: Readonly<Record<string, string>> = {
 };
 
 /** The content security policy: the page may load files only from its own node, and may not run inline scripts. */
-const POLICY = [
+const SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -30,7 +31,7 @@ const POLICY = [
 ].join('; ');
 
 const HEADERS = {
-  'content-security-policy': POLICY,
+  'content-security-policy': SECURITY_POLICY,
   'x-content-type-options': 'nosniff',
   'referrer-policy': 'no-referrer',
   'cross-origin-opener-policy': 'same-origin',
@@ -57,12 +58,12 @@ export async function consoleFile(name: string): Promise<ConsoleFile | undefined
     ({ FILES }) => FILES,
     () => undefined,
   );
-  if (files === undefined) return name === 'index.html' ? fileOf(name, Buffer.from(NOT_BUILT)) : undefined;
+  if (files === undefined) return name === 'index.html' ? withHeaders(name, Buffer.from(NOT_BUILT_PAGE)) : undefined;
   const packed = files.get(name);
-  return packed === undefined ? undefined : fileOf(name, await promisify(gunzip)(Buffer.from(packed, 'base64')));
+  return packed === undefined ? undefined : withHeaders(name, await promisify(gunzip)(Buffer.from(packed, 'base64')));
 }
 
-function fileOf(name: string, body: Buffer): ConsoleFile {
-  const type = TYPES[name.slice(name.lastIndexOf('.') + 1)]!;
+function withHeaders(name: string, body: Buffer): ConsoleFile {
+  const type = CONTENT_TYPES[name.slice(name.lastIndexOf('.') + 1)]!;
   return { body, headers: { ...HEADERS, 'content-type': type, 'content-length': String(body.length) } };
 }

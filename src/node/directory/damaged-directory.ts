@@ -12,9 +12,9 @@ import { readInfo } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` that records that this node may have requested its removal. Written before the request. */
-const LEAVING = 'leaving';
+const LEAVING_KEY = 'leaving';
 /** The key in `dqlite-node-id` that names the subdirectory to which the damaged files are being moved. */
-const NOTE = 'aside';
+const ASIDE_KEY = 'aside';
 /** go-dqlite files that describe the node's old identity. They are moved aside too. */
 const APPLICATION_FILES: readonly string[] = ['info.yaml', 'cluster.yaml', 'join'];
 
@@ -40,8 +40,8 @@ export async function discardData(
       await cluster.removeMember(host, servers, {
         id,
         address,
-        wasRemovalRequested: idFile.note(LEAVING) !== undefined,
-        recordRemovalRequest: member => idFile.write({ id: member, address }, { [LEAVING]: 'yes' }),
+        wasRemovalRequested: idFile.note(LEAVING_KEY) !== undefined,
+        recordRemovalRequest: member => idFile.write({ id: member, address }, { [LEAVING_KEY]: 'yes' }),
       });
     } catch (error) {
       const message = `${damage.message}. The other members did not remove this node: ${messageOf(error)}`;
@@ -51,7 +51,7 @@ export async function discardData(
     // If the process crashes after this write, `finishDiscarding` moves the remaining files at the next start.
     await idFile.write(
       { id: options.id ?? randomId(random), address },
-      { state: 'joining', [LEAVING]: undefined, [NOTE]: subdirectory },
+      { state: 'joining', [LEAVING_KEY]: undefined, [ASIDE_KEY]: subdirectory },
     );
     await moveAside(files, directory, idFile, subdirectory);
     const fields = { error: damage.message, files: files.join(directory, subdirectory) };
@@ -63,7 +63,7 @@ export async function discardData(
 
 /** Moves the remaining files aside if an earlier start was interrupted in `discardData`. */
 export async function finishDiscarding(files: Files, directory: string): Promise<void> {
-  const subdirectory = await interrupted(files, directory);
+  const subdirectory = await pendingDiscardDirectory(files, directory);
   if (subdirectory === undefined) return;
   const lock = await files.lock(directory);
   try {
@@ -73,9 +73,9 @@ export async function finishDiscarding(files: Files, directory: string): Promise
   }
 }
 
-async function interrupted(files: Files, directory: string): Promise<string | undefined> {
+async function pendingDiscardDirectory(files: Files, directory: string): Promise<string | undefined> {
   try {
-    return (await IdFile.open(files, directory)).note(NOTE);
+    return (await IdFile.open(files, directory)).note(ASIDE_KEY);
   } catch (error) {
     // Ignore file errors here. Opening the log reports them.
     if (error instanceof FileError) return undefined;
@@ -92,5 +92,5 @@ async function moveAside(files: Files, directory: string, idFile: IdFile, subdir
   }
   await files.syncDirectory(target);
   await files.syncDirectory(directory);
-  await idFile.write(idFile.self!, { [NOTE]: undefined });
+  await idFile.write(idFile.self!, { [ASIDE_KEY]: undefined });
 }

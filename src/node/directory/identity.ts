@@ -13,7 +13,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
 import { BOOTSTRAP_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
-import type { Info } from './info-file.ts';
+import type { NodeInfo } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
@@ -25,7 +25,12 @@ import type { NodeOptions } from '../options.ts';
 export type StartMode = 'found' | 'join' | 'wait' | 'continue';
 
 /** Chooses the start mode. `isEmpty` means that the log has no entries. Throws DqliteError CONFIGURATION. */
-export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): StartMode {
+export function startModeOf(
+  options: NodeOptions,
+  isEmpty: boolean,
+  idFile: IdFile,
+  info: NodeInfo | undefined,
+): StartMode {
   const { directory, id } = options;
   const state = idFile.note('state');
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
@@ -53,11 +58,11 @@ export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
       hint: 'start the node with --join (join: [...]) and the addresses of the cluster members',
     });
   }
-  const own = id ?? info?.id ?? BOOTSTRAP_IDS[0]!;
-  if (BOOTSTRAP_IDS.includes(own)) return 'found';
+  const nodeId = id ?? info?.id ?? BOOTSTRAP_IDS[0]!;
+  if (BOOTSTRAP_IDS.includes(nodeId)) return 'found';
   // A C dqlite spare has an `info.yaml` but no log, so an empty log does not mean that data was lost.
-  if (info?.id === own) return 'wait';
-  throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${own} may have lost its data`, {
+  if (info?.id === nodeId) return 'wait';
+  throw new DqliteError('CONFIGURATION', `${directory} is empty: node ${nodeId} may have lost its data`, {
     hint:
       'start the node with --join (join: [...]) and the addresses of the cluster members. If no member ever had this id, you ' +
       'can instead start it once with --new (new: true) and add it to the cluster manually',
@@ -67,11 +72,11 @@ export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFi
 /** Returns the id for a node whose directory has none yet. */
 export function newId(
   { id }: NodeOptions,
-  beginning: StartMode,
-  noted: ServerId | undefined,
+  startMode: StartMode,
+  recorded: ServerId | undefined,
   random: Random,
 ): ServerId {
-  return id ?? noted ?? (beginning === 'found' ? BOOTSTRAP_IDS[0]! : randomId(random));
+  return id ?? recorded ?? (startMode === 'found' ? BOOTSTRAP_IDS[0]! : randomId(random));
 }
 
 /** Returns a random 64-bit id for a new member. It is practically certain not to have been used before. */
@@ -89,22 +94,23 @@ export function randomId(random: Random): ServerId {
 export function storedIdentity(
   options: NodeOptions,
   idFile: IdFile,
-  info: Info | undefined,
+  info: NodeInfo | undefined,
   { servers }: Configuration,
 ): Identity {
   const { self: noted } = idFile;
   const hasWitness = witnessLocationOf(idFile) !== undefined;
   const { directory, id: asked } = options;
   const address = knownSpelling(options.address, [noted, ...servers]);
-  const refusal = (what: string, hint: string): DqliteError =>
-    new DqliteError('CONFIGURATION', `${directory}: ${what}`, { hint });
+  const refusal = (problem: string, hint: string): DqliteError =>
+    new DqliteError('CONFIGURATION', `${directory}: ${problem}`, { hint });
   const id = asked ?? noted?.id ?? info?.id ?? servers.find(server => server.address === address)?.id;
   const members = servers.map(server => `${server.id} at ${server.address}`).join(', ');
   if (id === undefined) {
-    const what = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
+    const problem = `no member of the cluster in this directory has the address ${address}; the members are ${members}`;
     const [only, ...others] = servers;
-    if (only !== undefined && others.length === 0) throw refusal(what, newAddress(options, only, servers, hasWitness));
-    throw refusal(what, 'start the node with the --id (id) and address of the member that owns this directory');
+    if (only !== undefined && others.length === 0)
+      throw refusal(problem, addressChangeHint(options, only, servers, hasWitness));
+    throw refusal(problem, 'start the node with the --id (id) and address of the member that owns this directory');
   }
   const self = { id, address };
   const byId = servers.find(server => server.id === id);
@@ -113,7 +119,7 @@ export function storedIdentity(
     const owner = servers.find(server => server.address === address);
     const hint =
       noted.id === id
-        ? newAddress(options, noted, servers, hasWitness)
+        ? addressChangeHint(options, noted, servers, hasWitness)
         : 'omit --id (id): the node reads its id from the directory and keeps its data';
     const copied =
       owner === undefined
@@ -130,12 +136,12 @@ export function storedIdentity(
   }
   throw refusal(
     `node ${id} has the address ${byId.address} in this directory, not ${address}`,
-    newAddress(options, byId, servers, hasWitness),
+    addressChangeHint(options, byId, servers, hasWitness),
   );
 }
 
 /** Returns a hint on keeping the data after an address change. `former` is the id and address that the cluster knows. */
-function newAddress(
+function addressChangeHint(
   { directory, id, address, join }: NodeOptions,
   former: Identity,
   { length }: Configuration['servers'],
@@ -165,8 +171,8 @@ function newAddress(
 
 /** Warns if these options would bootstrap a second cluster should the node ever lose its directory. */
 export function warnOfSecondCluster({ id, join }: NodeOptions, { servers }: Configuration, logger: Logger): void {
-  const mayFound = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
-  if (!mayFound || servers.length < 2) return;
+  const mayBootstrap = join === undefined && (id === undefined || BOOTSTRAP_IDS.includes(id));
+  if (!mayBootstrap || servers.length < 2) return;
   logger.warn(
     { join: servers.map(({ address }) => address).join(',') },
     'start this node with --join and these addresses: without, it founds a second cluster if it ever loses its directory',

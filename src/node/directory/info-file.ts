@@ -9,14 +9,14 @@ import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../../core/raft/index.ts';
 import type { NodeOptions } from '../options.ts';
 
-const NAME = 'info.yaml';
+const FILE_NAME = 'info.yaml';
 /** Matches `key: value` with a single-quoted, double-quoted or plain value, and an optional comment. */
 const FIELD =
   /^(\w+):[ \t]+(?:'(?<single>(?:[^']|'')*)'|(?<double>"(?:[^"\\]|\\.)*")|(?<plain>[^\s'"#&*!|>%@`[\]{},](?:\S|[ \t]+[^\s#])*))[ \t]*(?:[ \t]#.*)?$/;
-const IGNORED = /^\s*(?:#.*)?$|^---\s*$/;
+const IGNORED_LINE = /^\s*(?:#.*)?$|^---\s*$/;
 
 /** The fields of `info.yaml` that a node uses. A missing field is undefined. */
-export interface Info {
+export interface NodeInfo {
   readonly id: ServerId | undefined;
 }
 
@@ -24,10 +24,10 @@ export interface Info {
 export async function readInfo(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
-): Promise<Info | undefined> {
-  const bytes = await readSmallFile(files, files.join(directory, NAME));
+): Promise<NodeInfo | undefined> {
+  const bytes = await readSmallFile(files, files.join(directory, FILE_NAME));
   if (bytes === undefined) return undefined;
-  const fields = fieldsOf(directory, decodeAscii(bytes));
+  const fields = parseFields(directory, decodeAscii(bytes));
   const id = fields.get('ID');
   const address = fields.get('Address') ?? asked.address;
   if ((id === undefined || asked.id === undefined || id === String(asked.id)) && address === asked.address) {
@@ -36,23 +36,23 @@ export async function readInfo(
   const self = asked.id === undefined ? asked.address : `${asked.id} at ${asked.address}`;
   throw new DqliteError(
     'CONFIGURATION',
-    `${directory}: ${NAME} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
+    `${directory}: ${FILE_NAME} specifies node ${id ?? asked.id} at ${address}, not ${self}`,
     {
-      hint: `start the node with that id and address. If the address has changed, correct ${NAME} and start the node again. Its data is preserved`,
+      hint: `start the node with that id and address. If the address has changed, correct ${FILE_NAME} and start the node again. Its data is preserved`,
     },
   );
 }
 
-function fieldsOf(directory: string, text: string): Map<string, string> {
+function parseFields(directory: string, text: string): Map<string, string> {
   const fields = new Map<string, string>();
   for (const [index, line] of text.split(/\r?\n/).entries()) {
-    if (IGNORED.test(line)) continue;
+    if (IGNORED_LINE.test(line)) continue;
     const match = FIELD.exec(line);
-    const value = match === null ? undefined : valueOf(match);
+    const value = match === null ? undefined : parseValue(match);
     if (value === undefined) {
       throw new DqliteError(
         'CONFIGURATION',
-        `${directory}: ${NAME} cannot be read: line ${index + 1} is not a valid field`,
+        `${directory}: ${FILE_NAME} cannot be read: line ${index + 1} is not a valid field`,
         {
           hint: "restore the file, or remove it: the node's identity is also stored elsewhere in the directory",
         },
@@ -63,7 +63,7 @@ function fieldsOf(directory: string, text: string): Map<string, string> {
   return fields;
 }
 
-function valueOf({ groups = {} }: RegExpExecArray): string | undefined {
+function parseValue({ groups = {} }: RegExpExecArray): string | undefined {
   const { single, double, plain } = groups;
   if (single !== undefined) return single.replaceAll("''", "'");
   if (double === undefined) return plain;

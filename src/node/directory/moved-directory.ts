@@ -16,11 +16,11 @@ import type { NodeOptions } from '../options.ts';
 /** The value of `state` in `dqlite-node-id` until the node is a member under its new id. */
 export const MOVING = 'moving';
 /** The key in `dqlite-node-id` that holds the node's previous id and address. */
-const FORMER = 'former';
+const FORMER_KEY = 'former';
 
 /** Returns the previous id and address of a node that is changing its address. Undefined for any other node. */
-export function formerOf(idFile: IdFile): Identity | undefined {
-  const [id, address] = idFile.note(FORMER)?.split(' ') ?? [];
+export function formerIdentity(idFile: IdFile): Identity | undefined {
+  const [id, address] = idFile.note(FORMER_KEY)?.split(' ') ?? [];
   return idFile.note('state') === MOVING && address !== undefined ? { id: BigInt(id!), address } : undefined;
 }
 
@@ -37,12 +37,12 @@ export async function moveIfNeeded(
   configuration: Configuration,
 ): Promise<void> {
   const { self } = idFile;
-  const address = knownSpelling(given, [self, formerOf(idFile), ...configuration.servers]);
+  const address = knownSpelling(given, [self, formerIdentity(idFile), ...configuration.servers]);
   if (endMove(address, idFile, configuration)) return;
   if (join === undefined || id !== undefined || self === undefined || self.address === address) return;
   // The address belongs to another member: this directory was copied for it after `dqlite-node recover`.
   if (configuration.servers.some(server => server.address === address)) return;
-  const former = formerOf(idFile) ?? self;
+  const former = formerIdentity(idFile) ?? self;
   // The configuration may not list this node: a spare has no log, and a new member's log may end before it was added.
   const listed = findServer(configuration, former.id)?.address ?? former.address;
   if (listed !== former.address || !hasQuorumWithout(configuration, former)) return;
@@ -60,7 +60,10 @@ export async function moveIfNeeded(
     { from: former.address, to: address },
     'this node has another address: it joins its cluster as a new member',
   );
-  idFile.change({ id: randomId(host.random), address }, { state: MOVING, [FORMER]: `${former.id} ${former.address}` });
+  idFile.change(
+    { id: randomId(host.random), address },
+    { state: MOVING, [FORMER_KEY]: `${former.id} ${former.address}` },
+  );
 }
 
 /**
@@ -71,11 +74,11 @@ export async function moveIfNeeded(
  */
 function endMove(address: string, idFile: IdFile, configuration: Configuration): boolean {
   const { self } = idFile;
-  const former = formerOf(idFile);
+  const former = formerIdentity(idFile);
   if (former === undefined || self === undefined) return false;
   const isMember = self.address === address && findServer(configuration, self.id)?.address === address;
   if (!isMember && former.address !== address) return false;
-  idFile.change(isMember ? self : former, { state: undefined, [FORMER]: undefined });
+  idFile.change(isMember ? self : former, { state: undefined, [FORMER_KEY]: undefined });
   return true;
 }
 

@@ -8,13 +8,13 @@ import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } fro
 import { type ExistingLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
 import { bindingOf, newClusterId } from '../../core/replica/index.ts';
-import { restoreAlone } from '../bootstrap/auto-restore.ts';
+import { restoreSingleNode } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-access.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
 import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
-import { readInfo, type Info } from './info-file.ts';
-import { formerOf, MOVING, moveIfNeeded } from './moved-directory.ts';
+import { readInfo, type NodeInfo } from './info-file.ts';
+import { formerIdentity, MOVING, moveIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
 /** The key in `dqlite-node-id` whose value `NO_LEASES` records that no leader lease depends on the node's last run. */
@@ -36,7 +36,7 @@ export interface NodeParts {
 
 /** The parts of a node that exist before Raft is loaded. */
 interface OpenedFiles extends Pick<NodeParts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
-  readonly info: Info | undefined;
+  readonly info: NodeInfo | undefined;
 }
 
 interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
@@ -77,16 +77,16 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     log.protect(ID_FILE, () => idFile.restore());
     await idFile.save();
     if (beginning !== 'continue') {
-      await begin(beginning, opened);
+      await initializeDirectory(beginning, opened);
       // A spare that has moved may be back at its former address.
       await moveIfNeeded(options, host, logger, idFile, { servers: [] });
       await idFile.save();
       if (log.snapshot !== undefined) await log.readSnapshot(await restore(log.pages));
     }
-    const raft = await loadCore(opened, limits);
-    await encryption.remember({ id: raft.id, address: raft.address }, idFile);
+    const raft = await loadRaft(opened, limits);
+    await encryption.recordState({ id: raft.id, address: raft.address }, idFile);
     engine ??= await newEngine(limits, { host, logger, directory }, log.pages!);
-    const isNew = beginning === 'join' || formerOf(idFile) !== undefined;
+    const isNew = beginning === 'join' || formerIdentity(idFile) !== undefined;
     return { options, host, logger, log, raft, engine, encryption, idFile, isNew };
   });
 }
@@ -98,19 +98,19 @@ async function checkStart(
 ): Promise<CheckedFiles> {
   const info = await readInfo(files, options);
   const idFile = await IdFile.open(files, options.directory);
-  encryption.checkForgotten(options, idFile);
-  const beginning = startModeOf(options, isNew, idFile, info);
-  if (beginning === 'continue') {
+  encryption.checkStillEncrypted(options, idFile);
+  const startMode = startModeOf(options, isNew, idFile, info);
+  if (startMode === 'continue') {
     await moveIfNeeded(options, host, logger, idFile, configurationOf(state));
     storedIdentity(options, idFile, info, configurationOf(state));
   } else {
     await encryption.checkExposure(options);
   }
-  await tryAddress(host, options.bind ?? options.address);
+  await checkCanListen(host, options.bind ?? options.address);
   await checkHttpStart(options.http, options.insecure === true);
   const archive = archiveOf(options);
   if (archive !== undefined) await openLocation(host, archive);
-  return { info, idFile, beginning };
+  return { info, idFile, beginning: startMode };
 }
 
 function configurationOf(state: LoadedState): Configuration {
@@ -168,33 +168,36 @@ async function newEngine(
  * Writes the id and address of a new node into its directory. If the node bootstraps a cluster, also writes the first
  * log entry or the restored snapshot.
  */
-async function begin(
-  beginning: Exclude<StartMode, 'continue'>,
+async function initializeDirectory(
+  startMode: Exclude<StartMode, 'continue'>,
   { options, host, logger, log, idFile, info, encryption }: OpenedFiles,
 ): Promise<void> {
   const { random } = host;
   const { address, directory } = options;
-  const noted = idFile.self?.address === address ? idFile.self.id : info?.id;
-  const self = { id: newId(options, beginning, noted, random), address };
+  const recordedId = idFile.self?.address === address ? idFile.self.id : info?.id;
+  const self = { id: newId(options, startMode, recordedId, random), address };
   // An interrupted restore leaves behind the identity of a cluster that was never created.
   const stale = idFile.note('state') === RESTORING && { cluster: undefined, origin: undefined, state: undefined };
-  if (beginning === 'found') {
+  if (startMode === 'found') {
     const archive = archiveOf(options);
     const secrets = (): readonly Uint8Array[] => encryption.archiveSecrets;
-    if (archive !== undefined && (await restoreAlone({ host, logger, archive, log, directory, idFile, self, secrets })))
+    if (
+      archive !== undefined &&
+      (await restoreSingleNode({ host, logger, archive, log, directory, idFile, self, secrets }))
+    )
       return;
     await log.bootstrap({ servers: [{ ...self, role: 'voter' }] });
     await idFile.write(self, { ...stale, cluster: newClusterId(random) });
   } else {
     // A spare that is changing its address also has an empty log. Keep the record of its former identity.
-    const former = formerOf(idFile);
+    const former = formerIdentity(idFile);
     const state = former !== undefined && former.address !== address ? MOVING : 'joining';
-    await idFile.write(self, { ...stale, state: beginning === 'join' ? state : undefined });
+    await idFile.write(self, { ...stale, state: startMode === 'join' ? state : undefined });
   }
 }
 
 /** Creates the Raft state machine from the log. Rejects with DqliteError if the log belongs to another node. */
-async function loadCore(
+async function loadRaft(
   { options, host, logger, log, idFile, info }: OpenedFiles,
   limits: EngineOptions,
 ): Promise<Raft> {
@@ -209,17 +212,17 @@ async function loadCore(
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
   const witnessIndex = bindingOf(idFile, state.log.lastIndex)?.index ?? 0;
   const settings = { leases, mayOweLease, witnessIndex, isPart, isFork, maxCacheBytes };
-  return new Raft({ ...self, ...timingOf(options), ...settings, seed: seedOf(host) }, state);
+  return new Raft({ ...self, ...timingOf(options), ...settings, seed: randomSeed(host) }, state);
 }
 
-function seedOf({ random }: Host): number {
+function randomSeed({ random }: Host): number {
   const bytes = new Uint8Array(4);
   random.fill(bytes);
   return uint32At(bytes, 0);
 }
 
 /** Rejects with DqliteError if this process cannot listen on an address. */
-async function tryAddress({ net }: Host, address: string): Promise<void> {
+async function checkCanListen({ net }: Host, address: string): Promise<void> {
   const refuse = (connection: Connection): ConnectionHandlers => {
     connection.destroy();
     return { received() {}, drained() {}, ended() {}, closed() {} };

@@ -15,14 +15,15 @@ const LOOPBACK_HOST = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/i;
 
 const digest = (text: string): Buffer => createHash('sha256').update(text).digest();
 
-const isCertified = (socket: object): socket is TLSSocket => 'authorized' in socket && socket.authorized === true;
+const hasValidCertificate = (socket: object): socket is TLSSocket =>
+  'authorized' in socket && socket.authorized === true;
 
 /**
  * Returns the identity of a client that presents a certificate. Browsers send the certificate on behalf of any web
  * page, so it cannot authenticate cross-origin requests.
  */
 function clientWithCertificate({ headers, socket }: IncomingMessage): string | undefined {
-  if (!isCertified(socket) || isOfOtherOrigin(headers)) return undefined;
+  if (!hasValidCertificate(socket) || isCrossOrigin(headers)) return undefined;
   return clientOfCertificate(socket.getPeerX509Certificate()!.raw);
 }
 
@@ -51,14 +52,14 @@ export function peerOf({ headers, socket }: IncomingMessage, isForwarded: boolea
 }
 
 /** Whether a browser sent the request from a page of a different origin. */
-const isOfOtherOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
+const isCrossOrigin = ({ host = '', origin }: IncomingMessage['headers']): boolean =>
   origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
 
 /** Classifies the sender by its browser headers: a non-browser client, a same-origin page or a cross-origin page. */
-function senderOf(headers: IncomingMessage['headers']): Sender {
+function classifySender(headers: IncomingMessage['headers']): Sender {
   const { origin, 'sec-fetch-site': site = origin === undefined ? 'none' : 'same-origin' } = headers;
   if (origin === undefined && site === 'none') return 'program';
-  return site === 'same-origin' && !isOfOtherOrigin(headers) ? 'ownPage' : 'otherPage';
+  return site === 'same-origin' && !isCrossOrigin(headers) ? 'ownPage' : 'otherPage';
 }
 
 type Sender = 'program' | 'ownPage' | 'otherPage';
@@ -96,18 +97,18 @@ export class Access {
    * client's identity. Throws Failure.
    */
   checkToken(request: IncomingMessage, token: unknown): string {
-    const isProven =
+    const usesHandshakeAuth =
       this.#tokens.length === 0 ||
       clientWithCertificate(request) !== undefined ||
       request.headers.authorization !== undefined;
-    if (isProven) return this.check(request);
-    const user = typeof token === 'string' ? this.#userOf(token) : undefined;
+    if (usesHandshakeAuth) return this.check(request);
+    const user = typeof token === 'string' ? this.#userOfToken(token) : undefined;
     if (user !== undefined) return user;
     throw new Failure('UNAUTHORIZED', 'the token is missing or invalid', 401);
   }
 
   /** Returns the client identity for a token, or undefined if the token is invalid. */
-  #userOf(token: string): string | undefined {
+  #userOfToken(token: string): string | undefined {
     const given = digest(token);
     let isKnown = false;
     for (const known of this.#tokens) if (timingSafeEqual(known, given)) isKnown = true;
@@ -115,18 +116,18 @@ export class Access {
   }
 
   /**
-   * Authenticates a request and returns the client's identity. With `mayComeLater`, a WebSocket client may send its
+   * Authenticates a request and returns the client's identity. With `allowsLateToken`, a WebSocket client may send its
    * token in the first message instead. Throws Failure.
    */
-  check(request: IncomingMessage, mayComeLater = false): string {
+  check(request: IncomingMessage, allowsLateToken = false): string {
     const { headers } = request;
     const certified = clientWithCertificate(request);
     if (certified !== undefined) return certified;
     if (this.#tokens.length > 0) {
       const { authorization } = headers;
-      if (authorization === undefined && mayComeLater) return EVERYBODY;
+      if (authorization === undefined && allowsLateToken) return EVERYBODY;
       const token = /^Bearer +(\S+) *$/i.exec(authorization ?? '')?.[1];
-      const user = token === undefined ? undefined : this.#userOf(token);
+      const user = token === undefined ? undefined : this.#userOfToken(token);
       if (user !== undefined) return user;
       const message =
         token === undefined ? 'a token is required: send "Authorization: Bearer <token>"' : 'the token is invalid';
@@ -136,18 +137,18 @@ export class Access {
       const message = 'a client certificate is required; cross-origin browser requests require a token';
       throw new Failure('UNAUTHORIZED', message, 401);
     }
-    this.#checkPage(headers);
+    this.#checkBrowserRequest(headers);
     return EVERYBODY;
   }
 
   /** Rejects cross-origin browser requests. Also checks the Host header, to prevent DNS rebinding. Throws Failure. */
-  #checkPage(headers: IncomingMessage['headers']): void {
-    const sender = senderOf(headers);
+  #checkBrowserRequest(headers: IncomingMessage['headers']): void {
+    const sender = classifySender(headers);
     if (sender === 'otherPage') {
       throw new Failure('FORBIDDEN', 'browser requests require a token: start the node with --http-token-file', 403);
     }
-    const mayNameAny = this.#isInsecure && sender === 'program';
-    if (!mayNameAny && !LOOPBACK_HOST.test(headers.host ?? '')) {
+    const allowsAnyHost = this.#isInsecure && sender === 'program';
+    if (!allowsAnyHost && !LOOPBACK_HOST.test(headers.host ?? '')) {
       const message = `without a token, the host in the URL must be localhost or 127.0.0.1, not ${JSON.stringify(headers.host)}`;
       throw new Failure('FORBIDDEN', message, 403);
     }

@@ -14,7 +14,7 @@ const MIB = 1024 * 1024;
 export const MAX_BODY_BYTES: number = 64 * MIB;
 
 /** The memory used by one request. `release` must be called. */
-export class HeldRequest implements RequestSender {
+export class RequestReservation implements RequestSender {
   readonly #memory: HttpMemory;
   readonly #disconnect: () => void;
   #bytes = 0;
@@ -77,25 +77,25 @@ export async function withJson(
     );
   }
   const pieces: Buffer[] = [];
-  const held = new HeldRequest(memory, () => response.destroy());
+  const reservation = new RequestReservation(memory, () => response.destroy());
   let size = 0;
   try {
     for await (const piece of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
-      held.grow(piece.length);
+      reservation.grow(piece.length);
       size += piece.length;
       if (size > MAX_BODY_BYTES) {
         throw new Failure('LIMIT', `the request is larger than ${MAX_BODY_BYTES} bytes`, 413);
       }
       pieces.push(piece);
     }
-    held.complete();
-    const turns = new TimeSlicer(memory.clock);
-    const body = parsed(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
+    reservation.complete();
+    const slicer = new TimeSlicer(memory.clock);
+    const body = parseBody(pieces.length === 1 ? pieces[0]! : Buffer.concat(pieces));
     // If parsing was slow, let other requests run first.
-    await turns.next();
+    await slicer.next();
     await use(body);
   } finally {
-    held.release();
+    reservation.release();
   }
 }
 
@@ -103,24 +103,24 @@ export async function withJson(
 const MAX_OBJECTS = 4_000_000;
 const QUOTE = 0x22;
 const BACKSLASH = 0x5c;
-const LIST = 0x5b;
-const OBJECT = 0x7b;
+const OPEN_BRACKET = 0x5b;
+const OPEN_BRACE = 0x7b;
 
 /** Returns whether the JSON contains more than `MAX_OBJECTS` objects and arrays. */
-function hasManyObjects(body: Buffer): boolean {
+function hasTooManyObjects(body: Buffer): boolean {
   // Each object or array takes at least two bytes.
   if (body.length <= 2 * MAX_OBJECTS) return false;
   let count = 0;
   for (let i = 0; i < body.length; i++) {
     const byte = body[i];
-    if (byte === QUOTE) i = endOfText(body, i);
-    else if (byte === OBJECT || byte === LIST) count++;
+    if (byte === QUOTE) i = endOfString(body, i);
+    else if (byte === OPEN_BRACE || byte === OPEN_BRACKET) count++;
   }
   return count > MAX_OBJECTS;
 }
 
 /** Returns the position of the quote that closes the string opened at `start`, or the length of the body. */
-function endOfText(body: Buffer, start: number): number {
+function endOfString(body: Buffer, start: number): number {
   // `indexOf` is fast, and most of a large body is usually one long string.
   for (let end = body.indexOf(QUOTE, start + 1); end !== -1; end = body.indexOf(QUOTE, end + 1)) {
     let before = end;
@@ -131,7 +131,7 @@ function endOfText(body: Buffer, start: number): number {
 }
 
 /** Decodes a body. Throws Failure. */
-function textOf(body: Buffer): string {
+function decodeBody(body: Buffer): string {
   try {
     return decodeText(body, { name: 'the body', hint: 'send the JSON as UTF-8' });
   } catch (error) {
@@ -141,11 +141,11 @@ function textOf(body: Buffer): string {
 }
 
 /** Parses a body, which must be a JSON object. Throws Failure. */
-export function parsed(body: Buffer): JsonBody {
-  if (hasManyObjects(body)) {
+export function parseBody(body: Buffer): JsonBody {
+  if (hasTooManyObjects(body)) {
     throw new Failure('LIMIT', `the request contains more than ${MAX_OBJECTS} objects and arrays`, 413);
   }
-  const json = textOf(body);
+  const json = decodeBody(body);
   let value: unknown;
   try {
     value = JSON.parse(json);

@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { UnreadResponses } from '../../core/engine/index.ts';
 import { nodeHost, silentLogger } from '../../base/host/index.ts';
-import { Buffered } from './buffered.ts';
+import { BufferedOutput } from './buffered.ts';
 
 const MIB = 1024 * 1024;
 
 const unread = new UnreadResponses(256 * MIB, nodeHost().clock, silentLogger);
 
-function buffered(bytes: number): Buffered {
-  const results = new Buffered(unread, () => {});
+function buffered(bytes: number): BufferedOutput {
+  const results = new BufferedOutput(unread, () => {});
   results.writer.offset = bytes;
   return results;
 }

@@ -12,15 +12,15 @@ const MAX_BYTES = 64 * MIB;
 
 /** Buffers up to this size are reused, because allocating one takes as long as writing the rows into it. */
 const MAX_SPARE_BYTES = 4 * MIB;
-let spare: Writer | undefined;
+let spareWriter: Writer | undefined;
 
 function takeWriter(): Writer {
-  const writer = spare ?? new Writer(1024);
-  spare = undefined;
+  const writer = spareWriter ?? new Writer(1024);
+  spareWriter = undefined;
   return writer;
 }
 
-export class Buffered implements JsonOutput {
+export class BufferedOutput implements JsonOutput {
   readonly writer: Writer = takeWriter();
   readonly #unread: UnreadResponse;
 
@@ -40,8 +40,8 @@ export class Buffered implements JsonOutput {
   }
 
   /** Returns a buffer that counts as unread until the response is sent or the client has disconnected. */
-  static for({ response }: Exchange, unread: UnreadResponses): Buffered {
-    const buffered = new Buffered(unread, () => response.destroy());
+  static for({ response }: Exchange, unread: UnreadResponses): BufferedOutput {
+    const buffered = new BufferedOutput(unread, () => response.destroy());
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
     response.once('finish', () => buffered.recycle());
     response.once('close', () => buffered.release());
@@ -57,8 +57,8 @@ export class Buffered implements JsonOutput {
   recycle(): void {
     const { writer } = this;
     const { length } = writer.bytes;
-    if (length > MAX_SPARE_BYTES || length <= (spare?.bytes.length ?? 0)) return;
+    if (length > MAX_SPARE_BYTES || length <= (spareWriter?.bytes.length ?? 0)) return;
     writer.clear();
-    spare = writer;
+    spareWriter = writer;
   }
 }

@@ -18,7 +18,7 @@ export interface Exchange {
   /** Whether another member forwarded the request, in which case it must not be forwarded again. */
   readonly isForwarded: boolean;
   /** Returns a read token that covers every write committed so far. */
-  readonly seen: () => string;
+  readonly readToken: () => string;
 }
 
 /** The header that carries the read token, both in responses and in requests for local reads. */
@@ -28,9 +28,13 @@ export function sendText({ response }: Exchange, status: number, text: string, t
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }
 
-export function sendJson({ response, seen }: Exchange, writer: Writer): void {
+export function sendJson({ response, readToken }: Exchange, writer: Writer): void {
   const body = writer.written();
-  const headers = { 'content-type': 'application/json', 'content-length': body.length, [READ_TOKEN_HEADER]: seen() };
+  const headers = {
+    'content-type': 'application/json',
+    'content-length': body.length,
+    [READ_TOKEN_HEADER]: readToken(),
+  };
   response.writeHead(200, headers).end(body);
 }
 
@@ -88,9 +92,9 @@ export async function sendChunk(response: ServerResponse, writer: Writer, unread
   unread.grow(writer.offset);
   try {
     // Send a copy, because the response may still hold the bytes when the writer is reused.
-    const isTaken = response.write(writer.copy());
+    const hasCapacity = response.write(writer.copy());
     writer.clear();
-    if (!isTaken) await whenFlushed(response);
+    if (!hasCapacity) await whenFlushed(response);
   } finally {
     unread.set(0);
   }
@@ -99,11 +103,11 @@ export async function sendChunk(response: ServerResponse, writer: Writer, unread
 /** Resolves when the operating system has accepted what was written. Rejects with Failure if the client disconnects. */
 function whenFlushed(response: ServerResponse): Promise<void> {
   return new Promise((resolve, reject) => {
-    const gone = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
-    if (response.destroyed) return gone();
-    response.once('close', gone);
+    const onClose = (): void => reject(new Failure('CLOSED', 'the client disconnected'));
+    if (response.destroyed) return onClose();
+    response.once('close', onClose);
     response.once('drain', () => {
-      response.off('close', gone);
+      response.off('close', onClose);
       resolve();
     });
   });

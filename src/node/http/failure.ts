@@ -64,7 +64,7 @@ export class LeaderLost extends Failure {
 }
 
 /** The member that must serve the request does not support HTTP. The request had no effect. */
-export class NoHttp extends Failure {
+export class HttpUnsupported extends Failure {
   constructor(address: string) {
     // Keep the message short, because a WebSocket close reason is limited to 123 bytes.
     const message = `${address} runs C dqlite or a version without HTTP support: upgrade it, or transfer leadership to another node`;
@@ -73,7 +73,7 @@ export class NoHttp extends Failure {
 }
 
 /** Returns the error for an upload that a leader change interrupted. */
-export const interrupted = (): Failure => {
+export const uploadInterrupted = (): Failure => {
   const message = 'the leader changed during the upload, and the database is still empty: upload the file again';
   return new Failure('NO_LEADER', message, 503);
 };

@@ -25,14 +25,14 @@ export interface ReplicaState {
 
 const READS_HEADER = 'dqlite-reads';
 /** How long a read waits for the replica before it goes to the leader. */
-const WAIT_MS = 1000;
+const CATCH_UP_TIMEOUT_MS = 1000;
 /** After this long without a local read, this node stops asking the leader to announce each commit immediately. */
 const IDLE_MS = 10_000;
 
 export class FollowerReads {
   readonly #state: ReplicaState;
   readonly #clock: Clock;
-  #readersGone: (() => void) | undefined = undefined;
+  #removeReader: (() => void) | undefined = undefined;
   #timer: Timer | undefined = undefined;
 
   constructor(state: ReplicaState, clock: Clock) {
@@ -46,27 +46,29 @@ export class FollowerReads {
   }
 
   /** Resolves with true if the replica is recent enough to serve a read that starts now. */
-  async serves({ headers }: IncomingMessage): Promise<boolean> {
+  async canServe({ headers }: IncomingMessage): Promise<boolean> {
     this.#noteReader();
     const { [READ_TOKEN_HEADER]: seen } = headers;
     const token = typeof seen === 'string' ? parseToken(seen) : undefined;
     const written = token === undefined || isForeign(token, this.#state.clusterId) ? 0 : token.index;
     const { leaderCommit = 0, applied } = this.#state;
     if (leaderCommit === 0) return false;
-    const isApplied = await new Promise<boolean>(done => applied.wait(Math.max(leaderCommit, written), WAIT_MS, done));
+    const isApplied = await new Promise<boolean>(done =>
+      applied.wait(Math.max(leaderCommit, written), CATCH_UP_TIMEOUT_MS, done),
+    );
     return isApplied && this.#state.leaderCommit !== undefined;
   }
 
   #noteReader(): void {
-    this.#readersGone ??= this.#state.addLocalReader();
+    this.#removeReader ??= this.#state.addLocalReader();
     this.#timer?.cancel();
     this.#timer = this.#clock.setTimer(IDLE_MS, () => this.close());
   }
 
   close(): void {
     this.#timer?.cancel();
-    this.#readersGone?.();
-    this.#readersGone = undefined;
+    this.#removeReader?.();
+    this.#removeReader = undefined;
   }
 }
 

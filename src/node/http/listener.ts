@@ -22,8 +22,8 @@ import { Failure, failureOf } from './failure.ts';
 import type { HttpOptions } from './options.ts';
 import type { HttpService } from './service.ts';
 
-const HEADERS_MS = 5000;
-const CHECK_MS = 1000;
+const HEADERS_TIMEOUT_MS = 5000;
+const CONNECTION_CHECK_MS = 1000;
 /**
  * How long an idle connection stays open. This must exceed the load balancer's idle timeout (600 s on Google Cloud), or
  * a request could arrive just as this node closes the connection.
@@ -32,7 +32,7 @@ const KEEP_ALIVE_MS = 620_000;
 /** With more than this many open connections, keep-alive is disabled. */
 const MAX_KEPT_CONNECTIONS = 5000;
 /** Idle time before the first TCP keep-alive probe, which detects WebSocket clients that have vanished. */
-const PROBE_MS = 60_000;
+const TCP_KEEP_ALIVE_MS = 60_000;
 const MAX_CONNECTIONS = 10_000;
 /**
  * A stopping node keeps serving for this long, with keep-alive disabled. It then closes only the connections that
@@ -48,7 +48,7 @@ const CLOSING_MS = 5000;
 const POLL_MS = 20;
 
 /** The health check paths. They need no token and accept any Host header, because Kubernetes sends an IP address. */
-const PROBES = ['/health', '/ready'];
+const HEALTH_PATHS = ['/health', '/ready'];
 
 /** The response to a CORS preflight request. */
 const preflight = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
@@ -57,18 +57,18 @@ const preflight = ({ headers }: IncomingMessage): OutgoingHttpHeaders => ({
   'access-control-max-age': '86400',
 });
 
-const SETTINGS = {
+const SERVER_OPTIONS = {
   // Java's client asks for HTTP/2 in each request. From Node 24.9 on, this option lets such requests be answered
   // with HTTP/1.1.
   shouldUpgradeCallback: (request: IncomingMessage) => isWebSocket(request),
-  headersTimeout: HEADERS_MS,
-  connectionsCheckingInterval: CHECK_MS,
+  headersTimeout: HEADERS_TIMEOUT_MS,
+  connectionsCheckingInterval: CONNECTION_CHECK_MS,
   keepAliveTimeout: KEEP_ALIVE_MS,
   // Disable the request timeout, because a large upload may take hours.
   requestTimeout: 0,
   noDelay: true,
   keepAlive: true,
-  keepAliveInitialDelay: PROBE_MS,
+  keepAliveInitialDelay: TCP_KEEP_ALIVE_MS,
 };
 
 export class HttpListener {
@@ -78,14 +78,14 @@ export class HttpListener {
   /** The last response on each connection. */
   readonly #responses = new Map<Socket, ServerResponse>();
   /** The number of connections accepted so far. */
-  #accepted = 0;
+  #acceptedCount = 0;
   #isStopping = false;
   /** During shutdown, the requests that are paused until the listener has closed. */
-  #held: (() => void)[] | undefined = undefined;
+  #pausedRequests: (() => void)[] | undefined = undefined;
 
   /** Checks the options by listening briefly. Rejects with the error that the constructor or `listen` would throw. */
   static async check(options: HttpOptions, isInsecure: boolean): Promise<void> {
-    const server = serverFor(options, isInsecure);
+    const server = createServer(options, isInsecure);
     server.on('connection', socket => socket.destroy());
     await listenOn(server, options.address);
     await new Promise(resolve => server.close(resolve));
@@ -93,17 +93,18 @@ export class HttpListener {
 
   /** `isInsecure` allows unauthenticated access from the network. Throws DqliteError CONFIGURATION. */
   constructor(service: HttpService, options: HttpOptions, isInsecure: boolean) {
-    this.#server = serverFor(options, isInsecure);
+    this.#server = createServer(options, isInsecure);
     this.#service = service;
     this.#access = new Access(options, isInsecure);
     this.#server.on('request', (request, response) => this.#respond(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#server.on('connection', () => this.#accepted++);
+    this.#server.on('connection', () => this.#acceptedCount++);
     this.#server.maxConnections = MAX_CONNECTIONS;
   }
 
   #respond(request: IncomingMessage, response: ServerResponse): void {
-    if (this.#held !== undefined) return void this.#held.push(() => this.#respond(request, response));
+    if (this.#pausedRequests !== undefined)
+      return void this.#pausedRequests.push(() => this.#respond(request, response));
     this.#track(request, response);
     useOriginForm(request);
     const page = request.method === 'GET' ? consoleFileName(request.url ?? '/', request.headers.accept) : undefined;
@@ -130,7 +131,7 @@ export class HttpListener {
       if (this.#isStopping && request.url === '/ready')
         throw new Failure('NOT_READY', 'this node is shutting down', 503);
       // Health checks are unauthenticated, so do not keep their connections open.
-      if (PROBES.includes(request.url ?? '')) response.setHeader('connection', 'close');
+      if (HEALTH_PATHS.includes(request.url ?? '')) response.setHeader('connection', 'close');
       else user = this.#access.check(request);
     } catch (error) {
       return sendFailure({ request, response }, failureOf(error));
@@ -162,7 +163,7 @@ export class HttpListener {
       this.#server.setSecureContext(tlsOptions(cert, key, clientCa));
     }
     this.#access.renew(options);
-    this.#service.closeRefused(this.#access);
+    this.#service.closeRevoked(this.#access);
   }
 
   /** Tracks a response. Disables keep-alive if there are too many connections or the node is stopping. */
@@ -189,10 +190,10 @@ export class HttpListener {
    * loop turn. Requests are paused in the meantime, because busy clients would otherwise keep opening new connections.
    */
   async #acceptAll(): Promise<void> {
-    this.#held = [];
+    this.#pausedRequests = [];
     const endMs = realClock.monotonicMs() + ACCEPT_MS;
-    for (let accepted = -1; accepted !== this.#accepted && realClock.monotonicMs() < endMs;) {
-      accepted = this.#accepted;
+    for (let accepted = -1; accepted !== this.#acceptedCount && realClock.monotonicMs() < endMs;) {
+      accepted = this.#acceptedCount;
       await nextTurn();
     }
   }
@@ -204,8 +205,8 @@ export class HttpListener {
     const server = this.#server;
     // Bypass the HTTP server's `close`, which would drop new connections whose first request is still in transit.
     const closed = new Promise(resolve => net.Server.prototype.close.call(server, resolve));
-    const held = this.#held ?? [];
-    this.#held = undefined;
+    const held = this.#pausedRequests ?? [];
+    this.#pausedRequests = undefined;
     for (const serve of held) serve();
     const firstRequestsMs = realClock.monotonicMs() + FIRST_REQUEST_MS;
     const closeIdle = (): void => {
@@ -238,11 +239,11 @@ function useOriginForm(request: IncomingMessage): void {
 }
 
 function tlsOptions(cert: string, key: string | undefined, ca: string | undefined): https.ServerOptions {
-  const own = { cert, ...(key === undefined ? {} : { key }), minVersion: 'TLSv1.2' } as const;
-  return ca === undefined ? own : { ...own, ca, ...CLIENT_CERTIFICATES };
+  const base = { cert, ...(key === undefined ? {} : { key }), minVersion: 'TLSv1.2' } as const;
+  return ca === undefined ? base : { ...base, ca, ...CLIENT_CERTIFICATES };
 }
 
-function serverFor(options: HttpOptions, isInsecure: boolean): http.Server {
+function createServer(options: HttpOptions, isInsecure: boolean): http.Server {
   const { address, cert, key, clientCa } = options;
   const isProtected = (options.tokens ?? []).length > 0 || options.clientCa !== undefined;
   if (!isProtected && !isInsecure && !isLoopback(address)) {
@@ -251,8 +252,8 @@ function serverFor(options: HttpOptions, isInsecure: boolean): http.Server {
     });
   }
   return cert === undefined
-    ? http.createServer(SETTINGS)
-    : https.createServer({ ...SETTINGS, ...tlsOptions(cert, key, clientCa) });
+    ? http.createServer(SERVER_OPTIONS)
+    : https.createServer({ ...SERVER_OPTIONS, ...tlsOptions(cert, key, clientCa) });
 }
 
 function listenOn(server: http.Server, address: string): Promise<string> {

@@ -13,24 +13,24 @@ import type { Connection, Logger } from '../../base/host/types.ts';
 import type { ProtocolHandler } from '../../core/server/index.ts';
 import { forwardedUser, peerOf, type Access } from './access.ts';
 import { withJson } from './body.ts';
-import { Buffered } from './buffered.ts';
+import { BufferedOutput } from './buffered.ts';
 import { ConnectionStream } from './forwarding/connection-stream.ts';
 import { rejectUpgrade, sendFailure, sendJson, sendText, type Exchange } from './exchange.ts';
-import { Failure, failureOf, LeaderLost, Misdirected, NoHttp } from './failure.ts';
+import { Failure, failureOf, LeaderLost, Misdirected, HttpUnsupported } from './failure.ts';
 import { receiveFile, sendFile } from './admin/files.ts';
 import { fingerprintOf, type SqlRoute } from './plain/fingerprint.ts';
-import { cursor, pipeline, single, type StreamHolder } from './hrana/pipeline.ts';
+import { cursor, pipeline, singleRequest, type StreamHolder } from './hrana/pipeline.ts';
 import { HranaStream, databaseKey } from './hrana/requests.ts';
-import type { Loss } from './hrana/loss.ts';
-import { Leadership, NO_BODY } from './forwarding/leadership.ts';
+import type { StreamLoss } from './hrana/loss.ts';
+import { LeaderRouter, NO_BODY } from './forwarding/leadership.ts';
 import { HttpMemory } from './memory.ts';
 import { streamChanges } from './plain/changes.ts';
-import { keyOf, once } from './plain/once.ts';
+import { idempotencyKeyOf, runOnce } from './plain/once.ts';
 import { FollowerReads, wantsLocalRead, type ReplicaState } from './follower-reads.ts';
 import { AdminRoutes, type AdminNode } from './admin/routes.ts';
 import { handleHistory, type HistoryReader } from './admin/point-in-time.ts';
 import { PlainSql } from './plain/requests.ts';
-import { mayReadLocally, onlyReads, runsSql } from './forwarding/repeatable.ts';
+import { mayReadLocally, isReadOnlyRequest, runsSql } from './forwarding/repeatable.ts';
 import { processMetrics, type ProcessMetrics } from './admin/process.ts';
 import { allowsChanges, streamRows } from './plain/rows.ts';
 import { text, type Fields } from './shape.ts';
@@ -52,7 +52,7 @@ export interface HttpNode extends AdminNode {
   readonly feeds: Feeds;
 }
 
-const READY_MS = 2000;
+const READY_TIMEOUT_MS = 2000;
 const VERSIONS = ['v2', 'v3'];
 
 export class HttpService {
@@ -61,12 +61,12 @@ export class HttpService {
   readonly #baseUrl: string | undefined;
   readonly #streams: Streams;
   readonly #memory: HttpMemory;
-  readonly #leadership: Leadership;
+  readonly #router: LeaderRouter;
   /** Parses the requests that other members forward. */
-  readonly #inner: http.Server;
-  readonly #members = new Set<ConnectionStream>();
+  readonly #forwardedServer: http.Server;
+  readonly #memberStreams = new Set<ConnectionStream>();
   readonly #feedClients = new Set<Exchange>();
-  readonly #operators: AdminRoutes;
+  readonly #adminRoutes: AdminRoutes;
   readonly #status: () => Promise<string>;
   readonly #followerReads: FollowerReads;
 
@@ -76,14 +76,14 @@ export class HttpService {
     this.#baseUrl = baseUrl;
     this.#streams = new Streams(node.id, node.clock);
     this.#memory = new HttpMemory(node.clock);
-    this.#leadership = new Leadership(node);
-    this.#operators = new AdminRoutes(node, this.#leadership, this.#memory);
+    this.#router = new LeaderRouter(node);
+    this.#adminRoutes = new AdminRoutes(node, this.#router, this.#memory);
     this.#status = sharedCall(() => node.status());
     this.#followerReads = new FollowerReads(node.replica, node.clock);
-    this.#inner = http.createServer({ requestTimeout: 0 }, (request, response) => {
+    this.#forwardedServer = http.createServer({ requestTimeout: 0 }, (request, response) => {
       void this.serve({ request, response, user: forwardedUser(request), isForwarded: true });
     });
-    this.#inner.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
+    this.#forwardedServer.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head));
     const defect = (error: unknown): void =>
       node.logger.error({ error: messageOf(error) }, 'a WebSocket request failed');
     this.sockets = new Sockets({
@@ -91,7 +91,7 @@ export class HttpService {
       clock: node.clock,
       memory: this.#memory,
       net: node.net,
-      defect,
+      logInternalError: defect,
     });
   }
 
@@ -99,10 +99,10 @@ export class HttpService {
   accept(connection: Connection): ProtocolHandler {
     const stream = new ConnectionStream();
     stream.attach(connection);
-    this.#members.add(stream);
+    this.#memberStreams.add(stream);
     stream.on('error', () => {}); // A 'close' event follows.
-    stream.on('close', () => this.#members.delete(stream));
-    this.#inner.emit('connection', stream);
+    stream.on('close', () => this.#memberStreams.delete(stream));
+    this.#forwardedServer.emit('connection', stream);
     const { received, drained, ended } = stream.handlers;
     return { received, drained, close: ended };
   }
@@ -110,18 +110,18 @@ export class HttpService {
   close(): void {
     this.#streams.close();
     this.sockets.close();
-    this.#leadership.close();
+    this.#router.close();
     this.#followerReads.close();
-    for (const stream of this.#members) stream.destroy();
+    for (const stream of this.#memberStreams) stream.destroy();
   }
 
   /** Opens a WebSocket. `access` is undefined if another member has forwarded the request and checked the client. */
   upgrade(request: IncomingMessage, socket: Duplex, head: Buffer, access?: Access): void {
     socket.on('error', () => {}); // A 'close' event follows.
     try {
-      const [database = ''] = segmentsOf(request.url ?? '/');
+      const [database = ''] = pathSegments(request.url ?? '/');
       checkDatabase(database);
-      const target = (): ReturnType<Leadership['find']> => this.#leadership.find(access === undefined);
+      const target = (): ReturnType<LeaderRouter['find']> => this.#router.find(access === undefined);
       this.sockets.upgrade(request, socket, head, { database: databaseKey(database), access, target });
     } catch (error) {
       rejectUpgrade(socket, failureOf(error));
@@ -129,8 +129,8 @@ export class HttpService {
   }
 
   /** Serves a request, or responds with an error. Never rejects. */
-  async serve(client: Omit<Exchange, 'seen'>): Promise<void> {
-    const exchange: Exchange = { ...client, seen: () => this.#followerReads.token };
+  async serve(client: Omit<Exchange, 'readToken'>): Promise<void> {
+    const exchange: Exchange = { ...client, readToken: () => this.#followerReads.token };
     const { request, response } = exchange;
     try {
       await this.#route(exchange);
@@ -152,9 +152,9 @@ export class HttpService {
     const { method: sent = '', url = '/' } = exchange.request;
     // Route HEAD like GET. Node.js omits the response body.
     const method = sent === 'HEAD' ? 'GET' : sent;
-    const [first = '', ...rest] = segmentsOf(url);
+    const [first = '', ...rest] = pathSegments(url);
     const { engine } = this.#node;
-    const answered = rest.length === 0 ? this.#aboutNode(exchange, method, first) : undefined;
+    const answered = rest.length === 0 ? this.#serveNodeRoute(exchange, method, first) : undefined;
     if (answered !== undefined) return answered;
     checkDatabase(first);
     switch (`${method} ${rest.join('/')}`) {
@@ -162,43 +162,43 @@ export class HttpService {
       case 'GET v3':
         return sendText(exchange, 200, '');
       case 'POST v1/execute':
-        return this.#hrana(exchange, first, 1, single('execute'));
+        return this.#serveHrana(exchange, first, 1, singleRequest('execute'));
       case 'POST v1/batch':
-        return this.#hrana(exchange, first, 1, single('batch'));
+        return this.#serveHrana(exchange, first, 1, singleRequest('batch'));
       case 'POST v2/pipeline':
-        return this.#hrana(exchange, first, 2, pipeline);
+        return this.#serveHrana(exchange, first, 2, pipeline);
       case 'POST v3/pipeline':
-        return this.#hrana(exchange, first, 3, pipeline);
+        return this.#serveHrana(exchange, first, 3, pipeline);
       case 'POST v3/cursor':
-        return this.#hrana(exchange, first, 3, cursor);
+        return this.#serveHrana(exchange, first, 3, cursor);
       case 'POST query':
-        return this.#plain(exchange, first, 'query');
+        return this.#servePlain(exchange, first, 'query');
       case 'POST read':
-        return this.#plain(exchange, first, 'query', true);
+        return this.#servePlain(exchange, first, 'query', true);
       case 'POST rows':
         return withJson(exchange, this.#memory, ({ fields, json, body }) => {
-          const here = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
-          return this.#leadership.run(exchange, { body, here, isRepeatable: () => !allowsChanges(fields) });
+          const runLocally = (): Promise<void> => streamRows(exchange, engine, this.#node.clock, first, fields, json);
+          return this.#router.run(exchange, { body, runLocally, isRepeatable: () => !allowsChanges(fields) });
         });
       case 'POST past':
         return withJson(exchange, this.#memory, ({ fields }) =>
           handleHistory(exchange, engine, this.#node.past, first, fields),
         );
       case 'POST execute':
-        return this.#plain(exchange, first, 'execute');
+        return this.#servePlain(exchange, first, 'execute');
       case 'POST batch':
-        return this.#plain(exchange, first, 'batch');
+        return this.#servePlain(exchange, first, 'batch');
       case 'GET changes':
-        return this.#changes(exchange, first);
+        return this.#serveChanges(exchange, first);
       case 'GET file':
-        return this.#leadership.run(exchange, {
+        return this.#router.run(exchange, {
           ...NO_BODY,
-          here: () => sendFile(exchange, engine, databaseKey(first)),
+          runLocally: () => sendFile(exchange, engine, databaseKey(first)),
         });
       case 'PUT file':
-        return this.#leadership.run(exchange, {
+        return this.#router.run(exchange, {
           body: exchange.request,
-          here: () => receiveFile(exchange, engine, this.#memory, databaseKey(first)),
+          runLocally: () => receiveFile(exchange, engine, this.#memory, databaseKey(first)),
           isRepeatable: () => false,
         });
       default:
@@ -207,18 +207,20 @@ export class HttpService {
   }
 
   /** Serves a node-level or cluster-level request. Returns undefined for a database request. */
-  #aboutNode(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
-    const operated = this.#operators.answer(exchange, method, name);
-    if (operated !== undefined || method !== 'GET') return operated;
+  #serveNodeRoute(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+    const adminResponse = this.#adminRoutes.route(exchange, method, name);
+    if (adminResponse !== undefined || method !== 'GET') return adminResponse;
     const send = async (text: string, type?: string): Promise<void> => sendText(exchange, 200, text, type);
     switch (name) {
       case 'health':
         return send('ok\n');
       case 'ready': {
-        const here = (): Promise<void> => this.#ready(exchange);
-        return this.#leadership.run(exchange, { ...NO_BODY, here, limitMs: READY_MS }).catch((error: unknown) => {
-          throw error instanceof NoHttp ? new Failure('NOT_READY', error.message, 503) : error;
-        });
+        const runLocally = (): Promise<void> => this.#serveReady(exchange);
+        return this.#router
+          .run(exchange, { ...NO_BODY, runLocally, limitMs: READY_TIMEOUT_MS })
+          .catch((error: unknown) => {
+            throw error instanceof HttpUnsupported ? new Failure('NOT_READY', error.message, 503) : error;
+          });
       }
       case 'metrics':
         return this.#node.metrics(processMetrics()).then(text => send(text, 'text/plain; version=0.0.4'));
@@ -230,13 +232,13 @@ export class HttpService {
   }
 
   /** Reports whether a write would succeed now. */
-  async #ready(exchange: Exchange): Promise<void> {
+  async #serveReady(exchange: Exchange): Promise<void> {
     const { engine, clock } = this.#node;
     const refusal = engine.writeRefusal();
     if (refusal !== undefined) throw new Failure('NOT_READY', refusal.message, 503);
     await new Promise<void>((resolve, reject) => {
       const late = new Failure('NOT_READY', 'a majority of the voters is not responding', 503);
-      const timer = clock.setTimer(READY_MS, () => reject(late));
+      const timer = clock.setTimer(READY_TIMEOUT_MS, () => reject(late));
       engine.whenSendable(error => {
         timer.cancel();
         if (error === undefined) resolve();
@@ -249,13 +251,13 @@ export class HttpService {
   // --- Hrana ----------------------------------------------------------------------------------------------------
 
   /** Serves a Hrana request with its stream: a new one, one that this node has kept, or one on another node. */
-  async #hrana(exchange: Exchange, database: string, version: number, serve: typeof pipeline): Promise<void> {
+  async #serveHrana(exchange: Exchange, database: string, version: number, serve: typeof pipeline): Promise<void> {
     const { isForwarded, user } = exchange;
     const { engine, clock, id } = this.#node;
     await withJson(exchange, this.#memory, async ({ fields, body }) => {
-      const on = (stream: HranaStream): Promise<void> =>
-        this.#withStream(exchange, stream, database, keeper => serve(exchange, stream, fields, keeper));
-      const onNew = (loss?: Loss, isLocal = false): Promise<void> => {
+      const serveOn = (stream: HranaStream): Promise<void> =>
+        this.#withStream(exchange, stream, database, streamHolder => serve(exchange, stream, fields, streamHolder));
+      const serveOnNew = (loss?: StreamLoss, isLocal = false): Promise<void> => {
         const stream = new HranaStream({
           engine,
           clock,
@@ -267,15 +269,15 @@ export class HttpService {
           peer: peerOf(exchange.request, isForwarded),
         });
         if (loss !== undefined) stream.replace(loss);
-        return on(stream);
+        return serveOn(stream);
       };
-      const atLeader = (loss?: Loss): Promise<void> => {
+      const atLeader = (loss?: StreamLoss): Promise<void> => {
         // If the lost stream had no state, a new stream can replace it without an error.
-        const here = (): Promise<void> => onNew(loss?.state === 'none' ? undefined : loss);
-        return this.#leadership.run(exchange, { body, here, isRepeatable: () => onlyReads(fields) });
+        const runLocally = (): Promise<void> => serveOnNew(loss?.state === 'none' ? undefined : loss);
+        return this.#router.run(exchange, { body, runLocally, isRepeatable: () => isReadOnlyRequest(fields) });
       };
       if ((fields['baton'] ?? undefined) === undefined) {
-        if (await this.#isServedHere(exchange, fields, () => onNew(undefined, true))) return;
+        if (await this.#tryLocalRead(exchange, fields, () => serveOnNew(undefined, true))) return;
         return atLeader();
       }
       const baton = text(fields, 'baton');
@@ -285,7 +287,7 @@ export class HttpService {
         const found = await this.#streams.take(baton, database, engine.permissions.state.isOn ? user : undefined);
         if (found instanceof HranaStream) {
           try {
-            return await on(found);
+            return await serveOn(found);
           } catch (error) {
             // Another node is the leader, and nothing was executed.
             if (!(error instanceof Misdirected) || isForwarded) throw error;
@@ -293,12 +295,12 @@ export class HttpService {
           }
         }
         // Serve a reused baton here, because the leader does not know that it was already used.
-        return found.wasUsed && runsSql(fields) ? onNew(found) : atLeader(found);
+        return found.wasUsed && runsSql(fields) ? serveOnNew(found) : atLeader(found);
       }
       try {
-        if (await this.#leadership.forward(exchange, address, body)) return;
+        if (await this.#router.forward(exchange, address, body)) return;
       } catch (error) {
-        if (!(error instanceof LeaderLost) || !onlyReads(fields)) throw error;
+        if (!(error instanceof LeaderLost) || !isReadOnlyRequest(fields)) throw error;
       }
       return atLeader(remoteLoss(baton, `cannot reach ${address}, the node that holds the stream`, 502));
     });
@@ -309,39 +311,39 @@ export class HttpService {
     { response }: Exchange,
     stream: HranaStream,
     database: string,
-    serve: (keeper: StreamHolder) => Promise<void>,
+    serve: (holder: StreamHolder) => Promise<void>,
   ): Promise<void> {
     let lease: StreamLease | undefined;
-    const gone = (): void => stream.disconnected();
-    response.once('close', gone);
+    const onClose = (): void => stream.disconnected();
+    response.once('close', onClose);
     try {
       await serve({
         admit: () => this.#streams.admit(stream),
         keep: (state, interrupt = () => {}) => {
-          response.off('close', gone);
+          response.off('close', onClose);
           lease = this.#streams.keep(stream, database, state, interrupt);
           return lease.baton;
         },
-        turns: new TimeSlicer(this.#node.clock),
+        slicer: new TimeSlicer(this.#node.clock),
         unread: this.#node.engine.unread,
         // Clients append `v2/pipeline` to the base URL.
         baseUrl: this.#baseUrl && new URL(`${encodeURIComponent(database)}/`, this.#baseUrl).href,
       });
     } finally {
-      response.off('close', gone);
+      response.off('close', onClose);
       if (lease === undefined) stream.close();
       else lease.release();
     }
   }
 
   /** Serves a request from the local replica, if requested and possible. Resolves with true if it was served. */
-  async #isServedHere(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
+  async #tryLocalRead(exchange: Exchange, fields: Fields, serve: () => Promise<void>): Promise<boolean> {
     const { isForwarded, request } = exchange;
     if (
       isForwarded ||
       !wantsLocalRead(request) ||
       !mayReadLocally(fields) ||
-      !(await this.#followerReads.serves(request))
+      !(await this.#followerReads.canServe(request))
     )
       return false;
     await new Promise<void>(resolve => this.#node.engine.whenReadable(resolve));
@@ -357,50 +359,50 @@ export class HttpService {
   // --- Plain requests -------------------------------------------------------------------------------------------
 
   /** Streams a change feed from this node's replica. The request is never forwarded. */
-  #changes(exchange: Exchange, database: string): Promise<void> {
+  #serveChanges(exchange: Exchange, database: string): Promise<void> {
     const { feeds, engine } = this.#node;
     this.#feedClients.add(exchange);
     return streamChanges(exchange, feeds, engine, database).finally(() => this.#feedClients.delete(exchange));
   }
 
   /** Disconnects the WebSockets and change feeds of clients whose token was revoked. */
-  closeRefused(access: Access): void {
-    this.sockets.closeRefused(access);
+  closeRevoked(access: Access): void {
+    this.sockets.closeRevoked(access);
     for (const { user, response } of this.#feedClients) if (!access.isAccepted(user)) response.destroy();
   }
 
-  #plain(exchange: Exchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
+  #servePlain(exchange: Exchange, database: string, endpoint: SqlRoute, isReader = false): Promise<void> {
     const { engine, clock } = this.#node;
     const { response, user } = exchange;
     return withJson(exchange, this.#memory, async ({ fields, json, body }) => {
-      const key = isReader ? undefined : keyOf(exchange.request, fields);
+      const key = isReader ? undefined : idempotencyKeyOf(exchange.request, fields);
       const run = async (isLocal: boolean): Promise<void> => {
         const dialect = { storedValues: true, strictNames: true, isReader, isLocal };
         const peer = peerOf(exchange.request, exchange.isForwarded);
         const session = engine.open(databaseKey(database), dialect, user, peer);
-        const gone = (): void => session.disconnected();
-        response.once('close', gone);
+        const onClose = (): void => session.disconnected();
+        response.once('close', onClose);
         try {
-          const output = Buffered.for(exchange, engine.unread);
+          const output = BufferedOutput.for(exchange, engine.unread);
           const sql = new PlainSql(session, clock, json);
           const serve = (): Promise<void> => sql[endpoint](fields, output);
           const fingerprint = (): Promise<string> => fingerprintOf(endpoint, fields, json, new TimeSlicer(clock));
-          await (key === undefined ? serve() : once(sql, { key, fingerprint, run: serve }, output));
+          await (key === undefined ? serve() : runOnce(sql, { key, fingerprint, run: serve }, output));
           sendJson(exchange, output.writer);
         } finally {
-          response.off('close', gone);
+          response.off('close', onClose);
           session.terminate(noDatabase());
         }
       };
-      if (await this.#isServedHere(exchange, fields, () => run(true))) return;
-      const isRepeatable = (): boolean => isReader || key !== undefined || onlyReads(fields);
-      await this.#leadership.run(exchange, { body, here: () => run(false), isRepeatable, hasKey: key !== undefined });
+      if (await this.#tryLocalRead(exchange, fields, () => run(true))) return;
+      const isRepeatable = (): boolean => isReader || key !== undefined || isReadOnlyRequest(fields);
+      await this.#router.run(exchange, { body, runLocally: () => run(false), isRepeatable, hasKey: key !== undefined });
     });
   }
 }
 
 /** Returns the decoded parts of a path. Throws Failure. */
-function segmentsOf(url: string): string[] {
+function pathSegments(url: string): string[] {
   const [path = ''] = url.split('?', 1);
   try {
     // The Go client always appends a slash to the URL, even if it already ends in one.

@@ -41,7 +41,7 @@ export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 const CHUNK_SIZE = 64 * 1024;
 
 /** Runs one request. Rejects with SqlError, or with the error of `flush`. */
-export function run(
+export function runStatement(
   session: Session,
   clock: Clock,
   request: StatementRequest,
@@ -79,7 +79,7 @@ export function run(
 }
 
 /** Promise-based version of `whenSendable`. */
-export function sendable(source: Pick<RowSource, 'whenSendable'>): Promise<void> {
+export function waitUntilSendable(source: Pick<RowSource, 'whenSendable'>): Promise<void> {
   return new Promise((resolve, reject) =>
     source.whenSendable(error => (error === undefined ? resolve() : reject(error))),
   );
@@ -99,7 +99,7 @@ async function fetchRows(source: RowSource, clock: Clock, output: JsonOutput): P
   };
   fill();
   // Wait before reporting an error too, because it may depend on data that is not committed yet.
-  await sendable(source);
+  await waitUntilSendable(source);
   while (!isDone) {
     await output.flush();
     await new Promise<void>(resolve =>

@@ -2,7 +2,7 @@
 
 import type { Clock } from '../../base/host/types.ts';
 
-const TURN_MS = 10;
+const SLICE_MS = 10;
 
 export class TimeSlicer {
   readonly #clock: Clock;
@@ -10,7 +10,7 @@ export class TimeSlicer {
 
   constructor(clock: Clock) {
     this.#clock = clock;
-    this.#endMs = clock.monotonicMs() + TURN_MS;
+    this.#endMs = clock.monotonicMs() + SLICE_MS;
   }
 
   /**
@@ -20,6 +20,6 @@ export class TimeSlicer {
   async next(): Promise<void> {
     if (this.#clock.monotonicMs() < this.#endMs) return;
     await new Promise<void>(resolve => this.#clock.defer(resolve));
-    this.#endMs = this.#clock.monotonicMs() + TURN_MS;
+    this.#endMs = this.#clock.monotonicMs() + SLICE_MS;
   }
 }

@@ -1,10 +1,10 @@
 /** Sends events to any number of listeners. Each has its own async iterator, and a queue of limited length. */
 
 /** The maximum length of a listener's queue. When the queue is full, the oldest event is dropped. */
-const MAX_WAITING = 1000;
+const MAX_QUEUED = 1000;
 
 interface Listener<Event> {
-  readonly waiting: Event[];
+  readonly queue: Event[];
   wake: (() => void) | undefined;
 }
 
@@ -14,8 +14,8 @@ export class EventStream<Event> {
 
   emit(event: Event): void {
     for (const listener of this.#listeners) {
-      if (listener.waiting.length >= MAX_WAITING) listener.waiting.shift();
-      listener.waiting.push(event);
+      if (listener.queue.length >= MAX_QUEUED) listener.queue.shift();
+      listener.queue.push(event);
       listener.wake?.();
     }
   }
@@ -28,7 +28,7 @@ export class EventStream<Event> {
 
   /** Returns an iterator over all future events. */
   listen(): AsyncIterableIterator<Event> {
-    const listener: Listener<Event> = { waiting: [], wake: undefined };
+    const listener: Listener<Event> = { queue: [], wake: undefined };
     this.#listeners.add(listener);
     return this.#iterate(listener);
   }
@@ -36,7 +36,7 @@ export class EventStream<Event> {
   async *#iterate(listener: Listener<Event>): AsyncGenerator<Event> {
     try {
       for (;;) {
-        const event = listener.waiting.shift();
+        const event = listener.queue.shift();
         if (event !== undefined) yield event;
         else if (this.#ended) return;
         else await new Promise<void>(resolve => (listener.wake = resolve));

@@ -3,11 +3,11 @@
 import type { MemberReport, NodeReport } from '../../client/cluster/index.ts';
 import type { ProcessMetrics } from '../http/index.ts';
 import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
-import type { Observations } from './observations.ts';
+import type { DurationRecorder } from './observations.ts';
 
 type Labels = Readonly<Record<string, string>>;
 
-class Exposition {
+class MetricsWriter {
   text = '';
 
   metric(
@@ -17,8 +17,8 @@ class Exposition {
     samples: readonly (readonly [number, Labels?])[],
   ): void {
     if (samples.length === 0) return;
-    this.#head(name, type, help);
-    for (const [value, labels = {}] of samples) this.#sample(name, labels, value);
+    this.#writeHeader(name, type, help);
+    for (const [value, labels = {}] of samples) this.#writeSample(name, labels, value);
   }
 
   gauge(name: string, help: string, value: number): void {
@@ -27,35 +27,35 @@ class Exposition {
 
   /** Writes a histogram of durations. `name` must end in `_seconds`. */
   histogram(name: string, help: string, { counts, sumMs }: Histogram): void {
-    this.#head(name, 'histogram', help);
+    this.#writeHeader(name, 'histogram', help);
     let count = 0;
     for (const [bucket, inBucket] of counts.entries()) {
       count += inBucket;
       const bound = BOUNDS_MS[bucket];
-      this.#sample(`${name}_bucket`, { le: bound === undefined ? '+Inf' : String(bound / 1000) }, count);
+      this.#writeSample(`${name}_bucket`, { le: bound === undefined ? '+Inf' : String(bound / 1000) }, count);
     }
-    this.#sample(`${name}_sum`, {}, sumMs / 1000);
-    this.#sample(`${name}_count`, {}, count);
+    this.#writeSample(`${name}_sum`, {}, sumMs / 1000);
+    this.#writeSample(`${name}_count`, {}, count);
   }
 
-  #head(name: string, type: string, help: string): void {
+  #writeHeader(name: string, type: string, help: string): void {
     this.text += `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
   }
 
-  #sample(name: string, labels: Labels, value: number): void {
+  #writeSample(name: string, labels: Labels, value: number): void {
     const pairs = Object.entries(labels).map(([label, text]) => `${label}=${JSON.stringify(text)}`);
     this.text += `${name}${pairs.length === 0 ? '' : `{${pairs.join(',')}}`} ${value}\n`;
   }
 }
 
 /** Formats all metrics. `isHealthy` is the cluster's health according to `status`, and is set only on the leader. */
-export function exposition(
+export function formatMetrics(
   report: NodeReport,
   isHealthy: boolean | undefined,
-  observed: Observations,
+  observed: DurationRecorder,
   process: ProcessMetrics,
 ): string {
-  const to = new Exposition();
+  const to = new MetricsWriter();
   const { metrics, members, version, id, address } = report;
   to.metric('dqlite_node_info', 'gauge', 'The version, id and address of this node.', [
     [1, { version, id: String(id), address }],
@@ -105,7 +105,7 @@ export function exposition(
   return to.text;
 }
 
-function writeProcess(to: Exposition, process: ProcessMetrics): void {
+function writeProcess(to: MetricsWriter, process: ProcessMetrics): void {
   to.gauge('process_resident_memory_bytes', 'Resident memory size in bytes.', process.residentBytes);
   to.gauge(
     'process_start_time_seconds',
@@ -117,14 +117,14 @@ function writeProcess(to: Exposition, process: ProcessMetrics): void {
   ]);
 }
 
-function writeHealth(to: Exposition, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
+function writeHealth(to: MetricsWriter, { findings = [] }: NodeReport, isHealthy: boolean | undefined): void {
   if (isHealthy !== undefined) to.gauge('dqlite_cluster_healthy', 'Whether the cluster is healthy.', isHealthy ? 1 : 0);
   const distinct = new Map(findings.map(({ kind, severity }) => [`${kind} ${severity}`, { kind, severity }]));
   const samples = [...distinct.values()].map(labels => [1, labels] as const);
   to.metric('dqlite_finding', 'gauge', 'What this node has found to be wrong.', samples);
 }
 
-function writeStorage(to: Exposition, { metrics, pageDamage }: NodeReport): void {
+function writeStorage(to: MetricsWriter, { metrics, pageDamage }: NodeReport): void {
   to.metric('dqlite_page_cache_hits_total', 'counter', 'Page file reads that the cache served.', [[metrics.cacheHits]]);
   to.metric('dqlite_page_cache_misses_total', 'counter', 'Page file reads that went to the file system.', [
     [metrics.cacheMisses],
@@ -135,7 +135,7 @@ function writeStorage(to: Exposition, { metrics, pageDamage }: NodeReport): void
   to.gauge('dqlite_disk_free_bytes', 'Free space on the file system of the data directory.', metrics.diskFreeBytes);
 }
 
-function writeDeltas(to: Exposition, { metrics }: NodeReport): void {
+function writeDeltas(to: MetricsWriter, { metrics }: NodeReport): void {
   to.metric('dqlite_delta_saved_bytes_total', 'counter', 'Replication traffic to this node that page deltas saved.', [
     [metrics.deltaSavedBytes],
   ]);
@@ -146,7 +146,7 @@ function writeDeltas(to: Exposition, { metrics }: NodeReport): void {
 
 const PROTECTIONS = ['protected', 'no-failover', 'one-copy', 'waiting', 'majority'] as const;
 
-function writeWitness(to: Exposition, witness: NodeReport['witness']): void {
+function writeWitness(to: MetricsWriter, witness: NodeReport['witness']): void {
   if (witness === undefined) return;
   const states = PROTECTIONS.map(state => [state === witness.protection ? 1 : 0, { state }] as const);
   to.metric('dqlite_witness_state', 'gauge', 'The protection that the witness gives, as this node sees it.', states);
@@ -156,7 +156,7 @@ function writeWitness(to: Exposition, witness: NodeReport['witness']): void {
 }
 
 /** Writes the archive metrics. `dqlite_archive_proved` is omitted until this node has verified the archive. */
-function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
+function writeArchive(to: MetricsWriter, archive: NodeReport['archive']): void {
   if (archive === undefined) return;
   const { entry, lagMs, problem, proof } = archive;
   to.gauge(
@@ -181,7 +181,7 @@ function writeArchive(to: Exposition, archive: NodeReport['archive']): void {
 }
 
 /** Writes the replication progress of each member. Only the leader knows it, so a follower writes nothing. */
-function writeMembers(to: Exposition, members: readonly MemberReport[]): void {
+function writeMembers(to: MetricsWriter, members: readonly MemberReport[]): void {
   const samples = (
     valueOf: (following: NonNullable<MemberReport['following']>) => number | undefined,
   ): [number, Labels][] =>

@@ -24,13 +24,13 @@ test('the log message history keeps the latest messages, each with a unique sequ
   journal.info({ id: 2n ** 63n }, 'first');
   journal.error({ error: new Error('no space'), text: 'x'.repeat(9) }, 'second');
   journal.warn({ text: 'x'.repeat(2000) }, 'long');
-  const events = JSON.parse(journal.after(0)) as { at: number }[];
+  const events = JSON.parse(journal.eventsAfter(0)) as { at: number }[];
   assert.deepEqual(events, [
     { at: 1000, level: 'info', message: 'first', fields: { id: '9223372036854775808' } },
     { at: 1001, level: 'error', message: 'second', fields: { error: 'no space', text: 'xxxxxxxxx' } },
     { at: 1002, level: 'warn', message: 'long', fields: {} },
   ]);
   for (let i = 0; i < 500; i++) journal.info({}, 'more');
-  assert.equal((JSON.parse(journal.after(0)) as object[]).length, 200);
-  assert.equal(journal.after(1502), '[]');
+  assert.equal((JSON.parse(journal.eventsAfter(0)) as object[]).length, 200);
+  assert.equal(journal.eventsAfter(1502), '[]');
 });

@@ -3,7 +3,7 @@
 import type { Timer } from '../../base/host/types.ts';
 import { BOUNDS_MS, type Histogram } from '../../base/lib/histogram.ts';
 import type { NodeParts } from '../directory/open-directory.ts';
-import type { Observations } from './observations.ts';
+import type { DurationRecorder } from './observations.ts';
 import type { StorageMeter } from './storage.ts';
 
 const INTERVAL_MS = 10_000;
@@ -30,32 +30,32 @@ const COLUMNS = [
 
 export class MetricHistory {
   readonly #parts: NodeParts;
-  readonly #observations: Observations;
+  readonly #observations: DurationRecorder;
   readonly #storage: StorageMeter;
   /** A ring buffer of rows. The next row is written at position `#count % ROWS`. */
   readonly #values = new Float64Array(ROWS * COLUMNS.length);
   #count = 0;
-  #before: readonly (readonly number[])[] = [];
-  #readsBefore = { cacheHits: 0, cacheMisses: 0 };
+  #previousCounts: readonly (readonly number[])[] = [];
+  #previousReads = { cacheHits: 0, cacheMisses: 0 };
   #timer: Timer | undefined = undefined;
 
-  constructor(parts: NodeParts, observations: Observations, storage: StorageMeter) {
+  constructor(parts: NodeParts, observations: DurationRecorder, storage: StorageMeter) {
     this.#storage = storage;
     this.#parts = parts;
     this.#observations = observations;
-    this.#take();
-    this.#wait();
+    this.#takeDeltas();
+    this.#scheduleSample();
   }
 
   close(): void {
     this.#timer?.cancel();
   }
 
-  #wait(): void {
+  #scheduleSample(): void {
     const { clock, memory } = this.#parts.host;
     this.#timer = clock.setTimer(INTERVAL_MS, () => {
       const { diskBytes, diskFreeBytes, pageFileBytes, cacheHits, cacheMisses } = this.#storage.read();
-      const [statements, changes, logWrites] = this.#take();
+      const [statements, changes, logWrites] = this.#takeDeltas();
       const reads = statements!.map((count, bucket) => count - changes![bucket]!);
       const row: readonly number[] = [
         Math.floor(clock.wallMs()),
@@ -63,25 +63,27 @@ export class MetricHistory {
         ...[quantile(reads, 0.5), quantile(reads, 0.99)],
         ...[quantile(changes!, 0.5), quantile(changes!, 0.99), quantile(logWrites!, 0.99)],
         ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, diskBytes, diskFreeBytes, pageFileBytes],
-        ...[rate([cacheHits - this.#readsBefore.cacheHits]), rate([cacheMisses - this.#readsBefore.cacheMisses])],
+        ...[rate([cacheHits - this.#previousReads.cacheHits]), rate([cacheMisses - this.#previousReads.cacheMisses])],
       ];
-      this.#readsBefore = { cacheHits, cacheMisses };
+      this.#previousReads = { cacheHits, cacheMisses };
       this.#values.set(row, (this.#count++ % ROWS) * COLUMNS.length);
-      this.#wait();
+      this.#scheduleSample();
     });
   }
 
   /** Returns how much each bucket of each histogram has grown since the last call. */
-  #take(): readonly (readonly number[])[] {
+  #takeDeltas(): readonly (readonly number[])[] {
     const { statements, changes, logWrites } = this.#observations;
     const now = [statements, changes, logWrites].map(({ counts }: Histogram) => [...counts]);
-    const grown = now.map((counts, i) => counts.map((count, bucket) => count - (this.#before[i]?.[bucket] ?? 0)));
-    this.#before = now;
+    const grown = now.map((counts, i) =>
+      counts.map((count, bucket) => count - (this.#previousCounts[i]?.[bucket] ?? 0)),
+    );
+    this.#previousCounts = now;
     return grown;
   }
 
   /** Returns the rows newer than the time `ms`, as JSON. */
-  after(ms: number): string {
+  rowsAfter(ms: number): string {
     const rows: string[] = [];
     for (let row = Math.max(0, this.#count - ROWS); row < this.#count; row++) {
       const start = (row % ROWS) * COLUMNS.length;

@@ -35,27 +35,27 @@ export class Journal implements Logger {
   }
 
   info(fields: object, message: string): void {
-    this.note('info', fields, message);
+    this.record('info', fields, message);
     this.#logger.info(fields, message);
   }
 
   warn(fields: object, message: string): void {
-    this.note('warn', fields, message);
+    this.record('warn', fields, message);
     this.#logger.warn(fields, message);
   }
 
   error(fields: object, message: string): void {
-    this.note('error', fields, message);
+    this.record('error', fields, message);
     this.#logger.error(fields, message);
   }
 
   fatal(fields: object, message: string): void {
-    this.note('fatal', fields, message);
+    this.record('fatal', fields, message);
     this.#logger.fatal(fields, message);
   }
 
   /** Keeps a message without logging it. */
-  note(level: Level, fields: object, message: string): void {
+  record(level: Level, fields: object, message: string): void {
     const known = Object.entries(fields).map(([name, value]) => [
       name,
       value instanceof Error ? messageOf(value) : value,
@@ -67,7 +67,7 @@ export class Journal implements Logger {
   }
 
   /** Returns the events whose `at` is greater than `number`, as JSON. */
-  after(number: number): string {
+  eventsAfter(number: number): string {
     const later = this.#events.filter(({ at }) => at > number);
     const items = later.map(
       ({ at, level, message, fields }) =>

@@ -7,11 +7,11 @@ import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Journal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */
-const MAX_LOGGED = 1000;
+const MAX_LOGGED_BYTES = 1000;
 /** The console shows statements that take this long, even if they are not logged. */
-const NOTED_MS = 1000;
+const JOURNAL_THRESHOLD_MS = 1000;
 
-export class Observations implements DurationObserver {
+export class DurationRecorder implements DurationObserver {
   readonly statements: Histogram = new Histogram();
   /** The subset of `statements` that changed rows or waited for the write lock. */
   readonly changes: Histogram = new Histogram();
@@ -32,11 +32,15 @@ export class Observations implements DurationObserver {
   statementEnded(sql: Uint8Array, ms: number, isChange: boolean, database: Uint8Array): void {
     this.statements.add(ms);
     if (isChange) this.changes.add(ms);
-    if (ms < Math.min(this.#slowMs, this.#journal === undefined ? Infinity : NOTED_MS)) return;
+    if (ms < Math.min(this.#slowMs, this.#journal === undefined ? Infinity : JOURNAL_THRESHOLD_MS)) return;
     // Do not log the parameters, because they may be secrets.
-    const fields = { ms: Math.round(ms), database: decodeUtf8(database), sql: decodeUtf8(sql.subarray(0, MAX_LOGGED)) };
+    const fields = {
+      ms: Math.round(ms),
+      database: decodeUtf8(database),
+      sql: decodeUtf8(sql.subarray(0, MAX_LOGGED_BYTES)),
+    };
     if (ms >= this.#slowMs) this.#logger.warn(fields, 'a slow statement');
-    else this.#journal?.note('warn', fields, 'a slow statement');
+    else this.#journal?.record('warn', fields, 'a slow statement');
   }
 
   lockWaited(ms: number): void {

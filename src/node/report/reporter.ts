@@ -25,12 +25,12 @@ export class Reporter {
   readonly #node: ReportedNode;
   #leaderSinceMs: number;
 
-  constructor(of: ReportedNode) {
-    this.#node = of;
-    this.#leaderSinceMs = of.host.clock.monotonicMs();
+  constructor(node: ReportedNode) {
+    this.#node = node;
+    this.#leaderSinceMs = node.host.clock.monotonicMs();
   }
 
-  noted(event: ReplicaEvent): void {
+  onEvent(event: ReplicaEvent): void {
     if (event.kind === 'leader') this.#leaderSinceMs = this.#node.host.clock.monotonicMs();
   }
 
@@ -43,7 +43,7 @@ export class Reporter {
       id: raft.id,
       address: raft.address,
       cluster: replica.identity.id,
-      waits: this.#waits,
+      waits: this.#waitReason,
       state: raft.role,
       leader: leader && { id: leader.id, address: leader.address, forMs: Math.round(nowMs - this.#leaderSinceMs) },
       members: raft.configuration.servers.map(server => this.#member(server, nowMs)),
@@ -104,7 +104,7 @@ export class Reporter {
   }
 
   /** Why this node has not joined a cluster yet, or undefined if it has. */
-  get #waits(): string | undefined {
+  get #waitReason(): string | undefined {
     const { raft, replica, joiner } = this.#node;
     const { id, address, configuration } = raft;
     // A node that is changing its address has a configuration, but is not a member yet.

@@ -23,7 +23,9 @@ export interface Port {
 /** Listens on a free loopback port, without keeping the process alive. */
 export async function openPort(accept: (connection: Connection) => ConnectionHandlers): Promise<Port> {
   const connections = new Connections();
-  const listener = await nodeHost().net.listen('127.0.0.1:0', one => connections.add(one, accept(one)));
+  const listener = await nodeHost().net.listen('127.0.0.1:0', connection =>
+    connections.add(connection, accept(connection)),
+  );
   listener.unref?.();
   const close = (): Promise<void> => {
     connections.destroy();

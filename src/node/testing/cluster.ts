@@ -6,7 +6,7 @@ import { checkRuntime, every, nextTurn, realClock, sleep } from '../../base/host
 import { DqliteError } from '../../base/lib/errors.ts';
 import { clientHost, openPort, type Port } from './clients.ts';
 import { checkClientOptions, type TestClientOptions } from './database.ts';
-import { argumentsOf, CLOSE_MS, closeWith, type TestContext } from './lifetime.ts';
+import { splitArguments, CLOSE_TIMEOUT_MS, closeAfterTest, type TestContext } from './lifetime.ts';
 import { TestMachine } from './machine.ts';
 
 export interface TestClusterOptions {
@@ -31,7 +31,7 @@ export interface TestCluster extends AsyncDisposable {
 }
 
 const MAX_SIZE = 7;
-const NOTICE_MS = 10;
+const DISCONNECT_DELAY_MS = 10;
 
 /**
  * Starts a cluster, and resolves when all nodes are voters. With the context of a node:test or Vitest test, the cluster
@@ -44,7 +44,7 @@ export async function createTestCluster(
   second?: TestClusterOptions,
 ): Promise<TestCluster> {
   checkRuntime();
-  const [test, { size = 3, ...others }] = argumentsOf(first, second);
+  const [test, { size = 3, ...others }] = splitArguments(first, second);
   const [unknown] = Object.keys(others);
   if (unknown !== undefined)
     throw new DqliteError('USAGE', `unknown option "${unknown}"`, { hint: 'the only option is size' });
@@ -73,7 +73,7 @@ class InProcessCluster implements TestCluster {
   #isClosed = false;
 
   constructor(test: TestContext | undefined) {
-    this.close = closeWith(test, () => this.#close());
+    this.close = closeAfterTest(test, () => this.#close());
   }
 
   async start(size: number): Promise<void> {
@@ -107,7 +107,7 @@ class InProcessCluster implements TestCluster {
     await this.#machines.get(address)!.kill();
     // Give the clients time to notice the closed connections. A write on a dead connection would have an unknown
     // outcome.
-    await sleep(realClock, NOTICE_MS, true);
+    await sleep(realClock, DISCONNECT_DELAY_MS, true);
     await nextTurn();
     return address;
   }
@@ -132,7 +132,7 @@ class InProcessCluster implements TestCluster {
   async #close(): Promise<void> {
     this.#isClosed = true;
     this.#keepAlive.cancel();
-    await Promise.all(this.#clients.map(client => client.close({ timeoutMs: CLOSE_MS })));
+    await Promise.all(this.#clients.map(client => client.close({ timeoutMs: CLOSE_TIMEOUT_MS })));
     await Promise.all([...this.#machines.values()].map(machine => machine.destroy()));
     await Promise.all(this.#ports.map(port => port.close()));
   }

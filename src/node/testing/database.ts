@@ -9,7 +9,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import type { OwnClientOptions } from '../clients.ts';
 import { clientHost, openPort } from './clients.ts';
-import { argumentsOf, CLOSE_MS, closeWith, keepingProcess, type TestContext } from './lifetime.ts';
+import { splitArguments, CLOSE_TIMEOUT_MS, closeAfterTest, withKeepAlive, type TestContext } from './lifetime.ts';
 import { TestMachine } from './machine.ts';
 
 /** The options of `connect` that do not concern the location of the database. */
@@ -55,7 +55,7 @@ export async function createTestDatabase(
   second?: TestDatabaseOptions,
 ): Promise<TestDatabase> {
   checkRuntime();
-  return keepingProcess(create(...argumentsOf(first, second)));
+  return withKeepAlive(create(...splitArguments(first, second)));
 }
 
 async function create(test: TestContext | undefined, given: TestDatabaseOptions): Promise<TestDatabase> {
@@ -64,16 +64,16 @@ async function create(test: TestContext | undefined, given: TestDatabaseOptions)
   checkClientOptions(options);
   await (started ??= machine.start());
   const database = newName();
-  const client = clientOf(database, options);
-  const source = migrations === undefined ? template?.database : await migrated(migrations);
+  const client = createClient(database, options);
+  const source = migrations === undefined ? template?.database : await migratedTemplate(migrations);
   if (source !== undefined) await fork(source, database);
   const port = await openPort(connection => machine.accept(connection));
   const closeClient = client.close.bind(client);
-  const close = closeWith(test, async () => {
+  const close = closeAfterTest(test, async () => {
     openDatabases.delete(db);
-    await closeClient({ timeoutMs: CLOSE_MS });
+    await closeClient({ timeoutMs: CLOSE_TIMEOUT_MS });
     await port.close();
-    await withClient(database, one => one.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'));
+    await withClient(database, connection => connection.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'));
   });
   const db: TestDatabase = Object.assign(client, { servers: [port.address], database, close });
   openDatabases.add(db);
@@ -102,13 +102,13 @@ export function checkClientOptions(options: object): void {
     );
 }
 
-function clientOf(database: string, options: TestClientOptions): Client {
+function createClient(database: string, options: TestClientOptions): Client {
   const host = { ...clientHost(() => machine), sameThreadAddress: ADDRESS };
   return Client.create({ ...options, servers: [ADDRESS], database }, host);
 }
 
 async function withClient(database: string, work: (client: Client) => Promise<unknown>): Promise<void> {
-  const client = clientOf(database, {});
+  const client = createClient(database, {});
   try {
     await work(client);
   } finally {
@@ -134,8 +134,8 @@ async function fork(source: string, target: string): Promise<void> {
 }
 
 /** Returns the name of a database to which the migrations were applied. */
-function migrated(directory: string): Promise<string> {
-  const key = stateOf(path.resolve(directory));
+function migratedTemplate(directory: string): Promise<string> {
+  const key = directoryFingerprint(path.resolve(directory));
   let template = templates.get(key);
   if (template === undefined) {
     const name = newName();
@@ -145,7 +145,7 @@ function migrated(directory: string): Promise<string> {
   return template;
 }
 
-function stateOf(directory: string): string {
+function directoryFingerprint(directory: string): string {
   try {
     const files = readdirSync(directory, { recursive: true, encoding: 'utf8' }).map(name => {
       const { size, mtimeMs } = statSync(path.join(directory, name));

@@ -13,7 +13,7 @@ interface Closable {
 }
 
 /** When a test has ended, its running calls get this long to finish. */
-export const CLOSE_MS = 500;
+export const CLOSE_TIMEOUT_MS = 500;
 
 const open = new Set<Closable>();
 
@@ -21,7 +21,7 @@ const isContext = (value: unknown): value is TestContext =>
   Object(value) === value && ('onTestFinished' in (value as object) || 'after' in (value as object));
 
 /** Separates the optional arguments `(test, options)`. Throws DqliteError USAGE. */
-export function argumentsOf<Options extends object>(
+export function splitArguments<Options extends object>(
   first: TestContext | Options | undefined,
   second: Options | undefined,
 ): [TestContext | undefined, Partial<Options>] {
@@ -35,9 +35,9 @@ export function argumentsOf<Options extends object>(
 }
 
 /** Returns a function that calls `close` once. The end of the test and `closeTestDatabases` call it too. */
-export function closeWith(test: TestContext | undefined, close: () => Promise<void>): () => Promise<void> {
+export function closeAfterTest(test: TestContext | undefined, close: () => Promise<void>): () => Promise<void> {
   let closing: Promise<void> | undefined;
-  const entry = { close: () => (closing ??= keepingProcess(close()).finally(() => open.delete(entry))) };
+  const entry = { close: () => (closing ??= withKeepAlive(close()).finally(() => open.delete(entry))) };
   open.add(entry);
   if (test !== undefined && 'onTestFinished' in test) test.onTestFinished(entry.close);
   else test?.after(entry.close);
@@ -50,7 +50,7 @@ export async function closeTestDatabases(): Promise<void> {
 }
 
 /** Keeps the process alive until `work` settles. A test node's own timers and threads do not. */
-export function keepingProcess<T>(work: Promise<T>): Promise<T> {
+export function withKeepAlive<T>(work: Promise<T>): Promise<T> {
   const timer = every(realClock, 60_000, () => {});
   return work.finally(() => timer.cancel());
 }

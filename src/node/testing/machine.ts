@@ -21,7 +21,7 @@ import type { NodeOptions } from '../options.ts';
 
 type Accept = (connection: Connection) => ConnectionHandlers;
 
-const IGNORE: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
+const NOOP_HANDLERS: ConnectionHandlers = { received() {}, drained() {}, ended() {}, closed() {} };
 /** This latency gives an election timeout of 1.5 s, so that a failover fits within the default timeouts of test runners. */
 const LATENCY_MS = 100;
 const never = (): Promise<never> => new Promise(() => {});
@@ -50,7 +50,7 @@ export class Connections {
 }
 
 /** One run of a node, from its start until it is killed. */
-class Run {
+class NodeRun {
   readonly connections: Connections = new Connections();
   readonly threads: Map<Thread, Promise<void>> = new Map();
   accept: Accept | undefined = undefined;
@@ -61,7 +61,7 @@ export class TestMachine {
   readonly address: string;
   readonly #find: (address: string) => TestMachine | undefined;
   readonly #files = new AnonymousFiles();
-  #run: Run | undefined = undefined;
+  #run: NodeRun | undefined = undefined;
   #killing: Promise<void> = Promise.resolve();
 
   /** `find` returns the machine of another member. */
@@ -77,7 +77,7 @@ export class TestMachine {
   async start(options: Pick<NodeOptions, 'id' | 'new'> = {}): Promise<void> {
     await this.#killing;
     if (this.#run !== undefined) return;
-    const run = (this.#run = new Run());
+    const run = (this.#run = new NodeRun());
     const logger = stderrLogger('error', 'dqlite-node');
     const host = this.#hostOf(run);
     await LocalNode.start({
@@ -95,7 +95,7 @@ export class TestMachine {
     const run = this.#run;
     if (run?.accept !== undefined) return run.connections.add(connection, run.accept(connection));
     connection.destroy();
-    return IGNORE;
+    return NOOP_HANDLERS;
   }
 
   /** Returns the caller's end of a new connection without a socket. Throws DqliteError CONNECTION. */
@@ -125,7 +125,7 @@ export class TestMachine {
   }
 
   /** Returns a host whose timers and I/O stop when the node is killed, so the node never runs again and is garbage-collected. */
-  #hostOf(run: Run): Host {
+  #hostOf(run: NodeRun): Host {
     const host = nodeHost();
     const { clock, threads, temporaryFile } = host;
     const unlessKilled = (callback: () => void) => (): void => void (run.isKilled || callback());
@@ -160,7 +160,7 @@ export class TestMachine {
     };
   }
 
-  #netOf(run: Run): Net {
+  #netOf(run: NodeRun): Net {
     return {
       listen: async (address, accept) => {
         run.accept = accept;
@@ -180,7 +180,7 @@ export class TestMachine {
 }
 
 /** Returns a view of the directory, or of a file that it opens, whose asynchronous methods hang after the kill. */
-function untilKilled<T extends object>(files: T, run: Run): T {
+function untilKilled<T extends object>(files: T, run: NodeRun): T {
   return new Proxy(files, {
     get(target, name) {
       const member: unknown = Reflect.get(target, name);

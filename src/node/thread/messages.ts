@@ -8,14 +8,14 @@ import type { NodeOptions } from '../options.ts';
 import type { NodeSelf, NodeState, RunningNode } from '../running-node.ts';
 
 /** Options that are functions. They cannot be sent to another thread. */
-type Functions = 'logger' | 'dial' | 'onFailure' | 'host';
+type FunctionOptions = 'logger' | 'dial' | 'onFailure' | 'host';
 
 /** The options that can contain an S3 credentials callback. */
 export const STORES = ['archive', 'witness'] as const;
 export type Store = (typeof STORES)[number];
 
 export interface NodeThreadData {
-  readonly options: Omit<NodeOptions, Functions>;
+  readonly options: Omit<NodeOptions, FunctionOptions>;
   /** Which function options the application has set. */
   readonly has: { readonly logger: boolean; readonly dial: boolean; readonly keys: readonly Store[] };
   readonly shared: SharedMetrics;
@@ -26,7 +26,7 @@ export interface SharedMetrics {
   /** The values of `METRICS`, in that order. The node updates them regularly. */
   readonly metrics: Float64Array;
   /** The number of log lines that the application has processed. */
-  readonly linesTaken: Int32Array;
+  readonly linesProcessed: Int32Array;
 }
 
 /** The methods of the node's thread. */
@@ -66,7 +66,7 @@ export interface ApplicationMethods {
   keys(store: Store): Promise<S3Keys>;
 }
 
-const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
+const METRIC_NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   connections: true,
   databases: true,
   databaseBytes: true,
@@ -87,4 +87,4 @@ const NAMES: Readonly<Record<keyof NodeMetrics, true>> = {
   diskBytes: true,
   diskFreeBytes: true,
 };
-export const METRICS = Object.keys(NAMES) as readonly (keyof NodeMetrics)[];
+export const METRICS = Object.keys(METRIC_NAMES) as readonly (keyof NodeMetrics)[];

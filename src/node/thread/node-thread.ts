@@ -23,7 +23,7 @@ import { METRICS, type LogLine, type NodeThreadData, type NodeMethods, type Appl
 /** The interval at which the application gets new metrics. */
 const REFRESH_MS = 250;
 /** The maximum backlog of log lines for the application. Further lines are dropped. */
-const MAX_LINES = 10_000;
+const MAX_PENDING_LINES = 10_000;
 
 interface PendingDial {
   readonly address: string;
@@ -43,7 +43,7 @@ class HostedNode {
   readonly #application: Rpc<ApplicationMethods>;
   readonly #dials = new Map<number, PendingDial>();
   /** The id of the last dialed stream. These ids are negative, so they cannot collide with those of accepted streams. */
-  #lastStream = 0;
+  #lastStreamId = 0;
   #node: LocalNode | undefined = undefined;
   #removeReader: (() => void) | undefined = undefined;
   #state: NodeState | undefined = undefined;
@@ -87,7 +87,7 @@ class HostedNode {
     const node = await LocalNode.start({
       dedicatedThread: true,
       ...options,
-      ...(has.logger ? { logger: this.#logger(shared.linesTaken) } : {}),
+      ...(has.logger ? { logger: this.#logger(shared.linesProcessed) } : {}),
       ...Object.fromEntries(
         has.keys.map(store => [
           store,
@@ -124,11 +124,11 @@ class HostedNode {
   }
 
   /** Sends metrics and state, and repeats this every `REFRESH_MS`, because some changes cause no event. */
-  #refresh(node: LocalNode, figures: Float64Array): void {
+  #refresh(node: LocalNode, sharedValues: Float64Array): void {
     const metrics = node.metrics();
-    for (const [position, name] of METRICS.entries()) figures[position] = metrics[name];
+    for (const [position, name] of METRICS.entries()) sharedValues[position] = metrics[name];
     this.#sendState();
-    this.#clock.setTimer(REFRESH_MS, () => this.#refresh(node, figures));
+    this.#clock.setTimer(REFRESH_MS, () => this.#refresh(node, sharedValues));
   }
 
   #sendState(): void {
@@ -140,7 +140,7 @@ class HostedNode {
     this.#application.send('setState', state);
   }
 
-  #logger(linesTaken: Int32Array): Logger {
+  #logger(linesProcessed: Int32Array): Logger {
     let sent = 0;
     let lost = 0;
     const send = (level: LogLine['level'], fields: object, message: string): void => {
@@ -157,7 +157,7 @@ class HostedNode {
     const at =
       (level: LogLine['level']) =>
       (fields: object, message: string): void => {
-        if (((sent - Atomics.load(linesTaken, 0)) | 0) >= MAX_LINES) {
+        if (((sent - Atomics.load(linesProcessed, 0)) | 0) >= MAX_PENDING_LINES) {
           lost++;
           return;
         }
@@ -174,7 +174,7 @@ class HostedNode {
   }
 
   readonly #dial: Dial = (address, signal) => {
-    const stream = --this.#lastStream;
+    const stream = --this.#lastStreamId;
     signal.addEventListener('abort', () => this.#application.send('abortDial', stream), { once: true });
     this.#application.send('dial', stream, address);
     return new Promise((resolve, reject) => this.#dials.set(stream, { address, resolve, reject }));

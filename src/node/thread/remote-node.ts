@@ -55,7 +55,7 @@ export class RemoteNode implements RunningNode {
   readonly #keys = new Map<Store, S3KeySource>();
   readonly #shared: SharedMetrics = {
     metrics: new Float64Array(new SharedArrayBuffer(METRICS.length * 8)),
-    linesTaken: new Int32Array(new SharedArrayBuffer(4)),
+    linesProcessed: new Int32Array(new SharedArrayBuffer(4)),
   };
   readonly #events = new EventStream<ReplicaEvent>();
   readonly #streams = new Map<number, LentStream>();
@@ -63,13 +63,13 @@ export class RemoteNode implements RunningNode {
   /** The abort controllers of the pending `dial` calls, keyed by stream id. */
   readonly #dials = new Map<number, AbortController>();
   #readers = 0;
-  #lastStream = 0;
+  #lastStreamId = 0;
   #hasStarted = false;
   /** The node's final message, with the reason why it stopped. */
   #outcome: { readonly error: unknown } | undefined = undefined;
   #hasEnded = false;
   readonly #ended: Promise<void>;
-  #end: (error: unknown) => void = () => {};
+  #settleEnded: (error: unknown) => void = () => {};
 
   /** Starts a node in a new thread. Rejects like `Node.start`. */
   static async start(options: NodeOptions): Promise<RemoteNode> {
@@ -81,7 +81,7 @@ export class RemoteNode implements RunningNode {
   private constructor(options: NodeOptions) {
     this.#options = options;
     this.#ended = new Promise((resolve, reject) => {
-      this.#end = error => (error === undefined ? resolve() : reject(error));
+      this.#settleEnded = error => (error === undefined ? resolve() : reject(error));
     });
     // Avoid an unhandled rejection if the application never calls `close`.
     this.#ended.catch(() => {});
@@ -89,7 +89,7 @@ export class RemoteNode implements RunningNode {
       { module: new URL('./node-thread.js', import.meta.url).href, keepsProcess: true },
       {
         received: message => this.#receive(message as RpcMessage | StreamMessage),
-        ended: error => void this.#threadEnded(error),
+        ended: error => void this.#onThreadExit(error),
       },
     );
     this.#rpc = new Rpc(this.#thread);
@@ -99,8 +99,8 @@ export class RemoteNode implements RunningNode {
   async #start(): Promise<void> {
     const { logger, dial, onFailure: _onFailure, host: _host, ...plain } = this.#options;
     for (const store of STORES) {
-      const place = plain[store];
-      const [rest, keys] = typeof place === 'object' ? withoutKeySource(place) : [place];
+      const location = plain[store];
+      const [rest, keys] = typeof location === 'object' ? withoutKeySource(location) : [location];
       plain[store] = rest;
       if (keys !== undefined) this.#keys.set(store, keys);
     }
@@ -126,19 +126,19 @@ export class RemoteNode implements RunningNode {
   }
 
   async handover(): Promise<boolean> {
-    return this.#running.call('handover');
+    return this.#liveRpc.call('handover');
   }
 
   async status(): Promise<ClusterStatus> {
-    return this.#running.call('status');
+    return this.#liveRpc.call('status');
   }
 
   renew(protection: Protection): void {
-    this.#running.callSync(checkTimeout, 'renew', protection);
+    this.#liveRpc.callSync(checkTimeout, 'renew', protection);
   }
 
   renewHttp(http: HttpOptions): void {
-    this.#running.callSync(checkTimeout, 'renewHttp', http);
+    this.#liveRpc.callSync(checkTimeout, 'renewHttp', http);
   }
 
   accept(stream: ByteStream, head: Uint8Array, from: PeerKind): void {
@@ -146,7 +146,7 @@ export class RemoteNode implements RunningNode {
       stream.destroy();
       return;
     }
-    const id = ++this.#lastStream;
+    const id = ++this.#lastStreamId;
     this.#rpc.send('accepted', id, prepareStream(stream), from);
     // The application may still use the memory of `head`, so send a copy.
     this.#lend(id, stream).forward(new Uint8Array(head));
@@ -168,7 +168,7 @@ export class RemoteNode implements RunningNode {
   }
 
   async reach(index: number, timeoutMs: number): Promise<ReplicaPosition> {
-    return this.#running.call('reach', index, timeoutMs);
+    return this.#liveRpc.call('reach', index, timeoutMs);
   }
 
   addReader(): () => void {
@@ -189,8 +189,8 @@ export class RemoteNode implements RunningNode {
   }
 
   /** The RPC channel to the node. Throws DqliteError CLOSED if the node has stopped. */
-  get #running(): Rpc<NodeMethods> {
-    if (this.#hasEnded) throw hasStopped();
+  get #liveRpc(): Rpc<NodeMethods> {
+    if (this.#hasEnded) throw stoppedError();
     return this.#rpc;
   }
 
@@ -203,7 +203,7 @@ export class RemoteNode implements RunningNode {
     setState: state => void (this.state = state),
     emit: event => this.#events.emit(event),
     log: ({ level, fields, error, message }) => {
-      Atomics.add(this.#shared.linesTaken, 0, 1);
+      Atomics.add(this.#shared.linesProcessed, 0, 1);
       this.#options.logger?.[level](error === undefined ? fields : { ...fields, error: unpackError(error) }, message);
     },
     failed: error => this.#options.onFailure?.(unpackError(error)),
@@ -242,17 +242,17 @@ export class RemoteNode implements RunningNode {
   }
 
   /** Called when the thread has exited, whether after a normal stop or unexpectedly. */
-  async #threadEnded(failure: Error | undefined): Promise<void> {
+  async #onThreadExit(failure: Error | undefined): Promise<void> {
     this.#hasEnded = true;
     for (const stream of this.#streams.values()) stream.destroy();
     for (const controller of this.#dials.values()) controller.abort();
     const isExpected = this.#outcome !== undefined;
-    const { error } = (this.#outcome ??= { error: causeOf(failure) });
+    const { error } = (this.#outcome ??= { error: exitError(failure) });
     // If the lock cannot be freed, the next start of the node reports why.
     if (!isExpected) await freeLock(this.#options.directory, this.#thread.id).catch(() => {});
     this.#events.end();
-    this.#rpc.rejectAll(error ?? hasStopped());
-    this.#end(error);
+    this.#rpc.rejectAll(error ?? stoppedError());
+    this.#settleEnded(error);
     if (this.#hasStarted && !isExpected) {
       this.#options.logger?.fatal({ error }, 'the node has stopped');
       this.#options.onFailure?.(error);
@@ -267,10 +267,10 @@ function checkTimeout(waitedMs: number): void {
   });
 }
 
-const hasStopped = (): DqliteError => new DqliteError('CLOSED', 'the node has stopped');
+const stoppedError = (): DqliteError => new DqliteError('CLOSED', 'the node has stopped');
 
 /** Returns the error to report for a thread that exited without sending `stopped`. */
-function causeOf(failure: Error | undefined): Error {
+function exitError(failure: Error | undefined): Error {
   if (failure === undefined) return new DqliteError('CLOSED', "the node's thread was terminated");
   if ((failure as NodeJS.ErrnoException).code !== 'ERR_WORKER_OUT_OF_MEMORY') return failure;
   return new DqliteError('LIMIT', 'the node has stopped: its thread exceeded the V8 heap limit', {

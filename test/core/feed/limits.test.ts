@@ -8,7 +8,7 @@ import { connect, type Client } from '../../../src/client/index.ts';
 import { UnreadResponse } from '../../../src/core/engine/index.ts';
 import { StepComparison } from '../../../src/core/feed/comparison.ts';
 import { Feeds, type FeedEvent, type FeedRequest } from '../../../src/core/feed/index.ts';
-import { encoded, expanded } from '../../../src/node/http/plain/event-text.ts';
+import { encodeEvent, expandChunks } from '../../../src/node/http/plain/event-text.ts';
 import { BtreeFile } from '../../../src/core/row-diff/file.ts';
 import { eventMessage } from '../../../src/core/server/event-message.ts';
 import { FeedSender } from '../../../src/core/server/feed-sender.ts';
@@ -124,7 +124,7 @@ test('a change feed streams large rows directly from their pages, even after lat
     'no large row is assembled in memory',
   );
   // The other listener is still inside its first event.
-  const text = Buffer.concat([...expanded(encoded(slow.events[1]!).pieces)]).toString();
+  const text = Buffer.concat([...expandChunks(encodeEvent(slow.events[1]!).pieces)]).toString();
   const { after } = JSON.parse(text.slice(text.indexOf('{'))).changes[0];
   const blob = new Uint8Array(Buffer.from(after.blob.base64, 'base64'));
   assert.ok(isDeepStrictEqual({ ...after, blob }, rows[1]), 'the server-sent event is intact');

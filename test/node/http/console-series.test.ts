@@ -6,10 +6,10 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { ROOT } from '../../support/paths.ts';
 
-const { aligned, hitRate, timeAxis } = (await import(
+const { alignToAxis, hitRate, timeAxis } = (await import(
   pathToFileURL(path.join(ROOT, 'src/node/console/page/series.js')).href
 )) as {
-  readonly aligned: (points: number[][], times: number[]) => unknown[];
+  readonly alignToAxis: (points: number[][], times: number[]) => unknown[];
   readonly timeAxis: (nowMs: number, spanMs: number) => number[];
   readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
 };
@@ -33,5 +33,5 @@ test('a chart line bridges a skipped sample but has a gap where its node was dow
     [30_000, 0],
     [70_000, 3],
   ];
-  assert.deepEqual(aligned(points, timeAxis(85_000, 80_000)), [null, 1, undefined, 0, null, null, null, 3, null]);
+  assert.deepEqual(alignToAxis(points, timeAxis(85_000, 80_000)), [null, 1, undefined, 0, null, null, null, 3, null]);
 });

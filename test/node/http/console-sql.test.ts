@@ -13,9 +13,9 @@ const pageModule = (name: string): Promise<unknown> =>
 const { unfilteredVerb } = (await pageModule('unfiltered.js')) as {
   readonly unfilteredVerb: (sql: string) => string | undefined;
 };
-const { pageQuery, rowOf } = (await pageModule('select.js')) as {
+const { pageQuery, parseRow } = (await pageModule('select.js')) as {
   readonly pageQuery: (name: string, table: object, choice: object) => { sql: string; args: unknown[] };
-  readonly rowOf: (row: unknown[], table: object) => { values: unknown[] };
+  readonly parseRow: (row: unknown[], table: object) => { values: unknown[] };
 };
 
 test('the console recognizes an UPDATE or DELETE without a top-level WHERE clause', () => {
@@ -58,7 +58,7 @@ test('the table browser filters by exact values, shortens large ones, and sorts 
   const table = { columns, key: ['rowid'] };
   const found = async (column: string, operator: string, value = ''): Promise<unknown[][]> => {
     const query = pageQuery('a"b', table, { filters: [{ column, operator, value }], offset: 0 });
-    return (await post('read', query)).map(row => rowOf(row, table).values);
+    return (await post('read', query)).map(row => parseRow(row, table).values);
   };
   const large = ['50%', { integer: '9007199254740993' }];
   assert.deepEqual(await found('x y', 'contains', '0%'), [large]);

@@ -2,25 +2,30 @@
 
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
-import { ask } from './node.js';
-import { sentence } from './words.js';
+import { fetchJson } from './node.js';
+import { capitalize } from './words.js';
 
 const TONES = { running: 'good', starting: 'warn', stopping: 'warn', backoff: 'bad' };
 
 /** Returns one section for each application. */
-export const applications = (status, page) => (status.applications ?? []).map(application => panel(application, page));
+export const applicationPanels = (status, page) =>
+  (status.applications ?? []).map(application => applicationPanel(application, page));
 
-function panel(application, page) {
+function applicationPanel(application, page) {
   const title = `Application ${application.name}`;
   return h(
     'section.work',
     { 'aria-label': title },
     h('h2', {}, title),
-    h('ul', {}, ...application.machines.map(machine => h('li', {}, card(machine, application, page)))),
+    h('ul', {}, ...application.machines.map(machine => h('li', {}, machineCard(machine, application, page)))),
   );
 }
 
-function card({ address, state, listen, failure, version, concerns = [] }, { name, isEverywhere, movingTo }, page) {
+function machineCard(
+  { address, state, listen, failure, version, concerns = [] },
+  { name, isEverywhere, movingTo },
+  page,
+) {
   const mayMove = !isEverywhere && state === 'standby' && movingTo === undefined;
   // Show only the start of the message, because the summary at the top of the page has the full text.
   const obstacle = concerns.find(({ severity }) => severity === 'obstacle')?.message.split(': ', 1)[0];
@@ -36,18 +41,18 @@ function card({ address, state, listen, failure, version, concerns = [] }, { nam
     ),
     version !== undefined && h('p.quiet', {}, `Version: ${version}`),
     obstacle === undefined
-      ? failure !== undefined && h('p.quiet', {}, `Last failure: ${sentence(failure)}.`)
-      : h('p.quiet', {}, `${sentence(obstacle)}.`),
+      ? failure !== undefined && h('p.quiet', {}, `Last failure: ${capitalize(failure)}.`)
+      : h('p.quiet', {}, `${capitalize(obstacle)}.`),
     mayMove &&
       h(
         'p.actions',
         {},
-        smallButton('Move here …', () => move(name, address, page)),
+        smallButton('Move here …', () => confirmMove(name, address, page)),
       ),
   );
 }
 
-function move(name, address, page) {
+function confirmMove(name, address, page) {
   confirm({
     title: `Move ${name} to ${address}?`,
     content: [
@@ -55,7 +60,7 @@ function move(name, address, page) {
     ],
     action: 'Move',
     perform: async () => {
-      await ask('applications', { name, move: address });
+      await fetchJson('applications', { name, move: address });
       page.refresh();
       return `${name} is moving to ${address}.`;
     },

@@ -1,36 +1,36 @@
 /** The backup page: archive status, point-in-time recovery and downloads. */
 
 import { database, databasePicker, openDatabase, requireDatabase } from './database.js';
-import { note } from './dialog.js';
+import { showNote } from './dialog.js';
 import { banner, factList, h, smallButton } from './dom.js';
-import { atEntry, momentField, zonedClock } from './moments.js';
-import { ask, download } from './node.js';
-import { askPast } from './past.js';
-import { quoted } from './schema.js';
-import { prepare } from './sql.js';
-import { bringAllBack, bringBack, inConsoleWords, kindOf } from './undo.js';
-import { bytes, clock, counted, duration, number, sentence } from './words.js';
+import { atEntry, restorePointField, formatZonedTime } from './moments.js';
+import { fetchJson, download } from './node.js';
+import { requestHistory } from './past.js';
+import { quoteName } from './schema.js';
+import { openInEditor } from './sql.js';
+import { confirmRestoreAll, confirmRestoreTable, toConsoleWording, kindOf } from './undo.js';
+import { bytes, formatTime, counted, duration, number, capitalize } from './words.js';
 
 export const backup = { name: 'Backup', load, everyMs: pollMs, view, open: openDatabase, link: () => ({ database }) };
 
 /** Archive lag below this threshold is normal. */
-const BEHIND_MS = 5000;
+const LAG_THRESHOLD_MS = 5000;
 
 /** With more databases than this, only the selected one is offered for download. */
 const MAX_DOWNLOADS = 10;
 
 /** The database that the state below belongs to. */
-let compared;
-let moment;
+let comparedDatabase;
+let restorePoint;
 /** The progress, result and error of the current request. */
 let progress;
-let found;
+let comparison;
 let problem;
 let changes;
 /** Notes on anything that the last undo could not restore exactly. */
-let remarks = [];
+let undoNotes = [];
 /** The databases that are being downloaded. */
-const saving = new Set();
+const downloading = new Set();
 
 /** Each response lists all databases, so a long list is polled less often. */
 function pollMs(answer) {
@@ -38,23 +38,23 @@ function pollMs(answer) {
 }
 
 async function load() {
-  const status = await ask('status');
+  const status = await fetchJson('status');
   // Listing databases requires a leader, but the archive status does not.
-  const databases = status.leader === undefined ? [] : await ask('databases').catch(() => []);
+  const databases = status.leader === undefined ? [] : await fetchJson('databases').catch(() => []);
   return { ...status, databases };
 }
 
 function view({ archive, databases }, page) {
   const notice = databases.length === 0 ? undefined : requireDatabase(databases, page);
   const isChosen = databases.length > 0 && notice === undefined;
-  if (compared !== database)
-    [compared, found, problem, changes, remarks] = [database, undefined, undefined, undefined, []];
+  if (comparedDatabase !== database)
+    [comparedDatabase, comparison, problem, changes, undoNotes] = [database, undefined, undefined, undefined, []];
   return [
     headline(archive),
     notice,
-    isChosen && archive !== undefined && lookBack(databases, page),
-    isChosen && copies(databases, archive === undefined, page),
-    archive !== undefined && facts(archive),
+    isChosen && archive !== undefined && recoveryPanel(databases, page),
+    isChosen && downloadsPanel(databases, archive === undefined, page),
+    archive !== undefined && archiveDetails(archive),
   ];
 }
 
@@ -67,15 +67,15 @@ function headline(archive) {
     ]);
   }
   const { problem: failure, proof, lagMs, entry } = archive;
-  const defect = failure === undefined ? proof?.defect : `the archive cannot be written: ${failure}`;
-  if (defect !== undefined) return archiveBanner('bad', 'Backups are at risk', `${sentence(defect)}.`);
+  const risk = failure === undefined ? proof?.defect : `the archive cannot be written: ${failure}`;
+  if (risk !== undefined) return archiveBanner('bad', 'Backups are at risk', `${capitalize(risk)}.`);
   if (entry === undefined) return archiveBanner('warn', 'Checking the archive', 'The node is reading its archive.');
-  const end = lagMs < BEHIND_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
-  const trust =
+  const end = lagMs < LAG_THRESHOLD_MS ? 'is up to date' : `is ${duration(lagMs)} behind`;
+  const verification =
     proof === undefined
       ? 'The archive has not been verified yet. Verification runs once a day.'
       : `The archive was verified against the databases ${duration(Date.now() - Date.parse(proof.at))} ago.`;
-  return archiveBanner(lagMs < BEHIND_MS ? 'good' : 'warn', `The archive ${end}`, trust);
+  return archiveBanner(lagMs < LAG_THRESHOLD_MS ? 'good' : 'warn', `The archive ${end}`, verification);
 }
 
 const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria-label': 'Archive status' });
@@ -83,9 +83,9 @@ const archiveBanner = (level, title, text) => banner(level, title, text, { 'aria
 // --- Comparison with a restore point
 // ----------------------------------------------------------------------------------
 
-function lookBack(databases, page) {
-  const go = chosen => {
-    [moment, remarks] = [chosen, []];
+function recoveryPanel(databases, page) {
+  const compareWith = chosen => {
+    [restorePoint, undoNotes] = [chosen, []];
     void compare(page);
   };
   const isBusy = progress !== undefined;
@@ -102,31 +102,38 @@ function lookBack(databases, page) {
       'div.actions',
       {},
       databasePicker(databases, page),
-      momentField(
-        { id: 'then', label: 'Compare with', chosen: moment, hasPresent: false, action: 'Compare', choose: go },
+      restorePointField(
+        {
+          id: 'then',
+          label: 'Compare with',
+          chosen: restorePoint,
+          hasPresent: false,
+          action: 'Compare',
+          choose: compareWith,
+        },
         page,
       ),
       h('button.plain', { type: 'button', disabled: isBusy, onclick: () => void listChanges(page) }, 'Recent changes'),
     ),
     h('p.quiet', { role: 'status' }, progress),
     problem !== undefined && h('p.problem', { role: 'alert' }, problem),
-    ...remarks.map(text => h('p', {}, h('strong', {}, 'Note: '), `${inConsoleWords(text)}.`)),
-    changes !== undefined && changeList(go),
-    found !== undefined && differences(page),
+    ...undoNotes.map(text => h('p', {}, h('strong', {}, 'Note: '), `${toConsoleWording(text)}.`)),
+    changes !== undefined && changeList(compareWith),
+    comparison !== undefined && comparisonView(page),
   );
 }
 
 /** Queries the archive and shows the progress. Resolves with undefined on failure. */
-async function wonder(question, page) {
+async function queryArchive(request, page) {
   [progress, problem] = ['Reading the archive …', undefined];
   page.redraw();
-  const asked = database;
+  const requestedDatabase = database;
   try {
-    const answer = await askPast(asked, question, words => page.redraw((progress = words)));
+    const answer = await requestHistory(requestedDatabase, request, words => page.redraw((progress = words)));
     // Discard the answer if the user has switched databases, so that it cannot be used to restore the wrong one.
-    return asked === database ? answer : undefined;
+    return requestedDatabase === database ? answer : undefined;
   } catch (error) {
-    problem = `${sentence(error.message)}${error.hint === undefined ? '' : ` (${error.hint})`}.`;
+    problem = `${capitalize(error.message)}${error.hint === undefined ? '' : ` (${error.hint})`}.`;
     return undefined;
   } finally {
     progress = undefined;
@@ -135,26 +142,26 @@ async function wonder(question, page) {
 }
 
 async function compare(page) {
-  [found, changes] = [undefined, undefined];
-  const since = moment;
-  const answer = await wonder({ do: 'compare', at: since.at }, page);
+  [comparison, changes] = [undefined, undefined];
+  const since = restorePoint;
+  const answer = await queryArchive({ do: 'compare', at: since.at }, page);
   // An entry on an abandoned timeline has no valid log index, so the node identifies it by its timestamp.
-  found = answer && { at: answer.entry, ...answer, since };
+  comparison = answer && { at: answer.entry, ...answer, since };
   page.redraw();
 }
 
 const afterUndo = page => notes => {
-  remarks = notes;
+  undoNotes = notes;
   void compare(page);
 };
 
 async function listChanges(page) {
-  found = undefined;
-  changes = await wonder({ do: 'changes' }, page);
+  comparison = undefined;
+  changes = await queryArchive({ do: 'changes' }, page);
   page.redraw();
 }
 
-function changeList(go) {
+function changeList(compareWith) {
   if (changes.length === 0) return h('p.quiet', {}, 'The archive has no changes to this database.');
   return h(
     'ol.log',
@@ -163,35 +170,39 @@ function changeList(go) {
       h(
         'li',
         {},
-        h('time', { datetime: at }, clock(at)),
+        h('time', { datetime: at }, formatTime(at)),
         h('p', {}, `Entry ${number(entry)} changed ${counted(pages, 'page')}`),
-        smallButton('Compare with previous state', () => go(atEntry(entry - 1, `just before ${zonedClock(at)}`)), {
-          'aria-label': `Compare with previous state, before entry ${entry}`,
-        }),
+        smallButton(
+          'Compare with previous state',
+          () => compareWith(atEntry(entry - 1, `just before ${formatZonedTime(at)}`)),
+          {
+            'aria-label': `Compare with previous state, before entry ${entry}`,
+          },
+        ),
       ),
     ),
   );
 }
 
-function differences(page) {
-  const { tables, since, changes: count } = found;
+function comparisonView(page) {
+  const { tables, since, changes: count } = comparison;
   if (tables.length === 0) return h('p', {}, `No changes since ${since.text}.`);
   return h(
     'div.work',
     {},
     h('p', {}, `Since ${since.text}, ${counted(count, 'log entry', 'log entries')} changed ${database}:`),
-    h('ul', {}, ...tables.map(table => h('li.member', {}, difference(table, page)))),
+    h('ul', {}, ...tables.map(table => h('li.member', {}, tableCard(table, page)))),
     h(
       'p',
       {},
-      smallButton(`Restore all of ${database} …`, () => bringAllBack(database, found, afterUndo(page))),
+      smallButton(`Restore all of ${database} …`, () => confirmRestoreAll(database, comparison, afterUndo(page))),
     ),
   );
 }
 
-const OBJECT_WORDS = { new: 'was created', gone: 'was dropped', other: 'was changed' };
+const OBJECT_CHANGE_TEXTS = { new: 'was created', gone: 'was dropped', other: 'was changed' };
 
-const WORDS = {
+const TABLE_CHANGE_TEXTS = {
   new: ({ added }) => `was created and has ${counted(added, 'row')}`,
   gone: ({ removed }) => `was dropped and had ${counted(removed, 'row')}`,
   other: ({ removed }) => `was altered and previously had ${counted(removed, 'row')}`,
@@ -205,24 +216,24 @@ const WORDS = {
       .join(', '),
 };
 
-function difference(table, page) {
-  const wasThere = table.state !== 'new' && table.type !== 'pragma';
+function tableCard(table, page) {
+  const existedBefore = table.state !== 'new' && table.type !== 'pragma';
   const isTable = table.type === undefined;
-  const words = isTable ? WORDS[table.state](table) : OBJECT_WORDS[table.state];
+  const words = isTable ? TABLE_CHANGE_TEXTS[table.state](table) : OBJECT_CHANGE_TEXTS[table.state];
   const read = () =>
-    prepare(
+    openInEditor(
       database,
-      `SELECT * FROM ${quoted(table.table)} LIMIT 100`,
-      atEntry(found.at, found.since.text, found.since.when),
+      `SELECT * FROM ${quoteName(table.table)} LIMIT 100`,
+      atEntry(comparison.at, comparison.since.text, comparison.since.when),
     );
   return [
     h('h3', {}, !isTable && h('span.quiet', {}, `${kindOf(table)} `), table.table, h('span.quiet', {}, ` ${words}`)),
-    wasThere &&
+    existedBefore &&
       h(
         'p.actions',
         {},
         isTable && smallButton('Query old version', read, { 'aria-label': `Query old version: ${table.table}` }),
-        smallButton('Restore …', () => bringBack(database, found, table, afterUndo(page)), {
+        smallButton('Restore …', () => confirmRestoreTable(database, comparison, table, afterUndo(page)), {
           'aria-label': `Restore ${table.table}`,
         }),
       ),
@@ -232,18 +243,18 @@ function difference(table, page) {
 // --- Downloads
 // --------------------------------------------------------------------------------------------------------
 
-function copies(databases, needsPicker, page) {
+function downloadsPanel(databases, needsPicker, page) {
   const isLong = databases.length > MAX_DOWNLOADS;
   const offered = isLong ? databases.filter(({ name }) => name === database) : databases;
-  const keep = async name => {
-    saving.add(name);
+  const startDownload = async name => {
+    downloading.add(name);
     page.redraw();
     try {
       await download(`${encodeURIComponent(name)}/file`, /\.(?:db|sqlite3?)$/.test(name) ? name : `${name}.db`);
     } catch (error) {
-      note(`${name} could not be downloaded: ${error.message}.`);
+      showNote(`${name} could not be downloaded: ${error.message}.`);
     }
-    saving.delete(name);
+    downloading.delete(name);
     page.redraw();
   };
   return h(
@@ -260,8 +271,8 @@ function copies(databases, needsPicker, page) {
           'li',
           {},
           h('span', {}, name, h('span.quiet', {}, ` ${bytes(size)}`)),
-          smallButton(saving.has(name) ? 'Downloading …' : 'Download', () => void keep(name), {
-            disabled: saving.has(name),
+          smallButton(downloading.has(name) ? 'Downloading …' : 'Download', () => void startDownload(name), {
+            disabled: downloading.has(name),
             'aria-label': `Download ${name}`,
           }),
         ),
@@ -270,11 +281,11 @@ function copies(databases, needsPicker, page) {
   );
 }
 
-function facts({ place, entry, gap, proof }) {
+function archiveDetails({ place, entry, gap, proof }) {
   const rows = [
     ['Archive', place],
     ['Last archived entry', entry === undefined ? 'not known yet' : number(entry)],
-    ['Verified', proof === undefined ? 'not yet' : `${clock(proof.at)}, up to entry ${number(proof.entry)}`],
+    ['Verified', proof === undefined ? 'not yet' : `${formatTime(proof.at)}, up to entry ${number(proof.entry)}`],
     ...(gap === undefined ? [] : [['Missing', `entries ${number(gap.first)} to ${number(gap.last)}`]]),
   ];
   return factList(rows);

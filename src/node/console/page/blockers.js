@@ -1,27 +1,27 @@
 /** Shows on the home page why writes are blocked, so that an operator does not have to search for the cause. */
 
 import { h } from './dom.js';
-import { ask } from './node.js';
-import { card } from './running.js';
-import { ofMember } from './series.js';
-import { recent } from './watch.js';
-import { counted, duration, sentence } from './words.js';
+import { fetchJson } from './node.js';
+import { clientCard } from './running.js';
+import { memberSeries } from './series.js';
+import { recentActivity } from './watch.js';
+import { counted, duration, capitalize } from './words.js';
 
-const EVERY_MS = 1500;
+const POLL_MS = 1500;
 /** A disk is slow if its p99 write latency has exceeded this for 30 s. */
-const SLOW_MS = 100;
-const SLOW_STEPS = 3;
+const SLOW_DISK_MS = 100;
+const SLOW_DISK_SAMPLES = 3;
 /** Only writes that run longer than this are shown. Shorter ones would make the home page flicker. */
-const LONG_MS = 2000;
+const LONG_WRITE_MS = 2000;
 
 let locks = [];
 let clients = [];
-let askedMs = -Infinity;
+let lastPollMs = -Infinity;
 
 /** Returns a warning if writes are blocked. The check requires a leader and administrator permissions. */
-export function waiting({ leader }, page) {
+export function blockedWrites({ leader }, page) {
   if (leader === undefined) [locks, clients] = [[], []];
-  else if (performance.now() - askedMs >= EVERY_MS) void look(page);
+  else if (performance.now() - lastPollMs >= POLL_MS) void pollActivity(page);
   const held = locks.filter(lock => lock.waiting > 0 && lock.holder !== undefined);
   if (held.length === 0) return undefined;
   const count = held.reduce((sum, lock) => sum + lock.waiting, 0);
@@ -32,7 +32,7 @@ export function waiting({ leader }, page) {
     h(
       'ul.lead',
       {},
-      ...held.map(({ database, holder }) => h('li', {}, h('strong', {}, database), `: ${sentence(holder)}.`)),
+      ...held.map(({ database, holder }) => h('li', {}, h('strong', {}, database), `: ${capitalize(holder)}.`)),
     ),
     h('p.actions', {}, h('a.button', { href: '#running' }, 'Show the blocking client')),
   );
@@ -40,28 +40,28 @@ export function waiting({ leader }, page) {
 
 /** Returns a panel with the progress of long writes, such as VACUUM. It uses the data that `blockedWrites` polls. */
 export function longWrites(page) {
-  const long = clients.filter(({ progress, runsForMs }) => progress !== undefined && runsForMs > LONG_MS);
+  const long = clients.filter(({ progress, runsForMs }) => progress !== undefined && runsForMs > LONG_WRITE_MS);
   if (long.length === 0) return undefined;
   return h(
     'section.work',
     { 'aria-label': 'Long-running writes' },
     h('h2', {}, 'Long-running writes'),
-    h('ul', {}, ...long.map(client => h('li', {}, card(client, page)))),
+    h('ul', {}, ...long.map(client => h('li', {}, clientCard(client, page)))),
   );
 }
 
-async function look(page) {
-  askedMs = performance.now();
-  const answer = await ask('running', undefined, AbortSignal.timeout(EVERY_MS)).catch(() => ({}));
+async function pollActivity(page) {
+  lastPollMs = performance.now();
+  const answer = await fetchJson('running', undefined, AbortSignal.timeout(POLL_MS)).catch(() => ({}));
   ({ locks = [], clients = [] } = answer);
   page.redraw();
 }
 
 /** Returns a warning for each slow disk. */
 export function slowDisks(status, page) {
-  return recent(status, page).histories.flatMap(history => {
-    const last = ofMember(history, 'logWriteMs99').slice(-SLOW_STEPS);
-    const isSlow = last.length === SLOW_STEPS && last.every(([, ms]) => ms > SLOW_MS);
+  return recentActivity(status, page).histories.flatMap(history => {
+    const last = memberSeries(history, 'logWriteMs99').slice(-SLOW_DISK_SAMPLES);
+    const isSlow = last.length === SLOW_DISK_SAMPLES && last.every(([, ms]) => ms > SLOW_DISK_MS);
     return isSlow ? `The disk on ${history.address} is slow: writes take up to ${duration(last.at(-1)[1])}` : [];
   });
 }

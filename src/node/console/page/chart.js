@@ -1,10 +1,10 @@
 /** Keeps the charts of a page alive across redraws. */
 
 import { h } from './dom.js';
-import { aligned } from './series.js';
+import { alignToAxis } from './series.js';
 import { bytes } from './words.js';
 
-const DARK = matchMedia('(prefers-color-scheme: dark)');
+const DARK_MODE = matchMedia('(prefers-color-scheme: dark)');
 
 let Plot;
 /** The live charts as `{ plot, host, kind, spec }`, keyed by element id. */
@@ -26,7 +26,7 @@ export function closeCharts() {
  */
 export function chart({ title, note, format, lines }, times, marks) {
   const id = `chart-${title.replaceAll(/\W+/g, '-')}`;
-  const data = [times, ...lines.map(({ points }) => aligned(points, times))];
+  const data = [times, ...lines.map(({ points }) => alignToAxis(points, times))];
   // Draw later, because the element is added to the page only after this function returns.
   queueMicrotask(() =>
     draw(id, { names: lines.map(({ name }) => name), data, marks, format, isBinary: format === bytes }),
@@ -42,7 +42,7 @@ export function chart({ title, note, format, lines }, times, marks) {
 function draw(id, spec) {
   const host = document.getElementById(id);
   if (host === null) return;
-  const kind = JSON.stringify([spec.names, DARK.matches]);
+  const kind = JSON.stringify([spec.names, DARK_MODE.matches]);
   let plot = plots.get(id)?.plot;
   if (plots.get(id)?.host === host && plots.get(id).kind === kind) plot.update(spec);
   else {
@@ -52,6 +52,6 @@ function draw(id, spec) {
   plots.set(id, { plot, host, kind, spec });
 }
 
-DARK.addEventListener('change', () => {
+DARK_MODE.addEventListener('change', () => {
   for (const [id, { spec }] of plots) draw(id, spec);
 });

@@ -1,7 +1,7 @@
 /** The database that the Tables, SQL, History and Backup pages show, and its schema. */
 
 import { banner, h } from './dom.js';
-import { ask } from './node.js';
+import { fetchJson } from './node.js';
 import { compareNames, picker } from './picker.js';
 import { readSchema } from './schema.js';
 
@@ -9,12 +9,12 @@ const RETRY_MS = 2000;
 
 export let database;
 /** The current schema request: `{ schema, isOutdated }`. `schema` is undefined until the node has responded. */
-let reading;
+let schemaRequest;
 
-export const pathOf = (route, name = database) => `${encodeURIComponent(name)}/${route}`;
+export const databasePath = (route, name = database) => `${encodeURIComponent(name)}/${route}`;
 
 export function chooseDatabase(name) {
-  if (name !== database) [database, reading] = [name, undefined];
+  if (name !== database) [database, schemaRequest] = [name, undefined];
 }
 
 /** Selects the database in the link's parameters, if there is one. */
@@ -44,29 +44,29 @@ export function requireDatabase(databases, page) {
 
 /** Returns the tables and views by name, or undefined while they load for the first time. */
 export function currentSchema(page) {
-  if (reading === undefined || reading.isOutdated) {
-    const own = (reading = { schema: reading?.schema });
-    void readSchema(pathOf('read')).then(
-      schema => page.redraw((own.schema = schema)),
-      () => setTimeout(() => page.redraw((own.isOutdated = true)), RETRY_MS),
+  if (schemaRequest === undefined || schemaRequest.isOutdated) {
+    const request = (schemaRequest = { schema: schemaRequest?.schema });
+    void readSchema(databasePath('read')).then(
+      schema => page.redraw((request.schema = schema)),
+      () => setTimeout(() => page.redraw((request.isOutdated = true)), RETRY_MS),
     );
   }
-  return reading.schema;
+  return schemaRequest.schema;
 }
 
 /** Makes the next `currentSchema` read the schema again. */
 export function expireSchema() {
-  if (reading !== undefined) reading.isOutdated = true;
+  if (schemaRequest !== undefined) schemaRequest.isOutdated = true;
 }
 
 /** The schema version that `checkSchema` saw last. */
-let version;
+let schemaVersion;
 
 /** Reloads the schema if it has changed. This is cheap enough to call after every write. */
 export async function checkSchema(page) {
-  const answer = await ask(pathOf('read'), { sql: 'PRAGMA schema_version' }).catch(() => undefined);
-  if (answer === undefined || answer.rows[0][0] === version) return;
-  [[version]] = answer.rows;
+  const answer = await fetchJson(databasePath('read'), { sql: 'PRAGMA schema_version' }).catch(() => undefined);
+  if (answer === undefined || answer.rows[0][0] === schemaVersion) return;
+  [[schemaVersion]] = answer.rows;
   page.redraw(expireSchema());
 }
 

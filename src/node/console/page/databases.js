@@ -2,8 +2,8 @@
 
 import { banner, h, smallButton } from './dom.js';
 import { linkTo } from './link.js';
-import { ask, Refusal } from './node.js';
-import { compareNames, matching } from './picker.js';
+import { fetchJson, ResponseError } from './node.js';
+import { compareNames, filterDatabases } from './picker.js';
 import { sortHeader } from './table.js';
 import { bytes, counted, duration, number, percent, rate } from './words.js';
 
@@ -23,7 +23,7 @@ let search = '';
 let sort = 'name';
 let offset = 0;
 /** The totals from the previous poll. Rates are computed from the difference. */
-let sample;
+let previousSample;
 
 /** Each response lists all databases, so a long list is polled less often. */
 function pollMs(answer) {
@@ -41,30 +41,36 @@ function link() {
 }
 
 function leave() {
-  sample = undefined;
+  previousSample = undefined;
 }
 
 async function load() {
   // A leader of an older version has no statistics.
-  const orNothing = error => (error instanceof Refusal ? undefined : Promise.reject(error));
-  const [listed, report] = await Promise.all([ask('databases'), ask('statements?limit=0').catch(orNothing)]);
-  const former = sample;
-  sample = report && {
+  const ignoreResponseError = error => (error instanceof ResponseError ? undefined : Promise.reject(error));
+  const [listed, report] = await Promise.all([
+    fetchJson('databases'),
+    fetchJson('statements?limit=0').catch(ignoreResponseError),
+  ]);
+  const previous = previousSample;
+  previousSample = report && {
     atMs: performance.now(),
     origin: `${report.node} ${report.since}`,
     totals: new Map(report.databases.map(totals => [totals.database, totals])),
   };
-  const databases = listed.map(entry => ({ ...entry, ...(sample && loadOf(entry.name, former, sample)) }));
+  const databases = listed.map(entry => ({
+    ...entry,
+    ...(previousSample && databaseLoad(entry.name, previous, previousSample)),
+  }));
   return { databases: databases.toSorted((a, b) => compareNames(a.name, b.name)), node: report?.node };
 }
 
-function loadOf(name, former, latest) {
+function databaseLoad(name, previous, latest) {
   const idle = { calls: 0, executionMs: 0 };
   const { calls, executionMs } = latest.totals.get(name) ?? idle;
   // Totals from different leaders are not comparable, so no rates can be computed.
-  if (former?.origin !== latest.origin) return { calls, executionMs };
-  const before = former.totals.get(name) ?? idle;
-  const ms = latest.atMs - former.atMs;
+  if (previous?.origin !== latest.origin) return { calls, executionMs };
+  const before = previous.totals.get(name) ?? idle;
+  const ms = latest.atMs - previous.atMs;
   const growth = (now, then) => Math.max(0, now - then) / ms;
   return {
     calls,
@@ -76,7 +82,7 @@ function loadOf(name, former, latest) {
 
 function view({ databases, node }, page) {
   if (databases.length === 0) return [banner('plain', 'No databases yet', 'The first write creates a database.')];
-  const found = matching(databases, search);
+  const found = filterDatabases(databases, search);
   if (sort !== 'name') found.sort((a, b) => (b[sort] ?? 0) - (a[sort] ?? 0));
   if (offset >= found.length) offset = 0;
   const total = databases.reduce((sum, entry) => sum + entry.bytes, 0);
@@ -125,7 +131,7 @@ function view({ databases, node }, page) {
 
 function toolbar(count, page) {
   // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
-  const turn = (text, to) => {
+  const pageButton = (text, to) => {
     const isPossible = to >= 0 && to < count;
     return smallButton(text, () => isPossible && page.redraw((offset = to)), {
       'aria-disabled': !isPossible && 'true',
@@ -143,8 +149,8 @@ function toolbar(count, page) {
       'div.pager',
       {},
       h('span.quiet', { role: 'status' }, count > 0 && range),
-      turn('Previous', offset - PAGE_ROWS),
-      turn('Next', offset + PAGE_ROWS),
+      pageButton('Previous', offset - PAGE_ROWS),
+      pageButton('Next', offset + PAGE_ROWS),
     ),
   );
 }

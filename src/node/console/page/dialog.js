@@ -1,9 +1,9 @@
 /** Confirmation dialogs, information dialogs and status notes. */
 
-import { h, show } from './dom.js';
-import { sentence } from './words.js';
+import { h, render } from './dom.js';
+import { capitalize } from './words.js';
 
-const NOTE_MS = 8000;
+const NOTE_DURATION_MS = 8000;
 let timer;
 
 /**
@@ -24,9 +24,9 @@ export function confirm({ title, content, action, isDanger = false, perform }) {
     try {
       const outcome = await perform(new FormData(event.target));
       dialog.close();
-      if (outcome !== undefined) note(outcome);
+      if (outcome !== undefined) showNote(outcome);
     } catch (error) {
-      problem.textContent = `${sentence(error.message)}.`;
+      problem.textContent = `${capitalize(error.message)}.`;
       problem.hidden = false;
       button.disabled = false;
       button.textContent = action;
@@ -44,21 +44,21 @@ export function confirm({ title, content, action, isDanger = false, perform }) {
       h('p.actions', {}, h('button.plain', { type: 'button', onclick: close }, 'Cancel'), button),
     ),
   );
-  open(dialog);
+  openModal(dialog);
 }
 
 /** Shows a dialog with only a Close button. */
-export function inform(title, content) {
+export function showDialog(title, content) {
   const close = h('button.plain', { type: 'button', onclick: () => dialog.close() }, 'Close');
   const dialog = h(
     'dialog.wide',
     { 'aria-labelledby': 'question' },
     h('form', {}, h('div.toolbar', {}, h('h2', { id: 'question' }, title), h('div.pager', {}, close)), content),
   );
-  open(dialog);
+  openModal(dialog);
 }
 
-function open(dialog) {
+function openModal(dialog) {
   dialog.addEventListener('close', () => dialog.remove());
   document.body.append(dialog);
   dialog.showModal();
@@ -68,15 +68,15 @@ export const checkbox = (name, value, text, checked = false) =>
   h('label.switch', {}, h('input', { type: 'checkbox', name, value, checked }), text);
 
 /** Shows a status message for a few seconds. */
-export function note(text) {
+export function showNote(text) {
   clearTimeout(timer);
-  const place = document.querySelector('#note');
-  show(place, h('span', {}, text));
-  timer = setTimeout(() => show(place), NOTE_MS);
+  const container = document.querySelector('#note');
+  render(container, h('span', {}, text));
+  timer = setTimeout(() => render(container), NOTE_DURATION_MS);
 }
 
 /** Returns a group of radio buttons with the first one selected. */
-export function choices(name, label, options) {
+export function radioGroup(name, label, options) {
   return h(
     'fieldset',
     {},

@@ -31,12 +31,12 @@ function diffTable(name, rows) {
       'table',
       {},
       h('thead', {}, h('tr', {}, h('th.side', { scope: 'col' }, name), ...head)),
-      ...rows.map(row => h('tbody', {}, line(row, 'before', columns), line(row, 'after', columns))),
+      ...rows.map(row => h('tbody', {}, diffRow(row, 'before', columns), diffRow(row, 'after', columns))),
     ),
   );
 }
 
-function line(row, side, columns) {
+function diffRow(row, side, columns) {
   if (row[side] === null) return undefined;
   const values = { ...row.key, ...row[side] };
   const cells = columns.map(column => {

@@ -1,7 +1,7 @@
 /** Builds elements and keeps them up to date. Values become text and attributes, never markup. */
 
 /** The attribute that the user toggles on `details` elements. Redraws must preserve it. */
-const OF_USER = 'open';
+const USER_ATTRIBUTE = 'open';
 const HANDLERS = ['onclick', 'onsubmit', 'onkeydown', 'oninput', 'onchange'];
 
 /**
@@ -20,7 +20,7 @@ export function h(tag, attributes = {}, ...children) {
     if (HANDLERS.includes(key)) element[key] = value;
     else element.setAttribute(key, value === true ? '' : String(value));
   }
-  element.append(...present(children));
+  element.append(...visibleChildren(children));
   return element;
 }
 
@@ -34,15 +34,16 @@ export const banner = (level, title, text, attributes = {}) =>
 export const factList = rows =>
   h('dl.facts', {}, ...rows.map(([name, value]) => h('div', {}, h('dt', {}, name), h('dd', {}, value))));
 
-const present = children => children.flat().filter(child => child !== undefined && child !== false && child !== '');
+const visibleChildren = children =>
+  children.flat().filter(child => child !== undefined && child !== false && child !== '');
 
 /**
  * Updates an element's children in place. Elements with the same tag and id are reused, so they keep the focus and any typed
  * text. The children of an element with the `data-own` attribute are left untouched.
  */
-export function show(parent, ...children) {
+export function render(parent, ...children) {
   const next = parent.cloneNode(false);
-  next.append(...present(children));
+  next.append(...visibleChildren(children));
   syncChildren(parent, next);
 }
 
@@ -50,11 +51,11 @@ function syncChildren(old, next) {
   const before = [...old.childNodes];
   const after = [...next.childNodes];
   for (const [position, node] of after.entries()) {
-    const known = before[position];
-    if (known === undefined) old.append(node);
-    else if (!isSameKind(known, node)) known.replaceWith(node);
-    else if (node instanceof Element) syncElement(known, node);
-    else if (known.data !== node.data) known.data = node.data;
+    const existing = before[position];
+    if (existing === undefined) old.append(node);
+    else if (!isSameKind(existing, node)) existing.replaceWith(node);
+    else if (node instanceof Element) syncElement(existing, node);
+    else if (existing.data !== node.data) existing.data = node.data;
   }
   for (const node of before.slice(after.length)) node.remove();
 }
@@ -64,7 +65,7 @@ const isSameKind = (a, b) => a.nodeName === b.nodeName && a.id === b.id;
 function syncElement(old, next) {
   const isNewlySelected = next.hasAttribute('selected') && !old.hasAttribute('selected');
   for (const { name } of [...old.attributes])
-    if (!next.hasAttribute(name) && name !== OF_USER) old.removeAttribute(name);
+    if (!next.hasAttribute(name) && name !== USER_ATTRIBUTE) old.removeAttribute(name);
   for (const { name, value } of next.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }

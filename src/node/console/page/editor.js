@@ -16,11 +16,11 @@ import { Compartment } from '@codemirror/state';
 import { EditorView, keymap, lineNumbers, placeholder } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
 
-const words = text => text.trim().split(/\s+/);
+const splitWords = text => text.trim().split(/\s+/);
 
 /** SQLite's keywords. CodeMirror's own list also includes all of standard SQL and the commands of the sqlite3 shell. */
 const KEYWORDS = new Set(
-  words(`abort action add after all alter always analyze and as asc autoincrement before begin between by cascade case
+  splitWords(`abort action add after all alter always analyze and as asc autoincrement before begin between by cascade case
   cast check collate column commit conflict constraint create cross current current_date current_time current_timestamp
   default deferrable deferred delete desc distinct do drop each else end escape except exclude exclusive exists explain
   fail filter first following for foreign from full generated glob group groups having if ignore immediate in index
@@ -30,7 +30,8 @@ const KEYWORDS = new Set(
   savepoint select set strict table temp temporary then ties to transaction trigger unbounded union unique update using
   vacuum values view virtual when where window with without`),
 );
-const FUNCTIONS = words(`abs avg coalesce concat count date datetime dense_rank format group_concat hex ifnull iif instr
+const FUNCTIONS =
+  splitWords(`abs avg coalesce concat count date datetime dense_rank format group_concat hex ifnull iif instr
   json json_array json_each json_extract json_group_array json_group_object json_object json_set julianday lag lead length
   lower ltrim max min nullif printf quote random randomblob rank round row_number rtrim strftime substr sum time total
   trim typeof unixepoch upper zeroblob`);
@@ -156,14 +157,15 @@ export function createEditor(host, { changed, run, recall }) {
   });
   // Remove `tabindex`, or the scroller would receive the delegated focus instead of the text.
   view.scrollDOM.removeAttribute('tabindex');
-  let known;
+  let currentSchema;
   return {
     setText(text) {
       const insert = view.state.toText(text);
       view.dispatch({ changes: { from: 0, to: view.state.doc.length, insert }, selection: { anchor: insert.length } });
     },
     setSchema(schema) {
-      if (schema !== known) view.dispatch({ effects: completions.reconfigure(language((known = schema))) });
+      if (schema !== currentSchema)
+        view.dispatch({ effects: completions.reconfigure(language((currentSchema = schema))) });
     },
   };
 }

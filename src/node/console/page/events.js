@@ -1,19 +1,19 @@
 /** Lists the events that the members have logged: elections, membership changes, snapshots and slow statements. */
 
 import { h } from './dom.js';
-import { recent } from './watch.js';
-import { bytes, clock, duration, sentence } from './words.js';
+import { recentActivity } from './watch.js';
+import { bytes, formatTime, duration, capitalize } from './words.js';
 
-const LATEST = 5;
+const LATEST_COUNT = 5;
 /** Messages so frequent that they would hide the others. Consecutive ones are collapsed. */
-const FREQUENT = ['a slow statement', 'snapshot taken'];
-const MOST = 200;
+const FREQUENT_MESSAGES = ['a slow statement', 'snapshot taken'];
+const MAX_EVENTS = 200;
 
 /** The roles, in the order of their numbers in the client protocol. */
 const ROLES = ['voter', 'standby', 'spare'];
 
 /** Describes a client's request to change the cluster. `nameOf` returns the address for a member id. */
-function changeOf({ kind, id, role = 0, address, location }, nameOf) {
+function describeChange({ kind, id, role = 0, address, location }, nameOf) {
   switch (kind) {
     case 'found':
       return 'bootstrapped the cluster';
@@ -35,26 +35,26 @@ function changeOf({ kind, id, role = 0, address, location }, nameOf) {
 }
 
 /** Formatters for log messages and their fields. A formatter returns undefined to hide the message. */
-const TEXTS = {
+const FORMATTERS = {
   'role changed': ({ role, term }, address) =>
     role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
   'snapshot taken': ({ bytes: size, ms }) => `A snapshot of ${bytes(size)} was taken in ${duration(ms)}`,
   'a slow statement': ({ ms, sql }) => [`A statement took ${duration(ms)}: `, h('code', {}, sql)],
-  'a client changes the cluster': (fields, _, nameOf) => `A client at ${fields.peer} ${changeOf(fields, nameOf)}`,
+  'a client changes the cluster': (fields, _, nameOf) => `A client at ${fields.peer} ${describeChange(fields, nameOf)}`,
   'configuration changed': ({ servers }) =>
     `The members are ${servers.map(server => server.replace(/^\d+ /, '')).join(', ')}`,
 };
 
-function textOf({ message, fields, address }, nameOf) {
-  const known = TEXTS[message];
-  if (known !== undefined) return known(fields, address, nameOf);
+function formatEvent({ message, fields, address }, nameOf) {
+  const formatter = FORMATTERS[message];
+  if (formatter !== undefined) return formatter(fields, address, nameOf);
   // The leader logs a member as "id address". Show only the address.
   const [, member] = /^\d+ (\S+)$/.exec(fields.peer) ?? [];
   if (member !== undefined && message.startsWith('a member ')) return message.replace('a member', member);
   const details = Object.entries(fields).map(
     ([name, value]) => `${name} ${typeof value === 'object' ? JSON.stringify(value) : value}`,
   );
-  return [sentence(message), details.length > 0 && h('small', {}, details.join(', '))];
+  return [capitalize(message), details.length > 0 && h('small', {}, details.join(', '))];
 }
 
 /** Returns whether an event repeats an earlier membership change, which every member logs. */
@@ -65,34 +65,34 @@ function isRepeated({ message, fields }, position, events) {
 }
 
 /** Returns the times of elections. */
-export const elections = events =>
+export const electionTimes = events =>
   events.filter(({ message, fields }) => message === 'role changed' && fields.role === 'leader').map(({ at }) => at);
 
 /** Returns a function that finds the address of a member in the events, by its id. */
-function namesIn(events) {
+function addressLookup(events) {
   const servers = events.flatMap(({ message, fields }) => (message === 'configuration changed' ? fields.servers : []));
   const names = new Map(servers.map(server => server.split(' ')));
   return id => names.get(id) ?? `member ${id}`;
 }
 
 /** Collapses consecutive frequent messages of the same kind into one item. */
-function gathered(items) {
+function collapseFrequent(items) {
   const result = [];
   for (const item of items) {
     const last = result.at(-1);
-    if (FREQUENT.includes(item.message) && last?.message === item.message) last.more++;
+    if (FREQUENT_MESSAGES.includes(item.message) && last?.message === item.message) last.more++;
     else result.push({ ...item, more: 0 });
   }
   return result;
 }
 
-export function eventList(events, most = MOST) {
-  const nameOf = namesIn(events);
+export function eventList(events, limit = MAX_EVENTS) {
+  const nameOf = addressLookup(events);
   const shown = events
     .filter((event, position) => !isRepeated(event, position, events))
-    .map(event => ({ ...event, text: textOf(event, nameOf) }))
+    .map(event => ({ ...event, text: formatEvent(event, nameOf) }))
     .filter(({ text }) => text !== undefined);
-  const items = gathered(shown).slice(0, most);
+  const items = collapseFrequent(shown).slice(0, limit);
   if (items.length === 0) return h('p.quiet', {}, 'No events since the nodes started.');
   return h(
     'ol.log',
@@ -101,7 +101,7 @@ export function eventList(events, most = MOST) {
       h(
         `li.${level}`,
         {},
-        h('time', { datetime: new Date(at).toISOString() }, clock(at)),
+        h('time', { datetime: new Date(at).toISOString() }, formatTime(at)),
         h('p', {}, text, more > 0 && h('small', {}, `and ${more} more of this kind`)),
         h('span.quiet', {}, address),
       ),
@@ -111,13 +111,13 @@ export function eventList(events, most = MOST) {
 
 /** Returns the latest events for the home page, without routine snapshots. */
 export function latestEvents(status, page) {
-  const events = recent(status, page).events.filter(({ message }) => message !== 'snapshot taken');
+  const events = recentActivity(status, page).events.filter(({ message }) => message !== 'snapshot taken');
   if (events.length === 0) return undefined;
   return h(
     'section.events',
     { 'aria-label': 'Latest events' },
     h('h2', {}, 'Events'),
-    eventList(events, LATEST),
+    eventList(events, LATEST_COUNT),
     h('p', {}, h('a', { href: '#rates' }, 'All events and metrics for the last hour')),
   );
 }

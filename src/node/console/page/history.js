@@ -3,12 +3,12 @@
 import { currentSchema, database, databasePicker, openDatabase, requireDatabase } from './database.js';
 import { diffTables } from './diff.js';
 import { banner, h, smallButton } from './dom.js';
-import { ask } from './node.js';
-import { askPast } from './past.js';
-import { revert } from './revert.js';
-import { clock, counted, number, sentence } from './words.js';
+import { fetchJson } from './node.js';
+import { requestHistory } from './past.js';
+import { confirmRevert } from './revert.js';
+import { formatTime, counted, number, capitalize } from './words.js';
 
-export const timeline = { name: 'History', load, view, leave, open: openLink, link };
+export const historySection = { name: 'History', load, view, leave, open: openLink, link };
 
 const PAGE_ENTRIES = 30;
 const PAGE_ROWS = 50;
@@ -18,12 +18,12 @@ let filter = { database: undefined, table: '', minRows: 1 };
 /** The current page of entries. Each request gets a new object, so a late response cannot overwrite a newer one. */
 let listing;
 /** The open entry, and the current page of its rows. */
-let opened;
+let openEntry;
 /** Notes on anything that the last revert left unchanged. */
-let remarks = [];
+let revertNotes = [];
 
 async function load() {
-  const [{ archive }, databases] = await Promise.all([ask('status'), ask('databases')]);
+  const [{ archive }, databases] = await Promise.all([fetchJson('status'), fetchJson('databases')]);
   return { archive, databases };
 }
 
@@ -37,34 +37,34 @@ function link() {
 }
 
 function leave() {
-  for (const request of [listing, opened]) request?.controller.abort();
-  [listing, opened, remarks] = [undefined, undefined, []];
+  for (const startRequest of [listing, openEntry]) startRequest?.controller.abort();
+  [listing, openEntry, revertNotes] = [undefined, undefined, []];
 }
 
 /** Starts a historical request. Returns an object whose `result` or `error` is set when the request finishes. */
-function request(question, page) {
-  const own = { controller: new AbortController() };
-  void askPast(database, question, undefined, own.controller.signal).then(
-    result => page.redraw((own.result = result)),
-    error => page.redraw((own.error = error)),
+function startRequest(body, page) {
+  const state = { controller: new AbortController() };
+  void requestHistory(database, body, undefined, state.controller.signal).then(
+    result => page.redraw((state.result = result)),
+    error => page.redraw((state.error = error)),
   );
-  return own;
+  return state;
 }
 
-const tablesOf = () => (filter.table === '' ? undefined : [filter.table]);
+const selectedTables = () => (filter.table === '' ? undefined : [filter.table]);
 
 /** Loads a page of entries. `trail` holds the `before` cursor of each page from the second to the requested one. */
-function list(trail, page) {
+function loadEntries(trail, page) {
   leave();
   const minRows = filter.minRows > 1 ? filter.minRows : undefined;
-  const question = { do: 'history', before: trail.at(-1), tables: tablesOf(), minRows, limit: PAGE_ENTRIES };
-  listing = Object.assign(request(question, page), { trail });
+  const body = { do: 'history', before: trail.at(-1), tables: selectedTables(), minRows, limit: PAGE_ENTRIES };
+  listing = Object.assign(startRequest(body, page), { trail });
 }
 
-function open(entry, offset, page) {
-  opened?.controller.abort();
-  const question = { do: 'rows', entry, tables: tablesOf(), offset, limit: PAGE_ROWS };
-  opened = Object.assign(request(question, page), { entry, offset });
+function loadEntryRows(entry, offset, page) {
+  openEntry?.controller.abort();
+  const body = { do: 'rows', entry, tables: selectedTables(), offset, limit: PAGE_ROWS };
+  openEntry = Object.assign(startRequest(body, page), { entry, offset });
 }
 
 function view({ archive, databases }, page) {
@@ -72,7 +72,7 @@ function view({ archive, databases }, page) {
   const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
   if (filter.database !== database) [filter, listing] = [{ ...filter, database, table: '' }, undefined];
-  if (listing === undefined) list([], page);
+  if (listing === undefined) loadEntries([], page);
   return [
     h(
       'div.intro',
@@ -84,8 +84,12 @@ function view({ archive, databases }, page) {
     h(
       'section.work',
       { 'aria-label': 'Log entries' },
-      h('div.effects', { hidden: remarks.length === 0 }, ...remarks.map(text => h('p.conflicts', {}, `${text}.`))),
-      h('div', {}, pending(listing) ?? entries(listing.result.entries, page)),
+      h(
+        'div.effects',
+        { hidden: revertNotes.length === 0 },
+        ...revertNotes.map(text => h('p.conflicts', {}, `${text}.`)),
+      ),
+      h('div', {}, pendingView(listing) ?? entryList(listing.result.entries, page)),
       pager(page),
     ),
   ];
@@ -132,15 +136,15 @@ function controls(databases, page) {
 }
 
 /** Returns what to show instead of the result of a request, or undefined if the result has arrived. */
-function pending({ result, error }) {
+function pendingView({ result, error }) {
   if (result !== undefined) return undefined;
   if (error === undefined) return h('p.quiet.late', {}, 'Reading the archive …');
   const hint = error.hint === undefined ? '' : ` (${error.hint})`;
-  return h('p.problem', { role: 'alert' }, `${sentence(error.message)}${hint}.`);
+  return h('p.problem', { role: 'alert' }, `${capitalize(error.message)}${hint}.`);
 }
 
 /** Returns a paging button. It uses `aria-disabled`, because a disabled button would lose the keyboard focus. */
-const turn = (text, isPossible, action, page) =>
+const pageButton = (text, isPossible, action, page) =>
   smallButton(text, () => isPossible && page.redraw(action()), { 'aria-disabled': !isPossible && 'true' });
 
 function pager(page) {
@@ -149,12 +153,12 @@ function pager(page) {
   return h(
     'div.pager',
     { hidden: trail.length === 0 && next === undefined },
-    turn('Newer', trail.length > 0, () => list(trail.slice(0, -1), page), page),
-    turn('Older', next !== undefined, () => list([...trail, next], page), page),
+    pageButton('Newer', trail.length > 0, () => loadEntries(trail.slice(0, -1), page), page),
+    pageButton('Older', next !== undefined, () => loadEntries([...trail, next], page), page),
   );
 }
 
-function entries(all, page) {
+function entryList(all, page) {
   if (all.length === 0) return h('p.quiet', {}, 'No writes found. A write appears here once it is archived.');
   return h('ol.timeline', {}, ...all.map(item => entryItem(item, page)));
 }
@@ -179,11 +183,11 @@ function summaryOf({ tables, schema = [], virtualTables = [] }) {
 
 function entryItem(item, page) {
   const { entry, at, pages } = item;
-  const isOpen = opened?.entry === entry;
+  const isOpen = openEntry?.entry === entry;
   const toggle = () => {
-    opened?.controller.abort();
-    if (isOpen) opened = undefined;
-    else open(entry, 0, page);
+    openEntry?.controller.abort();
+    if (isOpen) openEntry = undefined;
+    else loadEntryRows(entry, 0, page);
     page.redraw();
   };
   const summary = summaryOf(item);
@@ -193,7 +197,7 @@ function entryItem(item, page) {
     h(
       'button.entry',
       { type: 'button', 'aria-expanded': String(isOpen), onclick: toggle },
-      h('time', { datetime: at }, clock(at)),
+      h('time', { datetime: at }, formatTime(at)),
       h('span.tables', {}, summary.length > 0 ? summary : h('span.quiet', {}, `${counted(pages, 'page')}, no rows`)),
       h('span.quiet', {}, `Entry ${number(entry)}`),
     ),
@@ -202,12 +206,12 @@ function entryItem(item, page) {
 }
 
 function details(item, page) {
-  const { entry, offset, result } = opened;
+  const { entry, offset, result } = openEntry;
   const next = result?.next ?? undefined;
   const rows = result?.rows ?? [];
-  const reverted = notes => {
-    list([], page);
-    page.redraw((remarks = notes));
+  const onReverted = notes => {
+    loadEntries([], page);
+    page.redraw((revertNotes = notes));
   };
   return h(
     'div.details',
@@ -216,7 +220,7 @@ function details(item, page) {
       'div.toolbar',
       {},
       (item.tables.length > 0 || item.virtualTables?.length > 0) &&
-        smallButton('Revert …', () => revert(database, item, tablesOf()?.[0], reverted)),
+        smallButton('Revert …', () => confirmRevert(database, item, selectedTables()?.[0], onReverted)),
       h(
         'div.pager',
         { hidden: offset === 0 && next === undefined },
@@ -225,10 +229,10 @@ function details(item, page) {
           { role: 'status' },
           rows.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`,
         ),
-        turn('Previous', offset > 0, () => open(entry, Math.max(0, offset - PAGE_ROWS), page), page),
-        turn('Next', next !== undefined, () => open(entry, next, page), page),
+        pageButton('Previous', offset > 0, () => loadEntryRows(entry, Math.max(0, offset - PAGE_ROWS), page), page),
+        pageButton('Next', next !== undefined, () => loadEntryRows(entry, next, page), page),
       ),
     ),
-    pending(opened) ?? (rows.length === 0 ? h('p.quiet', {}, 'This entry changed no rows.') : diffTables(rows)),
+    pendingView(openEntry) ?? (rows.length === 0 ? h('p.quiet', {}, 'This entry changed no rows.') : diffTables(rows)),
   );
 }

@@ -9,7 +9,7 @@ const MIN_PAUSE_MS = 1000;
 /** The pause is at least this multiple of the query's duration, so that a slow query does not keep the node busy. */
 const PAUSE_FACTOR = 5;
 /** How long the feed may be silent before it counts as lost. The node sends a heartbeat every second. */
-const SILENCE_MS = 5000;
+const SILENCE_TIMEOUT_MS = 5000;
 /** An event longer than this must contain changes, so there is no need to read the rest of it. */
 const MAX_EMPTY_LENGTH = 4096;
 
@@ -21,7 +21,7 @@ const MAX_EMPTY_LENGTH = 4096;
  * @param {(isLive: boolean) => Promise<boolean>} refresh
  * @param {AbortSignal} signal
  */
-export async function keepFresh(path, refresh, signal) {
+export async function refreshOnChange(path, refresh, signal) {
   while (!signal.aborted) {
     const stream = new AbortController();
     // Subscribe before the query, so that no change falls between the two.
@@ -53,8 +53,8 @@ function subscribe(path, stream, signal) {
   });
 }
 
-async function readUntilChange(path, stream, signal, subscribed) {
-  const watch = () => setTimeout(() => stream.abort(), SILENCE_MS);
+async function readUntilChange(path, stream, signal, onSubscribed) {
+  const watch = () => setTimeout(() => stream.abort(), SILENCE_TIMEOUT_MS);
   let watchdog = watch();
   const response = await send(path, undefined, AbortSignal.any([stream.signal, signal]));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -69,9 +69,9 @@ async function readUntilChange(path, stream, signal, subscribed) {
     for (const line of lines.filter(text => text.startsWith('data:'))) {
       const { error, changes, schema, reset } = JSON.parse(line.slice('data:'.length));
       if (error !== undefined) return;
-      subscribed();
+      onSubscribed();
       if (reset || changes.length > 0 || schema.length > 0) return;
     }
   }
-  subscribed();
+  onSubscribed();
 }

@@ -6,62 +6,72 @@
 import { backup } from './backup.js';
 import { expireSchema } from './database.js';
 import { databaseList } from './databases.js';
-import { banner, h, show } from './dom.js';
-import { timeline } from './history.js';
+import { banner, h, render } from './dom.js';
+import { historySection } from './history.js';
 import { isOtherObject, linkTo, readLink } from './link.js';
 import { members } from './members.js';
-import { hasToken, Refusal, setToken } from './node.js';
-import { rates } from './rates.js';
-import { running } from './running.js';
+import { hasToken, ResponseError, setToken } from './node.js';
+import { metricsSection } from './rates.js';
+import { activitySection } from './running.js';
 import { sql } from './sql.js';
 import { statements } from './statements.js';
 import { tables } from './tables.js';
-import { sentence } from './words.js';
+import { capitalize } from './words.js';
 
-const PARTS = { members, running, rates, statements, databases: databaseList, tables, sql, history: timeline, backup };
+const SECTIONS = {
+  members,
+  running: activitySection,
+  rates: metricsSection,
+  statements,
+  databases: databaseList,
+  tables,
+  sql,
+  history: historySection,
+  backup,
+};
 
 /** The retry delay for sections that do not poll. */
 const RETRY_MS = 2000;
 
 const view = document.querySelector('#view');
-const link = document.querySelector('#link');
+const connectionStatus = document.querySelector('#link');
 let timer;
 /** Counts navigations and reloads, so that a late response does not replace a newer one. */
-let visit = 0;
+let generation = 0;
 /** The latest response for the current section. */
-let answer;
+let sectionData;
 
-/** The section that `answer` belongs to. `location.hash` changes before its event arrives. */
-let current;
-/** The value of `location.hash` that `current` belongs to. */
+/** The section that `sectionData` belongs to. `location.hash` changes before its event arrives. */
+let currentSection;
+/** The value of `location.hash` that `currentSection` belongs to. */
 let hash;
 
-function showParts() {
-  const items = Object.entries(PARTS).map(([key, part]) =>
-    h('a', { href: `#${key}`, 'aria-current': part === current && 'page' }, part.name),
+function renderNavigation() {
+  const items = Object.entries(SECTIONS).map(([key, section]) =>
+    h('a', { href: `#${key}`, 'aria-current': section === currentSection && 'page' }, section.name),
   );
-  show(document.querySelector('#parts'), ...items);
+  render(document.querySelector('#parts'), ...items);
 }
 
 /** The callbacks that a section can use after a user action. */
 const page = { refresh: reload, redraw };
 
 function reload() {
-  visit++;
+  generation++;
   void refresh();
 }
 
 function redraw() {
-  if (answer === undefined || document.hidden) return;
-  show(view, ...current.view(answer, page));
-  const title = view.querySelector('h1')?.textContent ?? current.name;
+  if (sectionData === undefined || document.hidden) return;
+  render(view, ...currentSection.view(sectionData, page));
+  const title = view.querySelector('h1')?.textContent ?? currentSection.name;
   document.title = `${title} · dqlite-node`;
   updateLink();
 }
 
 function updateLink() {
-  if (current.link === undefined || location.hash !== hash) return;
-  const next = linkTo(readLink(hash).page, current.link());
+  if (currentSection.link === undefined || location.hash !== hash) return;
+  const next = linkTo(readLink(hash).page, currentSection.link());
   if (next === hash) return;
   history[isOtherObject(hash, next) ? 'pushState' : 'replaceState'](null, '', next);
   ({ hash } = location);
@@ -71,57 +81,57 @@ async function refresh() {
   clearTimeout(timer);
   // A hidden tab must not keep a change feed open.
   if (document.hidden) return tables.leave();
-  const own = visit;
-  const part = current;
+  const startGeneration = generation;
+  const section = currentSection;
   let retryMs;
   try {
-    const latest = await part.load();
-    if (own !== visit) return;
-    answer = latest;
+    const latest = await section.load();
+    if (startGeneration !== generation) return;
+    sectionData = latest;
     redraw();
-    connected(true);
+    setConnectionStatus(true);
   } catch (error) {
-    if (own !== visit) return;
-    if (!(error instanceof Refusal)) silent();
+    if (startGeneration !== generation) return;
+    if (!(error instanceof ResponseError)) showNoResponse();
     else if (error.status === 401) return askForToken();
-    else refused(error);
+    else showError(error);
     retryMs = RETRY_MS;
   }
-  const nextMs = (typeof part.everyMs === 'function' ? part.everyMs(answer) : part.everyMs) ?? retryMs;
+  const nextMs = (typeof section.everyMs === 'function' ? section.everyMs(sectionData) : section.everyMs) ?? retryMs;
   clearTimeout(timer);
   if (nextMs !== undefined) timer = setTimeout(refresh, nextMs);
 }
 
-function connected(isLive, problem = '') {
+function setConnectionStatus(isLive, problem = '') {
   document.body.classList.toggle('stale', !isLive);
-  show(link, h(`span.light.${isLive ? 'good' : 'bad'}`), isLive ? location.host : problem);
+  render(connectionStatus, h(`span.light.${isLive ? 'good' : 'bad'}`), isLive ? location.host : problem);
 }
 
-function silent() {
-  connected(false, 'This node is not responding. Retrying …');
-  if (answer !== undefined) return;
-  show(view, banner('bad', 'No response', 'This node is down or unreachable. The page retries every 2 seconds.'));
+function showNoResponse() {
+  setConnectionStatus(false, 'This node is not responding. Retrying …');
+  if (sectionData !== undefined) return;
+  render(view, banner('bad', 'No response', 'This node is down or unreachable. The page retries every 2 seconds.'));
 }
 
-function refused({ status, message }) {
-  answer = undefined;
+function showError({ status, message }) {
+  sectionData = undefined;
   const title = status === 403 ? 'Access denied' : 'This page is unavailable';
-  show(view, banner('warn', title, `${sentence(message)}.`));
-  connected(true);
+  render(view, banner('warn', title, `${capitalize(message)}.`));
+  setConnectionStatus(true);
 }
 
 function askForToken() {
-  answer = undefined;
-  const use = event => {
+  sectionData = undefined;
+  const submitToken = event => {
     event.preventDefault();
     setToken(new FormData(event.target).get('token').trim());
     void refresh();
   };
-  show(
+  render(
     view,
     h(
       'form.token',
-      { onsubmit: use },
+      { onsubmit: submitToken },
       h('h1', {}, 'Sign in'),
       h('p', {}, 'This node requires a token. Enter one from its --http-token-file.'),
       h('label', { for: 'token' }, 'Token'),
@@ -133,20 +143,20 @@ function askForToken() {
   document.querySelector('#token').focus();
 }
 
-function visitPart() {
-  visit++;
+function navigate() {
+  generation++;
   ({ hash } = location);
   const { page: name, values } = readLink(hash);
-  current = Object.hasOwn(PARTS, name) ? PARTS[name] : members;
-  for (const part of Object.values(PARTS)) part.leave?.();
-  current.open?.(values);
+  currentSection = Object.hasOwn(SECTIONS, name) ? SECTIONS[name] : members;
+  for (const section of Object.values(SECTIONS)) section.leave?.();
+  currentSection.open?.(values);
   expireSchema();
-  answer = undefined;
-  showParts();
-  show(view, h('p.quiet.late', {}, 'Loading …'));
+  sectionData = undefined;
+  renderNavigation();
+  render(view, h('p.quiet.late', {}, 'Loading …'));
   void refresh();
 }
 
-addEventListener('hashchange', visitPart);
+addEventListener('hashchange', navigate);
 document.addEventListener('visibilitychange', refresh);
-visitPart();
+navigate();

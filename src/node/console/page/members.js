@@ -1,13 +1,13 @@
 /** The members page: roles, failure tolerance, and the causes of slow writes. */
 
-import { applications } from './applications.js';
-import { longWrites, slowDisks, waiting } from './blockers.js';
+import { applicationPanels } from './applications.js';
+import { longWrites, slowDisks, blockedWrites } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
-import { changeRole, changeWitness, lead, remove } from './membership.js';
-import { ask } from './node.js';
-import { figures } from './rates.js';
-import { bytes, counted, duration, sentence } from './words.js';
+import { changeRole, changeWitness, confirmTransfer, confirmRemoval } from './membership.js';
+import { fetchJson } from './node.js';
+import { keyMetrics } from './rates.js';
+import { bytes, counted, duration, capitalize } from './words.js';
 
 const STATES = {
   leader: ['leader', 'good'],
@@ -26,78 +26,82 @@ const WITNESS_STATES = {
 };
 
 /** Lag below this threshold only means that entries are in flight. */
-const USUAL_LAG_MS = 1000;
+const LAG_THRESHOLD_MS = 1000;
 
-export const members = { name: 'Members', load: () => ask('status'), everyMs: 2000, view };
+export const members = { name: 'Members', load: () => fetchJson('status'), everyMs: 2000, view };
 
 function view(status, page) {
   const { members: all } = status;
   const leader = all.find(({ state }) => state === 'leader');
   const others = all.filter(member => member !== leader).toSorted((a, b) => (a.address < b.address ? -1 : 1));
-  const blocked = waiting(status, page);
+  const blocked = blockedWrites(status, page);
   return [
     blocked,
     headline(status, slowDisks(status, page), blocked !== undefined),
-    figures(status, page),
+    keyMetrics(status, page),
     longWrites(page),
     all.length > 0 &&
       h(
         'section.tree',
         { 'aria-label': 'Cluster members' },
-        h('div.top', {}, leader === undefined ? vacancy() : card(leader, status, page)),
-        others.length > 0 && h('ul.rest', {}, ...others.map(member => h('li', {}, card(member, status, page)))),
+        h('div.top', {}, leader === undefined ? noLeaderCard() : memberCard(leader, status, page)),
+        others.length > 0 && h('ul.rest', {}, ...others.map(member => h('li', {}, memberCard(member, status, page)))),
       ),
-    ...applications(status, page),
+    ...applicationPanels(status, page),
     latestEvents(status, page),
-    facts(status, page),
+    clusterDetails(status, page),
   ];
 }
 
 /** Returns the status banner. `slowdowns` lists the causes of slow writes. `isBlocked` means that a client blocks other writers. */
-function headline(status, brakes, isBlocked) {
+function headline(status, slowdowns, isBlocked) {
   const { canWrite, mayFail, isHealthy, problems, warnings = [] } = status;
   // The headline already reports that there is no leader.
   const others = [
     ...problems.filter(problem => !problem.startsWith('no server leads;')),
-    ...brakes,
+    ...slowdowns,
     ...warnings.map(warning => `warning: ${warning}`),
   ];
-  const isWell = isHealthy && mayFail > 0 && brakes.length === 0;
-  const level = canWrite ? (isWell ? 'good' : 'warn') : 'bad';
+  const isAllGood = isHealthy && mayFail > 0 && slowdowns.length === 0;
+  const level = canWrite ? (isAllGood ? 'good' : 'warn') : 'bad';
   return h(
     `section.headline.${level}`,
     { 'aria-label': 'Cluster status' },
     h('h1', {}, canWrite ? (isBlocked ? 'The cluster is up' : 'Accepting writes') : 'Not accepting writes'),
-    h('p.lead', {}, consequence(status)),
+    h('p.lead', {}, toleranceText(status)),
     // Hide the quorum dots if a witness protects the pair, because one voter is then enough.
-    status.witness?.state !== 'protected' && voters(status.members),
+    status.witness?.state !== 'protected' && quorumDots(status.members),
     others.length > 0 &&
-      h('ul.problems', {}, ...others.map(problem => h('li', {}, sentence(problem.replace(' is gone:', ' is down:'))))),
+      h(
+        'ul.problems',
+        {},
+        ...others.map(problem => h('li', {}, capitalize(problem.replace(' is gone:', ' is down:')))),
+      ),
   );
 }
 
-function consequence({ canWrite, mayFail, members: all, witness }) {
+function toleranceText({ canWrite, mayFail, members: all, witness }) {
   if (witness?.state === 'protected') return 'Protected: either node continues if the other is lost.';
   if (witness?.state === 'waiting') return 'No node has taken over. One continues alone only if the witness allows it.';
   if (witness?.state === 'oneCopy') return 'One copy: new commits are stored on one disk only.';
   if (witness?.state === 'noFailover' && canWrite) return 'No failover: the loss of a node can stop writes.';
   if (canWrite && mayFail === 0) return 'If one more node fails, writes stop.';
   if (canWrite) return `The cluster can tolerate ${counted(mayFail, 'node failure')}.`;
-  const { up, needed } = majority(all);
+  const { up, needed } = voterCounts(all);
   if (needed === 0) return 'No cluster member is responding.';
   if (up >= needed) return 'There is no leader. An election is in progress.';
   return `No leader can be elected until ${counted(needed - up, 'more voter')} ${needed - up === 1 ? 'is' : 'are'} up.`;
 }
 
-function majority(all) {
+function voterCounts(all) {
   const votes = all.filter(({ role }) => role === 'voter');
   const up = votes.filter(({ state }) => state !== 'gone' && state !== 'behind').length;
   return { count: votes.length, up, needed: votes.length === 0 ? 0 : Math.floor(votes.length / 2) + 1 };
 }
 
 /** Draws one dot per voter, with a line that marks the quorum. */
-function voters(all) {
-  const { count, up, needed } = majority(all);
+function quorumDots(all) {
+  const { count, up, needed } = voterCounts(all);
   if (count === 0) return undefined;
   const dots = Array.from({ length: count }, (_, position) =>
     h(`i${position < up ? '.up' : ''}${position === needed - 1 ? '.needed' : ''}`),
@@ -110,7 +114,7 @@ function voters(all) {
   );
 }
 
-const vacancy = () =>
+const noLeaderCard = () =>
   h(
     'article.member.vacant',
     {},
@@ -118,19 +122,25 @@ const vacancy = () =>
     h('p', {}, 'Reads and writes wait until a leader is elected.'),
   );
 
-function card(member, status, page) {
+function memberCard(member, status, page) {
   const { address, role, state, version, hasAnswered, answer } = member;
   const { leader, term, members: all } = status;
   const [word, level] = STATES[state];
   const since = leader?.forMs === undefined ? '' : `for ${duration(leader.forMs)}`;
   const versions = new Set(all.flatMap(other => other.version ?? []));
-  const about = versions.size > 1 && version !== undefined ? `${sentence(role)} · version ${version}` : sentence(role);
+  const about =
+    versions.size > 1 && version !== undefined ? `${capitalize(role)} · version ${version}` : capitalize(role);
   return h(
     `article.member.${level}${state === 'leader' ? '.leader' : ''}`,
     {},
     h('h2', {}, address),
-    h('p.state', {}, h(`span.badge.${level}`, {}, word), state === 'leader' ? `${since}, term ${term}` : lag(member)),
-    !hasAnswered && h('p.answer', {}, sentence(answer)),
+    h(
+      'p.state',
+      {},
+      h(`span.badge.${level}`, {}, word),
+      state === 'leader' ? `${since}, term ${term}` : lagText(member),
+    ),
+    !hasAnswered && h('p.answer', {}, capitalize(answer)),
     h('p.about', {}, about),
     leader !== undefined && h('p.actions', {}, ...actions(member, status, page)),
   );
@@ -140,20 +150,24 @@ function actions(member, status, page) {
   const { address, role, state } = member;
   const button = (text, ask) =>
     smallButton(text, () => ask(member, status, page), { 'aria-label': `${text} ${address}` });
-  if (state === 'leader') return [button('Transfer leadership …', lead)];
+  if (state === 'leader') return [button('Transfer leadership …', confirmTransfer)];
   const mayLead = role === 'voter' && state !== 'gone';
-  return [mayLead && button('Make leader …', lead), button('Change role …', changeRole), button('Remove …', remove)];
+  return [
+    mayLead && button('Make leader …', confirmTransfer),
+    button('Change role …', changeRole),
+    button('Remove …', confirmRemoval),
+  ];
 }
 
-function lag({ state, lag: missing, silentMs }) {
+function lagText({ state, lag: missing, silentMs }) {
   const silence = state === 'gone' && silentMs !== undefined ? `no response for ${duration(silentMs)}` : '';
   if (missing === undefined) return silence;
-  if (missing.entries === 0 || (state === 'upToDate' && missing.ms < USUAL_LAG_MS)) return silence || 'no lag';
+  if (missing.entries === 0 || (state === 'upToDate' && missing.ms < LAG_THRESHOLD_MS)) return silence || 'no lag';
   const behind = `${counted(missing.entries, 'entry', 'entries')} behind (${bytes(missing.bytes)}, ${duration(missing.ms)})`;
   return silence === '' ? behind : `${silence}, ${behind}`;
 }
 
-function witnessFact(status, page) {
+function witnessDetail(status, page) {
   const { witness, leader } = status;
   const change =
     leader !== undefined &&
@@ -163,7 +177,7 @@ function witnessFact(status, page) {
   return h('span', {}, h(`span.badge.${level}`, {}, word), ` ${witness.location} `, change);
 }
 
-function facts(status, page) {
+function clusterDetails(status, page) {
   const { cluster, rights, members: all, others, witness } = status;
   const isEncrypted = all.every(({ encryption }) => encryption?.isOn !== false);
   const versions = new Set(all.flatMap(({ version }) => version ?? []));
@@ -171,7 +185,7 @@ function facts(status, page) {
     ...(versions.size === 1 ? [['Version', ...versions]] : []),
     ['Encryption', isEncrypted ? 'on' : 'off'],
     ['Permissions', rights.isOn ? 'enforced' : 'not enforced: all clients have full access'],
-    ...(witness !== undefined || all.length === 2 ? [['Witness', witnessFact(status, page)]] : []),
+    ...(witness !== undefined || all.length === 2 ? [['Witness', witnessDetail(status, page)]] : []),
     ['Cluster', cluster ?? 'no ID'],
     ...others.map(({ address, reason }) => [address, reason]),
   ];

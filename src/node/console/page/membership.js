@@ -1,12 +1,12 @@
 /** Dialogs for leadership transfers, role changes, removals and the witness. Each one explains the consequences. */
 
-import { choices, confirm } from './dialog.js';
+import { radioGroup, confirm } from './dialog.js';
 import { h } from './dom.js';
-import { ask } from './node.js';
+import { fetchJson } from './node.js';
 import { counted } from './words.js';
 
 /** The timeout for a membership change. It is long because a new voter must catch up first. */
-const CHANGE_MS = 60_000;
+const CHANGE_TIMEOUT_MS = 60_000;
 
 const ROLES = [
   ['voter', 'Voter', 'replicates data, votes, and can become the leader'],
@@ -14,30 +14,30 @@ const ROLES = [
   ['spare', 'Spare', 'does not replicate data'],
 ];
 
-async function change(request, outcome, page) {
-  await ask('cluster', request, AbortSignal.timeout(CHANGE_MS));
+async function changeMembership(request, outcome, page) {
+  await fetchJson('cluster', request, AbortSignal.timeout(CHANGE_TIMEOUT_MS));
   page.refresh();
   return outcome;
 }
 
 /** Transfers leadership to a member. If that member is already the leader, the user chooses a successor. */
-export function lead({ id, address, state }, { members }, page) {
-  const isAway = state === 'leader';
+export function confirmTransfer({ id, address, state }, { members }, page) {
+  const isLeader = state === 'leader';
   const successors = members.filter(
     other => other.role === 'voter' && other.state !== 'leader' && other.state !== 'gone',
   );
   confirm({
-    title: isAway ? `Transfer leadership away from ${address}?` : `Make ${address} the leader?`,
+    title: isLeader ? `Transfer leadership away from ${address}?` : `Make ${address} the leader?`,
     content: [
       h('p', {}, 'Writes pause briefly. Open transactions are rolled back, and their clients get an error.'),
-      isAway &&
-        choices('to', 'New leader', [
+      isLeader &&
+        radioGroup('to', 'New leader', [
           ['0', 'The most up-to-date voter'],
           ...successors.map(other => [other.id, other.address]),
         ]),
     ],
     action: 'Transfer leadership',
-    perform: values => change({ transfer: values.get('to') ?? id }, 'Leadership transferred.', page),
+    perform: values => changeMembership({ transfer: values.get('to') ?? id }, 'Leadership transferred.', page),
   });
 }
 
@@ -45,7 +45,7 @@ export function changeRole({ id, address, role }, { roles }, page) {
   confirm({
     title: `Change the role of ${address}?`,
     content: [
-      choices(
+      radioGroup(
         'role',
         `New role (currently ${role})`,
         ROLES.filter(([name]) => name !== role),
@@ -56,14 +56,15 @@ export function changeRole({ id, address, role }, { roles }, page) {
     action: 'Change role',
     perform: values => {
       const next = /** @type {string} */ (values.get('role'));
-      return change({ assign: id, role: next }, `${address} is now a ${next}.`, page);
+      return changeMembership({ assign: id, role: next }, `${address} is now a ${next}.`, page);
     },
   });
 }
 
-export function remove({ id, address, role }, { members, witness }, page) {
-  const left = members.filter(other => other.role === 'voter' && other.id !== id).length;
-  const mayFail = witness !== undefined && left === 2 ? 1 : left - Math.floor(left / 2) - 1;
+export function confirmRemoval({ id, address, role }, { members, witness }, page) {
+  const remainingVoters = members.filter(other => other.role === 'voter' && other.id !== id).length;
+  const mayFail =
+    witness !== undefined && remainingVoters === 2 ? 1 : remainingVoters - Math.floor(remainingVoters / 2) - 1;
   confirm({
     title: `Remove ${address} from the cluster?`,
     content: [
@@ -72,13 +73,13 @@ export function remove({ id, address, role }, { members, witness }, page) {
         h(
           'p',
           {},
-          `${counted(left, 'voter')} will remain: ${mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one of them fails, writes stop'}.`,
+          `${counted(remainingVoters, 'voter')} will remain: ${mayFail > 0 ? `the cluster can tolerate ${counted(mayFail, 'failure')}` : 'if one of them fails, writes stop'}.`,
         ),
       h('p', {}, 'Stop its process afterwards: if it restarts with --join, it rejoins the cluster.'),
     ],
     action: 'Remove',
     isDanger: true,
-    perform: () => change({ remove: id }, `${address} was removed from the cluster. Stop its process.`, page),
+    perform: () => changeMembership({ remove: id }, `${address} was removed from the cluster. Stop its process.`, page),
   });
 }
 
@@ -102,7 +103,7 @@ export function changeWitness({ witness }, page) {
     action: 'Save',
     perform: values => {
       const location = /** @type {string} */ (values.get('location')).trim();
-      return change(
+      return changeMembership(
         { witness: location },
         location === '' ? 'The witness is off.' : `The witness is ${location}.`,
         page,

@@ -1,9 +1,9 @@
 /** Lets the user choose a restore point. */
 
 import { h } from './dom.js';
-import { clock } from './words.js';
+import { formatTime } from './words.js';
 
-const AGO_MS = {
+const PRESETS_MS = {
   'A minute ago': 60_000,
   '10 minutes ago': 600_000,
   'An hour ago': 3_600_000,
@@ -11,7 +11,7 @@ const AGO_MS = {
 };
 
 /** The initial value of each custom time input, keyed by field id. */
-const typed = new Map();
+const customTimes = new Map();
 
 /**
  * A restore point: `at` is the value for the node, and `text` and `when` are labels for the user.
@@ -20,16 +20,20 @@ const typed = new Map();
  */
 
 /** Formats a time in the browser's time zone and names the zone, because the node's logs may use another one. */
-export function zonedClock(time) {
+export function formatZonedTime(time) {
   const parts = new Intl.DateTimeFormat('en-GB', { timeZoneName: 'short' }).formatToParts(new Date(time));
-  return `${clock(time)} ${parts.find(({ type }) => type === 'timeZoneName').value}`;
+  return `${formatTime(time)} ${parts.find(({ type }) => type === 'timeZoneName').value}`;
 }
 
-export const atTime = ms => ({ at: new Date(ms).toISOString(), text: zonedClock(ms), when: `at ${zonedClock(ms)}` });
+export const atTime = ms => ({
+  at: new Date(ms).toISOString(),
+  text: formatZonedTime(ms),
+  when: `at ${formatZonedTime(ms)}`,
+});
 export const atEntry = (entry, text, when = text) => ({ at: entry, text, when });
 
 /** Formats a time for a `datetime-local` input: local time, to the second. */
-const fieldValue = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+const toInputValue = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
 /**
  * Returns the restore point picker. `hasPresent` adds a "Now" option, whose value is undefined. `action` labels a button that
@@ -37,25 +41,25 @@ const fieldValue = ms => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000
  *
  * @param {{ id: string, label: string, chosen: Moment | undefined, hasPresent: boolean, action?: string, choose: (moment: Moment | undefined) => void }} options
  */
-export function momentField({ id, label, chosen, hasPresent, action, choose }, page) {
+export function restorePointField({ id, label, chosen, hasPresent, action, choose }, page) {
   const pick = ({ target }) => {
     const { value } = target;
     target.value = '';
-    typed.delete(id);
+    customTimes.delete(id);
     if (value === 'now') return choose(undefined);
-    if (AGO_MS[value] !== undefined) return choose(atTime(Date.now() - AGO_MS[value]));
-    typed.set(id, fieldValue(typeof chosen?.at === 'string' ? Date.parse(chosen.at) : Date.now()));
+    if (PRESETS_MS[value] !== undefined) return choose(atTime(Date.now() - PRESETS_MS[value]));
+    customTimes.set(id, toInputValue(typeof chosen?.at === 'string' ? Date.parse(chosen.at) : Date.now()));
     page.redraw();
     document.getElementById(`${id}-time`).focus();
   };
-  const type = () => {
+  const applyCustomTime = () => {
     const ms = new Date(document.getElementById(`${id}-time`).value).getTime();
     if (!Number.isNaN(ms)) choose(atTime(Math.min(ms, Date.now())));
   };
   const enter = event => {
-    if (event.key === 'Enter') type();
+    if (event.key === 'Enter') applyCustomTime();
   };
-  const isTyped = typed.has(id);
+  const isTyped = customTimes.has(id);
   return h(
     'span.field',
     {},
@@ -65,7 +69,7 @@ export function momentField({ id, label, chosen, hasPresent, action, choose }, p
       { id, onchange: pick },
       h('option', { value: '' }, chosen?.text ?? (hasPresent ? 'Now' : 'Choose a restore point')),
       hasPresent && chosen !== undefined && h('option', { value: 'now' }, 'Now'),
-      ...Object.keys(AGO_MS).map(name => h('option', { value: name }, name)),
+      ...Object.keys(PRESETS_MS).map(name => h('option', { value: name }, name)),
       h('option', { value: 'other' }, 'Custom time …'),
     ),
     isTyped &&
@@ -73,10 +77,10 @@ export function momentField({ id, label, chosen, hasPresent, action, choose }, p
         id: `${id}-time`,
         type: 'datetime-local',
         step: 1,
-        value: typed.get(id),
+        value: customTimes.get(id),
         'aria-label': 'Custom time',
-        ...(action === undefined ? { onchange: type } : { onkeydown: enter }),
+        ...(action === undefined ? { onchange: applyCustomTime } : { onkeydown: enter }),
       }),
-    isTyped && action !== undefined && h('button', { type: 'button', onclick: type }, action),
+    isTyped && action !== undefined && h('button', { type: 'button', onclick: applyCustomTime }, action),
   );
 }

@@ -1,18 +1,18 @@
 /** The database picker: a drop-down list for a few databases, or a search dialog for many. */
 
-import { inform } from './dialog.js';
-import { h, show } from './dom.js';
+import { showDialog } from './dialog.js';
+import { h, render } from './dom.js';
 import { bytes, number } from './words.js';
 
 const MAX_OPTIONS = 30;
 const MAX_MATCHES = 10;
-const ALL = 'All databases';
+const ALL_LABEL = 'All databases';
 
 /** Sorts `tenant-2` before `tenant-10`. */
 export const compareNames = new Intl.Collator('en', { numeric: true }).compare;
 
 /** Returns the databases whose names contain the parts of `search` in order, ignoring case. `*` separates the parts. */
-export function matching(databases, search) {
+export function filterDatabases(databases, search) {
   const parts = search.trim().toLowerCase().split('*');
   return databases.filter(({ name }) => {
     const text = name.toLowerCase();
@@ -28,7 +28,7 @@ export function matching(databases, search) {
 /** Returns the database picker. `hasAll` adds an "All databases" option, whose value is undefined. */
 export function picker({ databases, chosen, choose, hasAll = false }) {
   const options = () => [
-    hasAll && h('option', { value: '', selected: chosen === undefined }, ALL),
+    hasAll && h('option', { value: '', selected: chosen === undefined }, ALL_LABEL),
     chosen !== undefined &&
       databases.every(({ name }) => name !== chosen) &&
       h('option', { value: chosen, selected: true }, `${chosen} (missing)`),
@@ -51,19 +51,19 @@ export function picker({ databases, chosen, choose, hasAll = false }) {
               id: 'database',
               type: 'button',
               'aria-haspopup': 'dialog',
-              'aria-label': `Database: ${chosen ?? ALL}`,
+              'aria-label': `Database: ${chosen ?? ALL_LABEL}`,
             },
-            onclick: () => search(databases, choose, hasAll),
+            onclick: () => openSearchDialog(databases, choose, hasAll),
           },
-          chosen ?? ALL,
+          chosen ?? ALL_LABEL,
         ),
   );
 }
 
-function search(databases, choose, hasAll) {
+function openSearchDialog(databases, choose, hasAll) {
   const sorted = databases.toSorted((a, b) => compareNames(a.name, b.name));
   const [list, count] = [h('ul.names.matches'), h('p.quiet', { role: 'status' })];
-  const take = name => {
+  const select = name => {
     list.closest('dialog').close();
     choose(name);
   };
@@ -73,17 +73,17 @@ function search(databases, choose, hasAll) {
       {},
       h(
         'button',
-        { type: 'button', onclick: () => take(name) },
-        name ?? ALL,
+        { type: 'button', onclick: () => select(name) },
+        name ?? ALL_LABEL,
         size !== undefined && h('span.quiet', {}, ` ${bytes(size)}`),
       ),
     );
   const update = text => {
     const isExact = ({ name }) => name === text.trim();
-    const found = matching(sorted, text).toSorted((a, b) => isExact(b) - isExact(a));
-    show(list, hasAll && text === '' && item({}), ...found.slice(0, MAX_MATCHES).map(item));
+    const found = filterDatabases(sorted, text).toSorted((a, b) => isExact(b) - isExact(a));
+    render(list, hasAll && text === '' && item({}), ...found.slice(0, MAX_MATCHES).map(item));
     const more = found.length - MAX_MATCHES;
-    show(
+    render(
       count,
       found.length === 0 ? 'No database matches.' : more > 0 && `${number(more)} more. Type to narrow the list.`,
     );
@@ -104,5 +104,5 @@ function search(databases, choose, hasAll) {
     ...{ oninput: ({ target }) => update(target.value), onkeydown },
   });
   update('');
-  inform('Choose a database', h('div.work', {}, input, list, count));
+  showDialog('Choose a database', h('div.work', {}, input, list, count));
 }

@@ -14,21 +14,15 @@ export function planTree(rows, { hasLegend = true } = {}) {
 }
 
 function branch(rows, parent) {
-  const steps = rows.filter(([, above]) => above === parent);
+  const steps = rows.filter(([, stepParent]) => stepParent === parent);
   if (steps.length === 0) return undefined;
   return h(
     'ul',
     {},
     ...steps.map(([id, , , detail]) =>
-      h(
-        'li',
-        {},
-        h('code', {}, detail),
-        isWholeTable(detail) && h('span.badge.warn', {}, 'full scan'),
-        branch(rows, id),
-      ),
+      h('li', {}, h('code', {}, detail), isFullScan(detail) && h('span.badge.warn', {}, 'full scan'), branch(rows, id)),
     ),
   );
 }
 
-const isWholeTable = detail => /^SCAN (?!CONSTANT)/.test(detail) && !/VIRTUAL TABLE/.test(detail);
+const isFullScan = detail => /^SCAN (?!CONSTANT)/.test(detail) && !/VIRTUAL TABLE/.test(detail);

@@ -2,40 +2,44 @@
 
 import { chart, closeCharts, loadCharts } from './chart.js';
 import { h } from './dom.js';
-import { elections, eventList } from './events.js';
-import { ask } from './node.js';
-import { hitRate, ofBusiest, ofMember, timeAxis, total } from './series.js';
-import { recent } from './watch.js';
+import { electionTimes, eventList } from './events.js';
+import { fetchJson } from './node.js';
+import { hitRate, busiestSeries, memberSeries, timeAxis, totalSeries } from './series.js';
+import { recentActivity } from './watch.js';
 import { bytes, duration, percent, rate } from './words.js';
 
-export const rates = {
+export const metricsSection = {
   name: 'Metrics',
   load,
   everyMs: 4000,
   view,
   open,
-  link: () => ({ minutes: chosen }),
+  link: () => ({ minutes: selectedMinutes }),
   leave: closeCharts,
 };
 
 const MINUTE_MS = 60_000;
-const SPANS_MIN = [5, 15, 30, 60];
+const RANGE_MINUTES = [5, 15, 30, 60];
 
 /** The time range of the charts, in minutes. If undefined, the shortest range that covers all samples is used. */
-let chosen;
+let selectedMinutes;
 
 function open(values) {
-  if (values.has('minutes')) chosen = SPANS_MIN.find(minutes => String(minutes) === values.get('minutes'));
+  if (values.has('minutes')) selectedMinutes = RANGE_MINUTES.find(minutes => String(minutes) === values.get('minutes'));
 }
 
 async function load() {
-  const [status] = await Promise.all([ask('status'), loadCharts()]);
+  const [status] = await Promise.all([fetchJson('status'), loadCharts()]);
   return status;
 }
 
-function spanOf(histories) {
+function timeRangeMinutes(histories) {
   const oldestMs = Math.min(...histories.flatMap(({ rows }) => rows[0]?.[0] ?? []), Date.now());
-  return chosen ?? SPANS_MIN.find(minutes => Date.now() - oldestMs <= minutes * MINUTE_MS) ?? SPANS_MIN.at(-1);
+  return (
+    selectedMinutes ??
+    RANGE_MINUTES.find(minutes => Date.now() - oldestMs <= minutes * MINUTE_MS) ??
+    RANGE_MINUTES.at(-1)
+  );
 }
 
 const spanText = minutes => (minutes === 60 ? 'hour' : `${minutes} minutes`);
@@ -47,43 +51,43 @@ const spanField = (span, page) =>
     h('label', { for: 'span' }, 'Time range'),
     h(
       'select',
-      { id: 'span', onchange: ({ target }) => page.redraw((chosen = Number(target.value))) },
-      ...SPANS_MIN.map(value => h('option', { value, selected: value === span }, `Last ${spanText(value)}`)),
+      { id: 'span', onchange: ({ target }) => page.redraw((selectedMinutes = Number(target.value))) },
+      ...RANGE_MINUTES.map(value => h('option', { value, selected: value === span }, `Last ${spanText(value)}`)),
     ),
   );
 
 function view(status, page) {
-  const { histories, events } = recent(status, page);
-  const marks = elections(events);
+  const { histories, events } = recentActivity(status, page);
+  const marks = electionTimes(events);
   const lines = (...pairs) => pairs.map(([name, points]) => ({ name, points }));
-  const each = name => histories.map(history => ({ name: history.address, points: ofMember(history, name) }));
+  const each = name => histories.map(history => ({ name: history.address, points: memberSeries(history, name) }));
   const charts = [
     {
       title: 'Statements per second',
       format: rate,
-      lines: lines(['writes', total(histories, 'writes')], ['reads', total(histories, 'reads')]),
+      lines: lines(['writes', totalSeries(histories, 'writes')], ['reads', totalSeries(histories, 'reads')]),
     },
     {
       title: 'Write latency',
       format: duration,
       lines: lines(
-        ['p50', ofBusiest(histories, 'writeMs50', 'writes')],
-        ['p99', ofBusiest(histories, 'writeMs99', 'writes')],
+        ['p50', busiestSeries(histories, 'writeMs50', 'writes')],
+        ['p99', busiestSeries(histories, 'writeMs99', 'writes')],
       ),
     },
     {
       title: 'Read latency',
       format: duration,
       lines: lines(
-        ['p50', ofBusiest(histories, 'readMs50', 'reads')],
-        ['p99', ofBusiest(histories, 'readMs99', 'reads')],
+        ['p50', busiestSeries(histories, 'readMs50', 'reads')],
+        ['p99', busiestSeries(histories, 'readMs99', 'reads')],
       ),
     },
     { title: 'Disk write latency (p99)', format: duration, lines: each('logWriteMs99') },
     { title: 'Memory', format: bytes, lines: each('memoryBytes') },
     { title: 'Disk', format: bytes, lines: each('diskBytes'), note: freeSpace(histories) },
   ];
-  const paged = histories.filter(history => ofMember(history, 'pageFileBytes').some(([, size]) => size > 0));
+  const paged = histories.filter(history => memberSeries(history, 'pageFileBytes').some(([, size]) => size > 0));
   if (paged.length > 0) {
     const hitRates = paged.map(history => ({ name: history.address, points: hitRate(history) }));
     charts.push(
@@ -92,7 +96,7 @@ function view(status, page) {
     );
   }
   const isEmpty = histories.every(({ rows }) => rows.length === 0);
-  const span = spanOf(histories);
+  const span = timeRangeMinutes(histories);
   const times = timeAxis(Date.now(), span * MINUTE_MS);
   return [
     h('div.toolbar', {}, h('h1', {}, `The last ${spanText(span)}`), spanField(span, page)),
@@ -104,28 +108,28 @@ function view(status, page) {
 
 /** Returns the free space of the fullest disk. */
 function freeSpace(histories) {
-  const free = histories.flatMap(history => ofMember(history, 'diskFreeBytes').at(-1)?.[1] || []);
+  const free = histories.flatMap(history => memberSeries(history, 'diskFreeBytes').at(-1)?.[1] || []);
   return free.length === 0 ? undefined : ` at least ${bytes(Math.min(...free))} free`;
 }
 
 /** The latest cluster-wide metrics, for the home page. */
-export function figures(status, page) {
-  const { histories } = recent(status, page);
+export function keyMetrics(status, page) {
+  const { histories } = recentActivity(status, page);
   const last = points => points.at(-1)?.[1];
   const lowest = valueOf => {
     const values = histories.map(valueOf).filter(value => value !== undefined);
     return values.length === 0 ? undefined : Math.min(...values);
   };
   const items = [
-    ['Writes per second', last(total(histories, 'writes')), rate],
-    ['Reads per second', last(total(histories, 'reads')), rate],
-    ['Write latency (p99)', last(ofBusiest(histories, 'writeMs99', 'writes')), duration],
+    ['Writes per second', last(totalSeries(histories, 'writes')), rate],
+    ['Reads per second', last(totalSeries(histories, 'reads')), rate],
+    ['Write latency (p99)', last(busiestSeries(histories, 'writeMs99', 'writes')), duration],
     [
       'Database size',
-      Math.max(...histories.map(history => last(ofMember(history, 'databaseBytes')) ?? 0), 0) || undefined,
+      Math.max(...histories.map(history => last(memberSeries(history, 'databaseBytes')) ?? 0), 0) || undefined,
       bytes,
     ],
-    ['Least free disk', lowest(history => last(ofMember(history, 'diskFreeBytes')) || undefined), bytes],
+    ['Least free disk', lowest(history => last(memberSeries(history, 'diskFreeBytes')) || undefined), bytes],
   ];
   const hits = lowest(history => last(hitRate(history)));
   if (hits !== undefined) items.push(['Lowest cache hit rate', hits, percent]);

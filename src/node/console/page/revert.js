@@ -1,16 +1,16 @@
 /** The dialog that reverts one log entry. It previews the effect and the conflicts. */
 
 import { checkbox, confirm } from './dialog.js';
-import { h, show } from './dom.js';
-import { zonedClock } from './moments.js';
-import { askPast } from './past.js';
-import { inConsoleWords, previewOf } from './undo.js';
+import { h, render } from './dom.js';
+import { formatZonedTime } from './moments.js';
+import { requestHistory } from './past.js';
+import { toConsoleWording, previewContent } from './undo.js';
 import { counted, number } from './words.js';
 
 /** Opens the dialog. `only` is the table that the user has filtered by, if any. `done` receives the notes of the revert. */
-export function revert(database, { entry, at, tables }, only, done) {
+export function confirmRevert(database, { entry, at, tables }, only, done) {
   const names = only === undefined ? tables.map(({ table }) => table) : [only];
-  const questionOf = values => {
+  const buildRequest = values => {
     const chosen = names.length > 1 ? values.getAll('table') : names;
     const flags = { merge: values.has('merge'), trustKeys: values.has('trust') };
     return { entry, tables: only !== undefined || chosen.length < names.length ? chosen : undefined, ...flags };
@@ -23,19 +23,19 @@ export function revert(database, { entry, at, tables }, only, done) {
   const update = async () => {
     const form = preview.closest('form');
     const button = form.querySelector('#confirm');
-    const question = (latest = questionOf(new FormData(form)));
+    const request = (latest = buildRequest(new FormData(form)));
     button.disabled = true;
-    if (question.tables?.length === 0) return show(preview, h('p', {}, 'Select at least one table.'));
-    show(preview, h('p.quiet', {}, 'Comparing …'));
-    const answer = await askPast(database, { do: 'compare', ...question }).catch(refusal => ({ refusal }));
-    if (question !== latest) return;
+    if (request.tables?.length === 0) return render(preview, h('p', {}, 'Select at least one table.'));
+    render(preview, h('p.quiet', {}, 'Comparing …'));
+    const answer = await requestHistory(database, { do: 'compare', ...request }).catch(refusal => ({ refusal }));
+    if (request !== latest) return;
     const all = answer.tables ?? [];
     const affected = all.filter(({ added, removed, changed }) => added + removed + changed > 0);
     const conflicts = all.reduce((sum, table) => sum + table.conflicts, 0);
     if (conflicts > 0) merge.hidden = false;
     if (JSON.stringify(answer).includes('trustKeys')) trust.hidden = false;
-    const [effects, ...notes] = previewOf({ ...answer, tables: affected }, false, 'inserted row');
-    show(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes);
+    const [effects, ...notes] = previewContent({ ...answer, tables: affected }, false, 'inserted row');
+    render(preview, effects, conflicts > 0 ? conflictBox(conflicts, notes) : notes);
     button.disabled = answer.refusal !== undefined || affected.length === 0;
   };
   confirm({
@@ -44,7 +44,7 @@ export function revert(database, { entry, at, tables }, only, done) {
       h(
         'p',
         {},
-        `This reverts the rows${only === undefined ? '' : ` of ${only}`} that were written at ${zonedClock(at)}. Later writes are kept.`,
+        `This reverts the rows${only === undefined ? '' : ` of ${only}`} that were written at ${formatZonedTime(at)}. Later writes are kept.`,
       ),
       names.length > 1 &&
         h(
@@ -64,8 +64,8 @@ export function revert(database, { entry, at, tables }, only, done) {
     action: 'Revert',
     isDanger: true,
     perform: async values => {
-      const { notes = [] } = await askPast(database, { do: 'undo', ...questionOf(values) });
-      done(notes.map(inConsoleWords));
+      const { notes = [] } = await requestHistory(database, { do: 'undo', ...buildRequest(values) });
+      done(notes.map(toConsoleWording));
       return `Reverted entry ${number(entry)}${notes.length === 0 ? '' : ', except as noted on this page'}.`;
     },
   });

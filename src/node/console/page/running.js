@@ -2,11 +2,11 @@
 
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
-import { ask } from './node.js';
+import { fetchJson } from './node.js';
 import { progressBar } from './progress.js';
-import { counted, duration, sentence } from './words.js';
+import { counted, duration, capitalize } from './words.js';
 
-export const running = { name: 'Activity', load: () => ask('running'), everyMs: 1000, view };
+export const activitySection = { name: 'Activity', load: () => fetchJson('running'), everyMs: 1000, view };
 
 function view({ locks, clients }, page) {
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0);
@@ -22,7 +22,7 @@ function view({ locks, clients }, page) {
         waiting > 0 ? 'Each database has one writer at a time.' : 'No client is waiting for a write lock.',
       ),
       held.length > 0 &&
-        h('ul.problems', {}, ...held.map(lock => h('li', {}, h('strong', {}, lock.database), `: ${reason(lock)}`))),
+        h('ul.problems', {}, ...held.map(lock => h('li', {}, h('strong', {}, lock.database), `: ${lockText(lock)}`))),
     ),
     h(
       'section.work',
@@ -30,21 +30,21 @@ function view({ locks, clients }, page) {
       h('h2', {}, 'Open transactions and long-running statements'),
       clients.length === 0
         ? h('p.quiet', {}, 'None. Statements that take less than 0.1 s are not listed.')
-        : h('ul', {}, ...inOrder(clients).map(client => h('li', {}, card(client, page)))),
+        : h('ul', {}, ...lockHoldersFirst(clients).map(client => h('li', {}, clientCard(client, page)))),
     ),
   ];
 }
 
 /** Sorts the clients that hold a write lock first. */
-const inOrder = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
+const lockHoldersFirst = clients => clients.toSorted((a, b) => Number(b.holdsLock) - Number(a.holdsLock));
 
-const reason = ({ holder, waiting }) =>
-  `${sentence(holder)}${waiting > 0 ? `, and ${counted(waiting, 'write')} ${waiting === 1 ? 'is' : 'are'} waiting for it` : ''}.`;
+const lockText = ({ holder, waiting }) =>
+  `${capitalize(holder)}${waiting > 0 ? `, and ${counted(waiting, 'write')} ${waiting === 1 ? 'is' : 'are'} waiting for it` : ''}.`;
 
-const nameOf = ({ client }) => (client === undefined ? 'An HTTP client' : `The client at ${client}`);
+const clientLabel = ({ client }) => (client === undefined ? 'An HTTP client' : `The client at ${client}`);
 
-export function card(work, page) {
-  const { database, sql, runsForMs, transactionForMs, holdsLock, waitsForLock, isCommitting } = work;
+export function clientCard(activity, page) {
+  const { database, sql, runsForMs, transactionForMs, holdsLock, waitsForLock, isCommitting } = activity;
   const times = [
     transactionForMs !== undefined && `in a transaction for ${duration(transactionForMs)}`,
     runsForMs !== undefined && `${waitsForLock ? 'waiting for the write lock' : 'running'} for ${duration(runsForMs)}`,
@@ -52,37 +52,37 @@ export function card(work, page) {
   return h(
     `article.member${holdsLock ? '.leader' : ''}`,
     {},
-    h('h3', {}, nameOf(work), h('span.quiet', {}, ` in ${database}`)),
-    h('p.state', {}, holdsLock && h('span.badge.warn', {}, 'holds the write lock'), sentence(times.join(', '))),
+    h('h3', {}, clientLabel(activity), h('span.quiet', {}, ` in ${database}`)),
+    h('p.state', {}, holdsLock && h('span.badge.warn', {}, 'holds the write lock'), capitalize(times.join(', '))),
     sql === undefined ? h('p.quiet', {}, 'The client is idle.') : h('pre', { tabindex: '0' }, sql),
-    progressBar(work),
+    progressBar(activity),
     !isCommitting &&
       h(
         'p.actions',
         {},
-        smallButton('Terminate …', () => end(work, page)),
+        smallButton('Terminate …', () => confirmTerminate(activity, page)),
       ),
   );
 }
 
-function end(work, page) {
-  const isTransaction = work.transactionForMs !== undefined;
+function confirmTerminate(activity, page) {
+  const isTransaction = activity.transactionForMs !== undefined;
   confirm({
     title: isTransaction ? 'Terminate this transaction?' : 'Terminate this statement?',
     content: [
       h(
         'p',
         {},
-        `${nameOf(work)} will get an error${isTransaction ? ', and its transaction will be rolled back' : ''}.`,
-        work.progress !== undefined && ' The unfinished work is discarded, and leaves no changes.',
+        `${clientLabel(activity)} will get an error${isTransaction ? ', and its transaction will be rolled back' : ''}.`,
+        activity.progress !== undefined && ' The unfinished work is discarded, and leaves no changes.',
       ),
-      work.sql !== undefined && h('pre', { tabindex: '0' }, work.sql),
+      activity.sql !== undefined && h('pre', { tabindex: '0' }, activity.sql),
     ],
     action: 'Terminate',
     isDanger: true,
     perform: async () => {
       // A 404 means that the statement or transaction has already finished.
-      const isEnded = await ask('running', { end: work.id }).then(
+      const isEnded = await fetchJson('running', { end: activity.id }).then(
         () => true,
         error => {
           if (error.status === 404) return false;

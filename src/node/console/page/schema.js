@@ -1,33 +1,36 @@
 /** The tables, views and indexes of a database. */
 
 import { h, smallButton } from './dom.js';
-import { ask } from './node.js';
+import { fetchJson } from './node.js';
 
 /** Lists tables and views with their columns. It skips broken views (`ncol` is 0), which would fail the whole query. */
-const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
+const COLUMNS_SQL = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
   FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
   WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
   AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1
   ORDER BY m.name LIKE 'dqlite!_%' ESCAPE '!', m.name, c.cid`;
-const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
+const INDEXES_SQL = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
 /** Resolves with the tables and views by name, with helper tables last. Rejects like `fetchJson`. */
 export async function readSchema(path) {
-  const [objects, indexes] = await Promise.all([ask(path, { sql: OBJECTS }), ask(path, { sql: INDEXES })]);
+  const [objects, indexes] = await Promise.all([
+    fetchJson(path, { sql: COLUMNS_SQL }),
+    fetchJson(path, { sql: INDEXES_SQL }),
+  ]);
   const schema = new Map();
-  for (const [name, type, withoutRowid, sql, column, declared, keyPosition, isNeeded] of objects.rows) {
+  for (const [name, type, withoutRowid, sql, column, declared, keyPosition, isNotNull] of objects.rows) {
     if (!schema.has(name)) schema.set(name, { type, withoutRowid, sql, columns: [], indexes: [] });
-    const notes = [declared.toLowerCase(), keyPosition !== 0 && 'key', isNeeded !== 0 && 'not null'];
+    const notes = [declared.toLowerCase(), keyPosition !== 0 && 'key', isNotNull !== 0 && 'not null'];
     schema.get(name).columns.push({ column, declared, keyPosition, about: notes.filter(Boolean).join(', ') });
   }
   for (const [table, name, columns] of indexes.rows) schema.get(table)?.indexes.push({ name, columns });
-  for (const table of schema.values()) table.key = keyOf(table);
+  for (const table of schema.values()) table.key = keyColumns(table);
   return schema;
 }
 
 /** Returns the columns that identify a row, in storage order. For the rowid, picks a name that no column shadows. */
-function keyOf({ type, withoutRowid, columns }) {
+function keyColumns({ type, withoutRowid, columns }) {
   if (type === 'view') return [];
   if (withoutRowid === 0) {
     const isFree = name => columns.every(({ column }) => column.toLowerCase() !== name);
@@ -37,10 +40,10 @@ function keyOf({ type, withoutRowid, columns }) {
   return key.toSorted((a, b) => a.keyPosition - b.keyPosition).map(({ column }) => column);
 }
 
-export const quoted = name => `"${name.replaceAll('"', '""')}"`;
+export const quoteName = name => `"${name.replaceAll('"', '""')}"`;
 
 /** Returns the schema sidebar. Its buttons call `openSql` with a statement and whether to run it. */
-export function schemaTree(schema, look) {
+export function schemaTree(schema, openSql) {
   if (schema === undefined) return [h('p.quiet.late', {}, 'Loading …')];
   if (schema.size === 0) return [h('p.quiet', {}, 'No tables.')];
   return [...schema].map(([name, { type, sql, columns, indexes }]) =>
@@ -54,8 +57,8 @@ export function schemaTree(schema, look) {
       h(
         'p.actions',
         {},
-        smallButton('Show rows', () => look(`SELECT * FROM ${quoted(name)} LIMIT 100`, true)),
-        smallButton('Definition', () => look(sql, false)),
+        smallButton('Show rows', () => openSql(`SELECT * FROM ${quoteName(name)} LIMIT 100`, true)),
+        smallButton('Definition', () => openSql(sql, false)),
       ),
     ),
   );

@@ -1,6 +1,6 @@
 /** Builds the query for one page of the table browser. */
 
-import { quoted } from './schema.js';
+import { quoteName } from './schema.js';
 import { MAX_LENGTH } from './table.js';
 
 export const PAGE_ROWS = 50;
@@ -20,14 +20,14 @@ export const OPERATORS = {
 
 export const needsValue = operator => OPERATORS[operator].includes('?');
 
-const columnOf = name => `t.${quoted(name)}`;
+const columnSql = name => `t.${quoteName(name)}`;
 
 /** Returns SQL that keeps a value small: text is truncated, and a BLOB is replaced by a BLOB that holds its length. */
-const shortened = value =>
+const truncateSql = value =>
   `CASE typeof(${value}) WHEN 'text' THEN substr(${value}, 1, ${MAX_LENGTH + 1})` +
   ` WHEN 'blob' THEN CAST(length(${value}) AS BLOB) ELSE ${value} END`;
 
-function argumentOf({ column, operator, value }, { columns }) {
+function filterArgument({ column, operator, value }, { columns }) {
   if (operator === 'contains') return `%${value.replaceAll(/[!%_]/g, '!$&')}%`;
   // SQLite converts text to a number only for columns with a numeric type.
   const declared = columns.find(other => other.column === column)?.declared ?? '';
@@ -41,23 +41,23 @@ function argumentOf({ column, operator, value }, { columns }) {
  * The key columns break ties, in the same direction as the sort column so that an index can provide the order.
  */
 export function pageQuery(name, table, { filters, sort, offset }) {
-  const values = [...table.columns.map(({ column }) => column), ...table.key].map(columnOf).map(shortened);
-  const conditions = filters.map(({ column, operator }) => `${columnOf(column)} ${OPERATORS[operator]}`);
+  const values = [...table.columns.map(({ column }) => column), ...table.key].map(columnSql).map(truncateSql);
+  const conditions = filters.map(({ column, operator }) => `${columnSql(column)} ${OPERATORS[operator]}`);
   const order = [...(sort === undefined ? [] : [sort.column]), ...table.key].map(
-    column => `${columnOf(column)}${sort?.isDescending ? ' DESC' : ''}`,
+    column => `${columnSql(column)}${sort?.isDescending ? ' DESC' : ''}`,
   );
   const clauses = [
-    `SELECT ${values.join(', ')} FROM ${quoted(name)} AS t`,
+    `SELECT ${values.join(', ')} FROM ${quoteName(name)} AS t`,
     conditions.length > 0 && `WHERE ${conditions.join(' AND ')}`,
     order.length > 0 && `ORDER BY ${order.join(', ')}`,
     `LIMIT ${PAGE_ROWS + 1} OFFSET ${offset}`,
   ];
-  const args = filters.filter(({ operator }) => needsValue(operator)).map(filter => argumentOf(filter, table));
+  const args = filters.filter(({ operator }) => needsValue(operator)).map(filter => filterArgument(filter, table));
   return { sql: clauses.filter(Boolean).join(' '), args };
 }
 
 /** Splits a result row of `pageQuery` into its values and its key. Rows of views have no key. */
-export function rowOf(row, { columns, key }) {
+export function parseRow(row, { columns, key }) {
   const values = row.map(value => (value?.base64 === undefined ? value : { bytes: Number(atob(value.base64)) }));
   return {
     values: values.slice(0, columns.length),

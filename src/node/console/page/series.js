@@ -4,64 +4,64 @@
 const STEP_MS = 10_000;
 
 /** A node without a sample for this long is considered down. */
-const SILENT_MS = 3 * STEP_MS;
+const MAX_GAP_MS = 3 * STEP_MS;
 
-const stepOf = at => Math.floor(at / STEP_MS) * STEP_MS;
+const floorToStep = at => Math.floor(at / STEP_MS) * STEP_MS;
 
 /** Returns the `[time, value]` points of one metric of one member. */
-export function ofMember({ columns, rows }, name) {
+export function memberSeries({ columns, rows }, name) {
   const column = columns.indexOf(name);
-  return column < 0 ? [] : rows.map(row => [stepOf(row[0]), row[column]]);
+  return column < 0 ? [] : rows.map(row => [floorToStep(row[0]), row[column]]);
 }
 
 /** Returns the percentage of one member's page file reads that its cache served, at the times when it had reads. */
 export function hitRate(history) {
-  const misses = ofMember(history, 'cacheMisses');
-  return ofMember(history, 'cacheHits').flatMap(([at, hits], i) => {
+  const misses = memberSeries(history, 'cacheMisses');
+  return memberSeries(history, 'cacheHits').flatMap(([at, hits], i) => {
     const reads = hits + misses[i][1];
     return reads === 0 ? [] : [[at, (100 * hits) / reads]];
   });
 }
 
 /** Sums a metric over all members, up to the latest time for which every running member has a sample. */
-export function total(histories, name) {
+export function totalSeries(histories, name) {
   const sums = new Map();
-  const ends = histories.flatMap(({ rows }) => (rows.length === 0 ? [] : stepOf(rows.at(-1)[0])));
-  const end = Math.min(...ends.filter(at => at > Math.max(...ends) - SILENT_MS));
+  const ends = histories.flatMap(({ rows }) => (rows.length === 0 ? [] : floorToStep(rows.at(-1)[0])));
+  const end = Math.min(...ends.filter(at => at > Math.max(...ends) - MAX_GAP_MS));
   for (const history of histories) {
-    for (const [at, value] of ofMember(history, name)) sums.set(at, (sums.get(at) ?? 0) + value);
+    for (const [at, value] of memberSeries(history, name)) sums.set(at, (sums.get(at) ?? 0) + value);
   }
-  return inOrder(sums).filter(([at]) => at <= end);
+  return sortedPoints(sums).filter(([at]) => at <= end);
 }
 
 /** Returns the metric `name` from whichever member has the highest `rateName` at each time. That is usually the leader. */
-export function ofBusiest(histories, name, busy) {
+export function busiestSeries(histories, name, rateName) {
   const best = new Map();
   for (const history of histories) {
-    const rates = new Map(ofMember(history, busy));
-    for (const [at, value] of ofMember(history, name)) {
+    const rates = new Map(memberSeries(history, rateName));
+    for (const [at, value] of memberSeries(history, name)) {
       const rate = rates.get(at);
       if (rate > (best.get(at)?.rate ?? 0)) best.set(at, { rate, value });
     }
   }
-  return inOrder(new Map([...best].map(([at, { value }]) => [at, value])));
+  return sortedPoints(new Map([...best].map(([at, { value }]) => [at, value])));
 }
 
-const inOrder = values => [...values].toSorted(([a], [b]) => a - b);
+const sortedPoints = values => [...values].toSorted(([a], [b]) => a - b);
 
 /** Returns the time axis that ends at `nowMs`. */
 export function timeAxis(nowMs, spanMs) {
   const steps = spanMs / STEP_MS;
-  return Array.from({ length: steps + 1 }, (_, i) => stepOf(nowMs) - (steps - i) * STEP_MS);
+  return Array.from({ length: steps + 1 }, (_, i) => floorToStep(nowMs) - (steps - i) * STEP_MS);
 }
 
 /** Returns a value for each time: null where the node did not run, and undefined where it only skipped a step. */
-export function aligned(points, times) {
+export function alignToAxis(points, times) {
   const values = new Map(points);
   let next = 0;
   return times.map(at => {
     if (values.has(at)) return values.get(at);
     while (next < points.length && points[next][0] < at) next++;
-    return next > 0 && next < points.length && points[next][0] - points[next - 1][0] <= SILENT_MS ? undefined : null;
+    return next > 0 && next < points.length && points[next][0] - points[next - 1][0] <= MAX_GAP_MS ? undefined : null;
   });
 }

@@ -7,26 +7,26 @@ import {
   databasePicker,
   expireSchema,
   openDatabase,
-  pathOf,
+  databasePath,
   requireDatabase,
 } from './database.js';
 import { confirm } from './dialog.js';
 import { h, smallButton } from './dom.js';
-import { momentField } from './moments.js';
-import { ask, lines, save } from './node.js';
-import { askPast } from './past.js';
+import { restorePointField } from './moments.js';
+import { fetchJson, streamLines, saveFile } from './node.js';
+import { requestHistory } from './past.js';
 import { planTree } from './plan.js';
 import { progressBar } from './progress.js';
 import { schemaTree } from './schema.js';
 import { csvOf, growingTable, MAX_ROWS } from './table.js';
 import { unfilteredVerb } from './unfiltered.js';
-import { counted, duration, number, sentence } from './words.js';
+import { counted, duration, number, capitalize } from './words.js';
 
 export const sql = { name: 'SQL', load, view, open, link };
 
-const HISTORY = 'dqlite-node-sql';
+const HISTORY_KEY = 'dqlite-node-sql';
 const MAX_HISTORY = 50;
-const PROGRESS_MS = 500;
+const PROGRESS_POLL_MS = 500;
 /** A statement longer than this is omitted from the URL. */
 const MAX_LINK_LENGTH = 20_000;
 
@@ -34,21 +34,21 @@ let createEditor;
 let editor;
 let draft = '';
 /** The statement in the URL: the latest one that was run or opened. */
-let linked = '';
-let mayChange = false;
+let linkedSql = '';
+let allowsChanges = false;
 /** The restore point that statements run against, or undefined for current data. */
-let moment;
+let restorePoint;
 /**
  * The latest execution: its `database`, `text` and `moment`, and its `status`, `outcome` and `work` (its progress).
  * It has a `controller` while it runs.
  */
-let last;
+let lastRun;
 /** These elements survive redraws of the rest of the page. */
 const editorHost = h('div.editor', { id: 'sql' });
 const result = h('div.result');
 
 async function load() {
-  const [databases, module] = await Promise.all([ask('databases'), import('./editor.js')]);
+  const [databases, module] = await Promise.all([fetchJson('databases'), import('./editor.js')]);
   ({ createEditor } = module);
   return databases;
 }
@@ -62,26 +62,27 @@ function setText(text) {
 function open(values) {
   openDatabase(values);
   if (!values.has('sql')) return;
-  [linked, moment, mayChange] = [values.get('sql'), undefined, false];
-  setText(linked);
+  [linkedSql, restorePoint, allowsChanges] = [values.get('sql'), undefined, false];
+  setText(linkedSql);
 }
 
 function link() {
-  const isLinked = moment === undefined && linked.length <= MAX_LINK_LENGTH;
-  return { database, sql: isLinked ? linked : undefined };
+  const isLinked = restorePoint === undefined && linkedSql.length <= MAX_LINK_LENGTH;
+  return { database, sql: isLinked ? linkedSql : undefined };
 }
 
 /** Opens the SQL page with a prefilled statement. Called by other pages. */
-export function prepare(name, text, at) {
+export function openInEditor(name, text, at) {
   chooseDatabase(name);
-  moment = at;
+  restorePoint = at;
   setText(text);
   location.hash = '#sql';
 }
 
 /** Whether the latest result belongs to another statement, database or restore point than the page shows. */
 const isStale = () =>
-  last !== undefined && (last.text !== draft.trim() || last.database !== database || last.moment !== moment);
+  lastRun !== undefined &&
+  (lastRun.text !== draft.trim() || lastRun.database !== database || lastRun.moment !== restorePoint);
 
 function startEditor(page) {
   const changed = text => {
@@ -89,7 +90,7 @@ function startEditor(page) {
     // Defer the redraw, because it can update the editor, which CodeMirror forbids during an update.
     queueMicrotask(page.redraw);
   };
-  editor = createEditor(editorHost, { changed, run: () => submit(page), recall: earlier });
+  editor = createEditor(editorHost, { changed, run: () => submit(page), recall: recallStatement });
   editor.setText(draft);
 }
 
@@ -99,29 +100,29 @@ function view(databases, page) {
   if (editor === undefined) startEditor(page);
   const schema = currentSchema(page);
   if (schema !== undefined) editor.setSchema(schema);
-  const look = (text, isToRun) => {
+  const openSql = (text, shouldRun) => {
     setText(text);
-    if (isToRun) submit(page);
+    if (shouldRun) submit(page);
   };
-  const isHidden = isStale() && !last.isRevealed;
+  const isHidden = isStale() && !lastRun.isRevealed;
   return [
     h('h1.hidden', {}, 'SQL'),
     h(
       'div.desk',
       {},
-      h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), ...schemaTree(schema, look)),
+      h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), ...schemaTree(schema, openSql)),
       h(
         'section.query',
         { 'aria-label': 'SQL' },
         form(page),
-        h('div.previous', { hidden: !isStale() || isHidden }, isStale() && origin(last)),
+        h('div.previous', { hidden: !isStale() || isHidden }, isStale() && previousStatement(lastRun)),
         h('div', { id: 'result', 'data-own': true, hidden: isHidden }, !result.isConnected && result),
       ),
     ),
   ];
 }
 
-const origin = ({ text, database: name, moment: at }) => [
+const previousStatement = ({ text, database: name, moment: at }) => [
   h('p.quiet', {}, `Result of the previous statement in ${name}${at === undefined ? '' : `, as it was ${at.when}`}:`),
   h('pre', { tabindex: '0' }, text),
 ];
@@ -131,7 +132,7 @@ function form(page) {
     event.preventDefault();
     submit(page);
   };
-  const choosing = chosen => page.redraw((moment = chosen));
+  const chooseRestorePoint = chosen => page.redraw((restorePoint = chosen));
   return h(
     'form',
     { onsubmit },
@@ -145,20 +146,23 @@ function form(page) {
     h(
       'div.actions',
       {},
-      last?.controller === undefined
+      lastRun?.controller === undefined
         ? h('button', { id: 'run' }, 'Run')
-        : h('button.danger', { id: 'cancel', type: 'button', onclick: () => last.controller?.abort() }, 'Cancel'),
+        : h('button.danger', { id: 'cancel', type: 'button', onclick: () => lastRun.controller?.abort() }, 'Cancel'),
       h('button.plain', { type: 'button', onclick: () => void run(page, true) }, 'Plan'),
-      momentField({ id: 'moment', label: 'As of', chosen: moment, hasPresent: true, choose: choosing }, page),
-      moment === undefined &&
+      restorePointField(
+        { id: 'moment', label: 'As of', chosen: restorePoint, hasPresent: true, choose: chooseRestorePoint },
+        page,
+      ),
+      restorePoint === undefined &&
         h(
           'label.switch',
           {},
           h('input', {
             id: 'changes',
             type: 'checkbox',
-            checked: mayChange,
-            onchange: event => page.redraw((mayChange = event.target.checked)),
+            checked: allowsChanges,
+            onchange: event => page.redraw((allowsChanges = event.target.checked)),
           }),
           'Allow changes',
         ),
@@ -166,60 +170,62 @@ function form(page) {
     h(
       'p.quiet.summary',
       { role: 'status' },
-      h('span', {}, state()),
-      isStale() ? last.controller === undefined && revealButton(page) : last?.outcome !== undefined && saveButton(),
-      moment !== undefined && h('a', { href: '#backup' }, 'Restore rows'),
+      h('span', {}, statusText()),
+      isStale()
+        ? lastRun.controller === undefined && revealButton(page)
+        : lastRun?.outcome !== undefined && saveButton(),
+      restorePoint !== undefined && h('a', { href: '#backup' }, 'Restore rows'),
     ),
-    last?.controller !== undefined && last.work !== undefined && progressBar(last.work),
+    lastRun?.controller !== undefined && lastRun.work !== undefined && progressBar(lastRun.work),
   );
 }
 
-function state() {
-  if (isStale() && last.controller !== undefined) return 'The previous statement is still running …';
-  if (isStale() && last.isWrite) return `Previous statement: ${last.status || 'failed.'}`;
-  if (last?.status && !isStale()) return last.status;
-  if (moment !== undefined) return `Statements read ${database} as it was ${moment.when}.`;
-  return mayChange ? 'Statements can modify the database.' : 'Read-only mode.';
+function statusText() {
+  if (isStale() && lastRun.controller !== undefined) return 'The previous statement is still running …';
+  if (isStale() && lastRun.isWrite) return `Previous statement: ${lastRun.status || 'failed.'}`;
+  if (lastRun?.status && !isStale()) return lastRun.status;
+  if (restorePoint !== undefined) return `Statements read ${database} as it was ${restorePoint.when}.`;
+  return allowsChanges ? 'Statements can modify the database.' : 'Read-only mode.';
 }
 
 const revealButton = page =>
-  smallButton(`${last.isRevealed ? 'Hide' : 'Show'} previous result`, () =>
-    page.redraw((last.isRevealed = !last.isRevealed)),
+  smallButton(`${lastRun.isRevealed ? 'Hide' : 'Show'} previous result`, () =>
+    page.redraw((lastRun.isRevealed = !lastRun.isRevealed)),
   );
 
 const saveButton = () =>
   smallButton('Save as CSV', () =>
-    save(new Blob([csvOf(last.outcome.columns, last.outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
+    saveFile(new Blob([csvOf(lastRun.outcome.columns, lastRun.outcome.rows)], { type: 'text/csv' }), 'rows.csv'),
   );
 
 // --- Statement history
 // ------------------------------------------------------------------------------------------------
 
 /** The position in the statement history. 1 is the most recent statement, and 0 means none was recalled. */
-let back = 0;
+let historyPosition = 0;
 
-const earlierTexts = () => JSON.parse(sessionStorage.getItem(HISTORY) ?? '[]');
+const loadHistory = () => JSON.parse(sessionStorage.getItem(HISTORY_KEY) ?? '[]');
 
-function remember(text) {
-  const texts = [text, ...earlierTexts().filter(other => other !== text)];
-  sessionStorage.setItem(HISTORY, JSON.stringify(texts.slice(0, MAX_HISTORY)));
-  back = 0;
+function addToHistory(text) {
+  const texts = [text, ...loadHistory().filter(other => other !== text)];
+  sessionStorage.setItem(HISTORY_KEY, JSON.stringify(texts.slice(0, MAX_HISTORY)));
+  historyPosition = 0;
 }
 
-function earlier(step) {
-  const texts = earlierTexts();
-  back = Math.min(Math.max(back + step, 1), texts.length);
-  setText(texts[back - 1] ?? draft);
+function recallStatement(step) {
+  const texts = loadHistory();
+  historyPosition = Math.min(Math.max(historyPosition + step, 1), texts.length);
+  setText(texts[historyPosition - 1] ?? draft);
 }
 
 // --- Running ----------------------------------------------------------------------------------------------------------
 
-const isWritable = () => mayChange && moment === undefined;
+const isWritable = () => allowsChanges && restorePoint === undefined;
 
 function submit(page) {
-  const verb = isWritable() && last?.controller === undefined ? unfilteredVerb(draft) : undefined;
+  const verb = isWritable() && lastRun?.controller === undefined ? unfilteredVerb(draft) : undefined;
   if (verb === undefined) return void run(page);
-  const action = sentence(verb.toLowerCase());
+  const action = capitalize(verb.toLowerCase());
   confirm({
     title: `${action} every row?`,
     content: [
@@ -234,59 +240,61 @@ function submit(page) {
 
 async function run(page, isPlan = false) {
   const text = draft.trim();
-  if (last?.controller !== undefined || text === '') return;
+  if (lastRun?.controller !== undefined || text === '') return;
   const controller = new AbortController();
   const startMs = performance.now();
-  const own = (last = { database, text, moment, controller, isWrite: isWritable() && !isPlan });
-  remember(text);
-  linked = text;
-  const say = words => page.redraw((own.status = words));
+  const execution = (lastRun = { database, text, moment: restorePoint, controller, isWrite: isWritable() && !isPlan });
+  addToHistory(text);
+  linkedSql = text;
+  const setStatus = words => page.redraw((execution.status = words));
   result.replaceChildren();
-  say('Running …');
-  if (own.isWrite) void watchProgress(own, page);
+  setStatus('Running …');
+  if (execution.isWrite) void watchProgress(execution, page);
   // Allow changes for a plan too, because a read-only request cannot explain a write.
-  const isChange = isPlan || own.isWrite;
+  const isChange = isPlan || execution.isWrite;
   const sent = isPlan ? `EXPLAIN QUERY PLAN ${text}` : text;
   try {
-    const effect = await (moment === undefined
-      ? stream(sent, isChange, isPlan, own, say)
-      : restored(sent, isPlan, own, say));
-    const when = own.moment === undefined ? '' : `, as it was ${own.moment.when}`;
-    own.status = `${effect} in ${duration(performance.now() - startMs)}${when}.`;
+    const effect = await (restorePoint === undefined
+      ? streamResult(sent, isChange, isPlan, execution, setStatus)
+      : runHistorical(sent, isPlan, execution, setStatus));
+    const when = execution.moment === undefined ? '' : `, as it was ${execution.moment.when}`;
+    execution.status = `${effect} in ${duration(performance.now() - startMs)}${when}.`;
   } catch (error) {
-    own.status = '';
-    const canceled = own.isWrite
+    execution.status = '';
+    const canceled = execution.isWrite
       ? 'Canceled. A write that had already begun to commit still takes effect.'
       : 'Canceled.';
     result.prepend(
-      h('p.problem', { role: 'alert' }, controller.signal.aborted ? canceled : explained(error, isChange)),
+      h('p.problem', { role: 'alert' }, controller.signal.aborted ? canceled : errorText(error, isChange)),
     );
   }
-  own.controller = undefined;
-  if (own.isWrite) expireSchema();
+  execution.controller = undefined;
+  if (execution.isWrite) expireSchema();
   page.redraw();
 }
 
 /** Polls the progress of a write. Only administrators may see it. */
-async function watchProgress(own, page) {
-  const isOwn = work =>
-    work.database === own.database && (work.holdsLock || work.isCommitting) && own.text.startsWith(work.sql);
+async function watchProgress(execution, page) {
+  const isThisWrite = work =>
+    work.database === execution.database &&
+    (work.holdsLock || work.isCommitting) &&
+    execution.text.startsWith(work.sql);
   for (;;) {
-    await new Promise(resolve => setTimeout(resolve, PROGRESS_MS));
-    if (own.controller === undefined) return;
-    const answer = await ask('running').catch(() => undefined);
+    await new Promise(resolve => setTimeout(resolve, PROGRESS_POLL_MS));
+    if (execution.controller === undefined) return;
+    const answer = await fetchJson('running').catch(() => undefined);
     if (answer === undefined) return;
-    page.redraw((own.work = answer.clients.find(isOwn)));
+    page.redraw((execution.work = answer.clients.find(isThisWrite)));
   }
 }
 
 /** Runs a statement and shows its rows as they arrive. Resolves with a summary for the status line. */
-async function stream(text, changes, isPlan, own, say) {
+async function streamResult(text, changes, isPlan, execution, setStatus) {
   const rows = [];
   let table;
   let columns;
   let end;
-  for await (const batch of lines(pathOf('rows'), { sql: text, changes }, own.controller.signal)) {
+  for await (const batch of streamLines(databasePath('rows'), { sql: text, changes }, execution.controller.signal)) {
     const arrived = batch.filter(Array.isArray).slice(0, MAX_ROWS - rows.length);
     for (const line of batch) {
       if (line.columns !== undefined) ({ columns } = line);
@@ -298,36 +306,41 @@ async function stream(text, changes, isPlan, own, say) {
     table.add(arrived);
     if (rows.length === MAX_ROWS && end === undefined) {
       // Abort the remaining rows. This is safe for a write, which commits before its first row is sent.
-      own.controller.abort();
-      own.outcome = { columns, rows };
+      execution.controller.abort();
+      execution.outcome = { columns, rows };
       return `The first ${number(MAX_ROWS)} rows`;
     }
-    say(`${counted(rows.length, 'row')} …`);
+    setStatus(`${counted(rows.length, 'row')} …`);
   }
-  if (isPlan) return plan(rows);
+  if (isPlan) return showPlan(rows);
   if (columns === undefined) return `${counted(end.rowsAffected, 'row')} changed`;
-  own.outcome = { columns, rows };
+  execution.outcome = { columns, rows };
   return counted(rows.length, 'row');
 }
 
-async function restored(text, isPlan, own, say) {
-  const { columns, rows, isCut } = await askPast(database, { at: moment.at, sql: text }, say, own.controller.signal);
-  if (isPlan) return plan(rows);
+async function runHistorical(text, isPlan, execution, setStatus) {
+  const { columns, rows, isCut } = await requestHistory(
+    database,
+    { at: restorePoint.at, sql: text },
+    setStatus,
+    execution.controller.signal,
+  );
+  if (isPlan) return showPlan(rows);
   const table = growingTable(columns, rows[0]);
   result.append(table.element);
   table.add(rows);
-  own.outcome = { columns, rows };
+  execution.outcome = { columns, rows };
   return `${isCut ? 'The first ' : ''}${counted(rows.length, 'row')}`;
 }
 
-function plan(rows) {
+function showPlan(rows) {
   result.append(planTree(rows));
   return 'Query plan generated';
 }
 
-function explained({ code, message }, isChange) {
+function errorText({ code, message }, isChange) {
   const isRefused = !isChange && code === 'SQLITE_PERM' && !message.includes('right to read');
   return isRefused
     ? 'This statement would modify the database. Select "Allow changes" to run it.'
-    : `${sentence(message)}.`;
+    : `${capitalize(message)}.`;
 }

@@ -2,11 +2,11 @@
 
 import { banner, h } from './dom.js';
 import { linkTo } from './link.js';
-import { ask } from './node.js';
+import { fetchJson } from './node.js';
 import { picker } from './picker.js';
 import { planTree } from './plan.js';
 import { sortHeader } from './table.js';
-import { clock, counted, duration, number, percent, sentence } from './words.js';
+import { formatTime, counted, duration, number, percent, capitalize } from './words.js';
 
 export const statements = { name: 'Statements', load, everyMs: pollMs, view, open, link, leave };
 
@@ -14,23 +14,24 @@ const LIMIT = 50;
 const DEFAULT_SORT = 'executionMs';
 
 /** Formats a time more finely than `duration`, because most statements take less than 0.1 ms. */
-const time = ms => (ms > 0 && ms < 1 ? `${Math.max(0.001, Number(ms.toFixed(ms < 0.1 ? 3 : 2)))}ms` : duration(ms));
+const preciseDuration = ms =>
+  ms > 0 && ms < 1 ? `${Math.max(0.001, Number(ms.toFixed(ms < 0.1 ? 3 : 2)))}ms` : duration(ms);
 
 /** The label and formatter of each column, keyed by the node's sort key. */
 const COLUMNS = {
-  executionMs: ['Total time', time],
+  executionMs: ['Total time', preciseDuration],
   calls: ['Calls', number],
-  meanMs: ['Mean', time],
-  p99Ms: ['p99', time],
-  lockWaitMs: ['Lock wait', time],
-  commitWaitMs: ['Commit wait', time],
+  meanMs: ['Mean', preciseDuration],
+  p99Ms: ['p99', preciseDuration],
+  lockWaitMs: ['Lock wait', preciseDuration],
+  commitWaitMs: ['Commit wait', preciseDuration],
   fullScanSteps: ['Scanned rows', number],
   errors: ['Errors', number],
 };
 
 const DETAILS = {
   ...COLUMNS,
-  maxMs: ['Slowest', time],
+  maxMs: ['Slowest', preciseDuration],
   rowsReturned: ['Rows returned', number],
   rowsChanged: ['Rows changed', number],
   sorts: ['Sorts', number],
@@ -41,22 +42,22 @@ const DETAILS = {
 let database;
 let sort = DEFAULT_SORT;
 /** The statement whose details are shown. */
-let id;
+let statementId;
 /** The choices of the database picker, which are loaded once per visit. */
 let databases;
 
 /** Polls the list less often if there are many databases. The details are not polled, because index advice is expensive. */
 function pollMs(report) {
-  return id === undefined ? Math.max(5000, report?.databases.length ?? 0) : undefined;
+  return statementId === undefined ? Math.max(5000, report?.databases.length ?? 0) : undefined;
 }
 
 function open(values) {
-  [database, id] = [values.get('database') ?? undefined, values.get('id') ?? undefined];
+  [database, statementId] = [values.get('database') ?? undefined, values.get('id') ?? undefined];
   sort = Object.hasOwn(COLUMNS, values.get('sort')) ? values.get('sort') : DEFAULT_SORT;
 }
 
 function link() {
-  return { database, sort: sort === DEFAULT_SORT ? undefined : sort, id };
+  return { database, sort: sort === DEFAULT_SORT ? undefined : sort, id: statementId };
 }
 
 function leave() {
@@ -64,22 +65,23 @@ function leave() {
 }
 
 async function load() {
-  const query = id === undefined ? { sort, limit: LIMIT, ...(database && { database }) } : { id, explain: 1 };
-  databases ??= id === undefined ? await ask('databases') : [];
-  const report = await ask(`statements?${new URLSearchParams(query)}`);
+  const query =
+    statementId === undefined ? { sort, limit: LIMIT, ...(database && { database }) } : { id: statementId, explain: 1 };
+  databases ??= statementId === undefined ? await fetchJson('databases') : [];
+  const report = await fetchJson(`statements?${new URLSearchParams(query)}`);
   const withMean = statement => ({ ...statement, meanMs: statement.executionMs / Math.max(1, statement.calls) });
   return { ...report, statements: report.statements.map(withMean) };
 }
 
 function view(report, page) {
-  return id === undefined ? list(report, page) : details(report);
+  return statementId === undefined ? listView(report, page) : detailsView(report);
 }
 
-const scope = ({ node, since }) => `on the leader, ${node}, since ${clock(since)}`;
+const scope = ({ node, since }) => `on the leader, ${node}, since ${formatTime(since)}`;
 
 // --- All statements ---------------------------------------------------------------------------------------------------
 
-function list(report, page) {
+function listView(report, page) {
   const totalMs = report.databases.reduce((sum, totals) => sum + totals.executionMs, 0);
   const header = ([key, [text]]) => sortHeader(text, true, key === sort, () => page.refresh((sort = key)));
   const choose = name => page.refresh((database = name));
@@ -133,7 +135,7 @@ function row(statement, totalMs) {
 
 // --- One statement ----------------------------------------------------------------------------------------------------
 
-function details(report) {
+function detailsView(report) {
   const [statement] = report.statements;
   const back = h('p', {}, h('a', { href: linkTo('statements', { ...link(), id: undefined }) }, '← All statements'));
   if (statement === undefined) {
@@ -141,18 +143,18 @@ function details(report) {
     return [back, banner('plain', 'No statistics for this statement', text)];
   }
   const { database: name, sql, explanation } = statement;
-  const figure = ([key, [text, format]]) => h('div', {}, h('dt', {}, text), h('dd', {}, format(statement[key])));
+  const metric = ([key, [text, format]]) => h('div', {}, h('dt', {}, text), h('dd', {}, format(statement[key])));
   return [
     h('div.intro', {}, back, h('h1', {}, `Statement in ${name}`), h('p.quiet', {}, `Totals ${scope(report)}.`)),
     h('section.panel', { 'aria-label': 'Statement' }, h('pre', { tabindex: '0' }, sql), editorLink(name, sql)),
-    h('dl.figures.many', { 'aria-label': 'Totals' }, ...Object.entries(DETAILS).map(figure)),
-    explanation.error !== undefined && h('p.problem', {}, `${sentence(explanation.error)}.`),
+    h('dl.figures.many', { 'aria-label': 'Totals' }, ...Object.entries(DETAILS).map(metric)),
+    explanation.error !== undefined && h('p.problem', {}, `${capitalize(explanation.error)}.`),
     (explanation.error === undefined || explanation.plan.length > 0) &&
       h(
         'div.charts',
         {},
-        h('section.panel', { 'aria-label': 'Plan' }, h('h2', {}, 'Plan'), treeOf(explanation.plan)),
-        advice(name, explanation),
+        h('section.panel', { 'aria-label': 'Plan' }, h('h2', {}, 'Plan'), planView(explanation.plan)),
+        advicePanel(name, explanation),
       ),
   ];
 }
@@ -160,13 +162,13 @@ function details(report) {
 const editorLink = (name, sql) =>
   h('p', {}, h('a', { href: linkTo('sql', { database: name, sql }) }, 'Open in the SQL editor'));
 
-const treeOf = (steps, options) =>
+const planView = (steps, options) =>
   planTree(
     steps.map(step => [step.id, step.parent, 0, step.detail]),
     options,
   );
 
-function advice(name, { advice: indexes }) {
+function advicePanel(name, { advice: indexes }) {
   const sql = indexes.map(index => `${index.sql.replace(/;$/, '')};`).join('\n');
   return h(
     'section.panel',
@@ -178,7 +180,7 @@ function advice(name, { advice: indexes }) {
           h('pre', { tabindex: '0' }, sql),
           editorLink(name, sql),
           h('p.quiet', {}, 'Nothing was created. On a copy of the schema, SQLite then chose this plan:'),
-          treeOf(indexes[0].plan, { hasLegend: false }),
+          planView(indexes[0].plan, { hasLegend: false }),
         ],
   );
 }

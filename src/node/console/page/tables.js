@@ -6,43 +6,43 @@ import {
   database,
   databasePicker,
   openDatabase,
-  pathOf,
+  databasePath,
   requireDatabase,
 } from './database.js';
-import { inform } from './dialog.js';
+import { showDialog } from './dialog.js';
 import { h, smallButton } from './dom.js';
-import { keepFresh } from './live.js';
-import { ask, Refusal } from './node.js';
-import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, rowOf } from './select.js';
+import { refreshOnChange } from './live.js';
+import { fetchJson, ResponseError } from './node.js';
+import { needsValue, OPERATORS, PAGE_ROWS, pageQuery, parseRow } from './select.js';
 import { cell, isNumber } from './table.js';
-import { number, sentence } from './words.js';
+import { number, capitalize } from './words.js';
 
-export const tables = { name: 'Tables', load: () => ask('databases'), view, leave, open: openLink, link };
+export const tables = { name: 'Tables', load: () => fetchJson('databases'), view, leave, open: openLink, link };
 
 /** The user's selection: `{ database, name, filters, sort, offset }`. */
-let choice;
+let selection;
 /** The query for the selection, and its latest result. Each selection gets a new object, so late responses are ignored. */
-let shown;
+let display;
 let isPaused = false;
 let operator = '=';
 
 function leave() {
-  shown?.controller.abort();
-  shown = undefined;
+  display?.controller.abort();
+  display = undefined;
 }
 
-const open = name => (choice = { database, name, filters: [], sort: undefined, offset: 0 });
+const selectTable = name => (selection = { database, name, filters: [], sort: undefined, offset: 0 });
 
 function openLink(values) {
   openDatabase(values);
   if (!values.has('table')) return;
-  open(values.get('table'));
-  choice.filters = values.getAll('filter').flatMap(filterOf);
-  if (values.has('sort')) choice.sort = { column: values.get('sort'), isDescending: values.get('order') === 'desc' };
+  selectTable(values.get('table'));
+  selection.filters = values.getAll('filter').flatMap(parseFilter);
+  if (values.has('sort')) selection.sort = { column: values.get('sort'), isDescending: values.get('order') === 'desc' };
 }
 
 /** In a link, a filter is a JSON array of the column, the operator and the value. */
-function filterOf(text) {
+function parseFilter(text) {
   try {
     const [column, name, value] = JSON.parse(text).map(String);
     return Object.hasOwn(OPERATORS, name) ? { column, operator: name, value: value ?? '' } : [];
@@ -52,8 +52,8 @@ function filterOf(text) {
 }
 
 function link() {
-  if (choice === undefined || choice.database !== database) return { database };
-  const { name, filters, sort } = choice;
+  if (selection === undefined || selection.database !== database) return { database };
+  const { name, filters, sort } = selection;
   return {
     ...{ database, table: name, sort: sort?.column, order: sort?.isDescending ? 'desc' : undefined },
     filter: filters.map(filter => JSON.stringify([filter.column, filter.operator, filter.value])),
@@ -64,20 +64,20 @@ function view(databases, page) {
   const notice = requireDatabase(databases, page);
   if (notice !== undefined) return [notice];
   const schema = currentSchema(page);
-  if (schema !== undefined && (choice?.database !== database || choice.name === undefined)) {
+  if (schema !== undefined && (selection?.database !== database || selection.name === undefined)) {
     // Keep the selected table when switching databases, because tenants usually have the same tables.
-    open(schema.has(choice?.name) ? choice.name : [...schema.keys()][0]);
+    selectTable(schema.has(selection?.name) ? selection.name : [...schema.keys()][0]);
   }
-  const table = schema?.get(choice.name);
+  const table = schema?.get(selection.name);
   if (table === undefined) leave();
-  else follow(table, page);
+  else syncQuery(table, page);
   return [
     h('h1.hidden', {}, 'Tables'),
     h(
       'div.desk',
       {},
       h('section.schema', { 'aria-label': 'Tables' }, databasePicker(databases, page), tableList(schema, page)),
-      table === undefined && schema?.size > 0 && h('p.quiet', {}, `${database} has no table ${choice.name}.`),
+      table === undefined && schema?.size > 0 && h('p.quiet', {}, `${database} has no table ${selection.name}.`),
       table !== undefined &&
         h(
           'section.query',
@@ -99,8 +99,8 @@ function tableList(schema, page) {
       {
         type: 'button',
         title: name,
-        'aria-current': name === choice.name && 'true',
-        onclick: () => page.redraw(open(name)),
+        'aria-current': name === selection.name && 'true',
+        onclick: () => page.redraw(selectTable(name)),
       },
       name,
       type !== 'table' && h('span.quiet', {}, ` ${type}`),
@@ -111,51 +111,51 @@ function tableList(schema, page) {
 // --- Loading ----------------------------------------------------------------------------------------------------------
 
 /** Starts a new query if the selection or the table's definition has changed. */
-function follow(table, page) {
+function syncQuery(table, page) {
   const columns = new Set(table.columns.map(({ column }) => column));
-  choice.filters = choice.filters.filter(({ column }) => columns.has(column));
-  if (!columns.has(choice.sort?.column)) choice.sort = undefined;
-  const query = pageQuery(choice.name, table, choice);
+  selection.filters = selection.filters.filter(({ column }) => columns.has(column));
+  if (!columns.has(selection.sort?.column)) selection.sort = undefined;
+  const query = pageQuery(selection.name, table, selection);
   const id = JSON.stringify([database, query]);
-  if (shown?.id === id) return;
+  if (display?.id === id) return;
   leave();
-  shown = { id, table, query, path: pathOf('read'), round: 0 };
-  start(page);
+  display = { id, table, query, path: databasePath('read'), round: 0 };
+  startQuery(page);
 }
 
 function feedPath({ type }) {
   // Virtual tables have no feed. Watch all tables for a view, or for a name with a comma, which `tables` cannot
   // express.
   if (type === 'virtual') return undefined;
-  const isNamed = type === 'table' && !choice.name.includes(',');
-  return pathOf(isNamed ? `changes?tables=${encodeURIComponent(choice.name)}` : 'changes');
+  const isNamed = type === 'table' && !selection.name.includes(',');
+  return databasePath(isNamed ? `changes?tables=${encodeURIComponent(selection.name)}` : 'changes');
 }
 
-function start(page) {
-  const own = shown;
-  const { signal } = (own.controller = new AbortController());
+function startQuery(page) {
+  const state = display;
+  const { signal } = (state.controller = new AbortController());
   const refresh = async isLive => {
-    if (own.isLive !== isLive) queueMicrotask(page.redraw);
-    own.isLive = isLive;
-    const outcome = await ask(own.path, own.query, signal).catch(error => ({ error }));
+    if (state.isLive !== isLive) queueMicrotask(page.redraw);
+    state.isLive = isLive;
+    const outcome = await fetchJson(state.path, state.query, signal).catch(error => ({ error }));
     if (signal.aborted) return false;
-    own.error = outcome.error;
-    if (outcome.error === undefined) take(own, outcome.rows);
+    state.error = outcome.error;
+    if (outcome.error === undefined) storeRows(state, outcome.rows);
     // Check the schema, because a schema change may have caused this refresh or its error.
-    if (own.round++ > 0) void checkSchema(page);
+    if (state.round++ > 0) void checkSchema(page);
     page.redraw();
     return outcome.error === undefined;
   };
   if (isPaused) void refresh(false);
-  else void keepFresh(feedPath(own.table), refresh, signal);
+  else void refreshOnChange(feedPath(state.table), refresh, signal);
 }
 
 /** Stores the rows, and marks the values that differ from the previous result. */
-function take(own, rows) {
-  const earlier = own.rows && new Map(own.rows.map(({ key, values }) => [key, values]));
-  own.hasMore = rows.length > PAGE_ROWS;
-  own.rows = rows.slice(0, PAGE_ROWS).map(raw => {
-    const { key, values } = rowOf(raw, own.table);
+function storeRows(state, rows) {
+  const earlier = state.rows && new Map(state.rows.map(({ key, values }) => [key, values]));
+  state.hasMore = rows.length > PAGE_ROWS;
+  state.rows = rows.slice(0, PAGE_ROWS).map(raw => {
+    const { key, values } = parseRow(raw, state.table);
     const differs = (value, i) => JSON.stringify(value) !== JSON.stringify(earlier.get(key)?.[i]);
     return { key, values, changed: earlier === undefined || key === undefined ? [] : values.map(differs) };
   });
@@ -163,21 +163,23 @@ function take(own, rows) {
 
 // --- Controls ---------------------------------------------------------------------------------------------------------
 
-const change = (changes, page) => page.redraw((choice = { ...choice, offset: 0, ...changes }));
+const updateSelection = (changes, page) => page.redraw((selection = { ...selection, offset: 0, ...changes }));
 
 function heading(page) {
-  const { rows, hasMore, isLive } = shown;
-  const { name, offset } = choice;
+  const { rows, hasMore, isLive } = display;
+  const { name, offset } = selection;
   const toggle = () => {
     isPaused = !isPaused;
-    shown.controller.abort();
-    shown.isLive = undefined;
-    if (!isPaused || shown.rows === undefined) start(page);
+    display.controller.abort();
+    display.isLive = undefined;
+    if (!isPaused || display.rows === undefined) startQuery(page);
     page.redraw();
   };
   // Use `aria-disabled`, because a disabled button would lose the keyboard focus.
-  const turn = (text, isPossible, to) =>
-    smallButton(text, () => isPossible && change({ offset: to }, page), { 'aria-disabled': !isPossible && 'true' });
+  const pageButton = (text, isPossible, to) =>
+    smallButton(text, () => isPossible && updateSelection({ offset: to }, page), {
+      'aria-disabled': !isPossible && 'true',
+    });
   const [level, state] = isPaused ? ['quiet', 'Paused'] : isLive ? ['good', 'Live'] : ['warn', 'Polling'];
   return h(
     'div.toolbar',
@@ -193,8 +195,8 @@ function heading(page) {
         { role: 'status' },
         rows?.length > 0 && `Rows ${number(offset + 1)}–${number(offset + rows.length)}`,
       ),
-      turn('Previous', offset > 0, offset - PAGE_ROWS),
-      turn('Next', hasMore === true, offset + PAGE_ROWS),
+      pageButton('Previous', offset > 0, offset - PAGE_ROWS),
+      pageButton('Next', hasMore === true, offset + PAGE_ROWS),
     ),
   );
 }
@@ -205,12 +207,12 @@ function filterForm({ columns }, page) {
     const { column, value } = event.target.elements;
     const filter = { column: column.value, operator, value: needsValue(operator) ? value.value : '' };
     value.value = '';
-    change({ filters: [...choice.filters, filter] }, page);
+    updateSelection({ filters: [...selection.filters, filter] }, page);
   };
   const chip = filter => {
     const text = `${filter.column} ${filter.operator} ${filter.value}`.trim();
     const remove = () => {
-      change({ filters: choice.filters.filter(other => other !== filter) }, page);
+      updateSelection({ filters: selection.filters.filter(other => other !== filter) }, page);
       document.querySelector('#filter-column').focus();
     };
     return h('button.small.chip', { type: 'button', onclick: remove, 'aria-label': `Remove filter: ${text}` }, text);
@@ -237,28 +239,28 @@ function filterForm({ columns }, page) {
       ...{ autocomplete: 'off', disabled: !needsValue(operator) },
     }),
     h('button.plain', {}, 'Add filter'),
-    choice.filters.length > 0 && h('p.actions', {}, ...choice.filters.map(chip)),
+    selection.filters.length > 0 && h('p.actions', {}, ...selection.filters.map(chip)),
   );
 }
 
 // --- Rows -------------------------------------------------------------------------------------------------------------
 
 function header({ column, declared }, position, page) {
-  const sort = choice.sort?.column === column ? choice.sort : undefined;
+  const sort = selection.sort?.column === column ? selection.sort : undefined;
   const next = sort?.isDescending ? undefined : { column, isDescending: sort !== undefined };
   return h(
-    shown.rows?.some(({ values }) => isNumber(values[position])) ? 'th.number' : 'th',
+    display.rows?.some(({ values }) => isNumber(values[position])) ? 'th.number' : 'th',
     { scope: 'col', 'aria-sort': sort && (sort.isDescending ? 'descending' : 'ascending') },
-    h('button', { type: 'button', onclick: () => change({ sort: next }, page) }, column),
+    h('button', { type: 'button', onclick: () => updateSelection({ sort: next }, page) }, column),
     h('small', {}, declared.toLowerCase() || 'any'),
   );
 }
 
-function line({ values, changed }, position, columns) {
-  const name = number(choice.offset + position + 1);
+function tableRow({ values, changed }, position, columns) {
+  const name = number(selection.offset + position + 1);
   const details = () =>
-    inform(
-      `Row ${name} of ${choice.name}`,
+    showDialog(
+      `Row ${name} of ${selection.name}`,
       h(
         'table.record',
         {},
@@ -271,16 +273,17 @@ function line({ values, changed }, position, columns) {
     );
   const cells = values.map(value => cell(value));
   // Alternate the class name, so that the animation restarts when a value changes twice in a row.
-  for (const [i, element] of cells.entries()) if (changed[i]) element.classList.add(`fresh${shown.round % 2}`);
+  for (const [i, element] of cells.entries()) if (changed[i]) element.classList.add(`fresh${display.round % 2}`);
   const button = h('button', { type: 'button', onclick: details, 'aria-label': `Show row ${name}` }, name);
   return h('tr', {}, h('td.position', {}, button), ...cells);
 }
 
 function grid({ columns }, page) {
-  const { rows, error } = shown;
+  const { rows, error } = display;
   const head = columns.map((column, position) => header(column, position, page));
-  const problem = error instanceof Refusal ? `${sentence(error.message)}.` : 'The node is not responding. Retrying …';
-  const empty = choice.offset > 0 ? 'No more rows.' : choice.filters.length > 0 ? 'No rows match.' : 'No rows.';
+  const problem =
+    error instanceof ResponseError ? `${capitalize(error.message)}.` : 'The node is not responding. Retrying …';
+  const empty = selection.offset > 0 ? 'No more rows.' : selection.filters.length > 0 ? 'No rows match.' : 'No rows.';
   return [
     h('p.problem', { role: 'alert', hidden: error === undefined }, error !== undefined && problem),
     h(
@@ -290,7 +293,7 @@ function grid({ columns }, page) {
         'table',
         {},
         h('thead', {}, h('tr', {}, h('th.position', { scope: 'col' }, h('span.hidden', {}, 'Row')), ...head)),
-        h('tbody', {}, ...(rows ?? []).map((row, position) => line(row, position, columns))),
+        h('tbody', {}, ...(rows ?? []).map((row, position) => tableRow(row, position, columns))),
       ),
       rows === undefined && error === undefined && h('p.quiet.late', {}, 'Loading …'),
       rows?.length === 0 && h('p.quiet', {}, empty),

@@ -26,10 +26,10 @@ export const number = count => count.toLocaleString('en');
 
 export const counted = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
 
-export const sentence = text => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
+export const capitalize = text => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
 
 /** Formats a time of day, with the date unless it is today. */
-export function clock(time) {
+export function formatTime(time) {
   const date = new Date(time);
   const isToday = date.toDateString() === new Date().toDateString();
   const day = isToday ? '' : `${date.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })}, `;

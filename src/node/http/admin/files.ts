@@ -4,20 +4,20 @@ import type { IncomingMessage } from 'node:http';
 import { Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
-import { HeldRequest } from '../body.ts';
+import { RequestReservation } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
 import { READ_TOKEN_HEADER, sendChunk, sendText, type Exchange } from '../exchange.ts';
-import { Failure, interrupted } from '../failure.ts';
-import { sendable } from '../statement.ts';
+import { Failure, uploadInterrupted } from '../failure.ts';
+import { waitUntilSendable } from '../statement.ts';
 
 const CHUNK_SIZE = 256 * 1024;
 /** If one of these errors occurs before the last chunk of an upload, the database is still empty. */
-const LOST: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
+const LEADER_LOST_CODES: readonly number[] = [SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER];
 
 /** Sends the committed content of a database without blocking writes. */
 export async function sendFile({ request, response, user }: Exchange, engine: Engine, database: string): Promise<void> {
   await new Promise<void>(resolve => engine.whenCurrent(resolve, database));
-  await sendable(engine);
+  await waitUntilSendable(engine);
   const image = engine.image(database, user);
   if (image === undefined) throw new Failure('NOT_FOUND', 'no such database', 404);
   try {
@@ -50,9 +50,9 @@ export async function receiveFile(
   memory: HttpMemory,
   database: string,
 ): Promise<void> {
-  const { request, response, user, seen } = exchange;
-  const upload = engine.upload(database, user, replaces(request.url));
-  const held = new HeldRequest(memory, () => response.destroy());
+  const { request, response, user, readToken } = exchange;
+  const upload = engine.upload(database, user, hasReplaceParameter(request.url));
+  const held = new RequestReservation(memory, () => response.destroy());
   let size = 0;
   try {
     for await (const { piece, isLast } of chunksOf(request, held)) {
@@ -60,7 +60,7 @@ export async function receiveFile(
       await new Promise<void>((resolve, reject) =>
         upload.add(piece, isLast, error => {
           if (error === undefined) resolve();
-          else reject(isLast || !LOST.includes(error.code) ? error : interrupted());
+          else reject(isLast || !LEADER_LOST_CODES.includes(error.code) ? error : uploadInterrupted());
         }),
       );
     }
@@ -68,12 +68,12 @@ export async function receiveFile(
     held.release();
     upload.close();
   }
-  response.setHeader(READ_TOKEN_HEADER, seen());
+  response.setHeader(READ_TOKEN_HEADER, readToken());
   sendText(exchange, 201, `${size} bytes\n${upload.isWalMode ? WAL_NOTE : ''}`);
 }
 
 /** Returns whether the URL enables the `replace` parameter. */
-function replaces(url = ''): boolean {
+function hasReplaceParameter(url = ''): boolean {
   const value = new URLSearchParams(url.split('?')[1]).get('replace');
   return value !== null && value !== '0' && value !== 'false';
 }
@@ -81,7 +81,7 @@ function replaces(url = ''): boolean {
 /** Splits the request body into chunks for the engine. Each chunk is valid only until the next one is requested. */
 async function* chunksOf(
   request: IncomingMessage,
-  held: HeldRequest,
+  held: RequestReservation,
 ): AsyncGenerator<{ piece: Buffer; isLast: boolean }> {
   held.grow(UPLOAD_CHUNK_BYTES);
   const buffer = Buffer.allocUnsafe(UPLOAD_CHUNK_BYTES);

@@ -19,7 +19,7 @@ export type AdministeredNode = Pick<
 
 /** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
-  const change = changeOf(fields);
+  const change = parseChange(fields);
   const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
   node.logAdminRequest(
     { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
@@ -47,7 +47,7 @@ export async function changeMembers(exchange: Exchange, node: AdministeredNode, 
 }
 
 /** Parses a membership request. Throws Failure. */
-function changeOf(fields: Fields): MemberChange {
+function parseChange(fields: Fields): MemberChange {
   if (fields['witness'] !== undefined) {
     const location = text(fields, 'witness');
     // Validate the location before the request is logged, because an invalid one may contain credentials.

@@ -35,28 +35,28 @@ export async function handleHistory(
   database: string,
   fields: Fields,
 ): Promise<void> {
-  const task = taskOf(database, fields);
+  const task = parseTask(database, fields);
   permissions.check(user, databaseKey(database), ['read', 'changes', 'compare'].includes(task.kind) ? 'read' : 'owner');
   if (past === undefined) {
     throw new Failure('NO_ARCHIVE', 'this node has no archive: start it with --archive', 404);
   }
-  const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointOf(fields, 'at') : undefined;
-  const understood = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
+  const at = ['read', 'compare', 'undo'].includes(task.kind) ? restorePointField(fields, 'at') : undefined;
+  const resolvedTime = typeof at === 'string' ? `,"at":"${timeText(new Date(at))}"` : '';
   response.writeHead(200, { 'content-type': 'application/x-ndjson' });
   try {
     const answer = await past.ask(at, task, ({ entry, last }) =>
       response.write(`{"restored":${entry},"of":${last}}\n`),
     );
-    response.end(`{"result":${answer}${understood}}\n`);
+    response.end(`{"result":${answer}${resolvedTime}}\n`);
   } catch (error) {
     // Hints are written for the command line, so translate `--at` to the JSON field.
     const hint = error instanceof DqliteError ? error.hint?.replace(/--at (\d+)/, '"at":$1') : undefined;
-    response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${understood}}\n`);
+    response.end(`{"error":${JSON.stringify({ code: 'PAST', message: messageOf(error), hint })}${resolvedTime}}\n`);
   }
 }
 
 /** Parses the body of a historical request. Throws Failure. */
-function taskOf(database: string, fields: Fields): RestorePointTask {
+function parseTask(database: string, fields: Fields): RestorePointTask {
   if (fields['sql'] !== undefined) return { database, kind: 'read', sql: text(fields, 'sql') };
   const kind = text(fields, 'do');
   if (kind === 'changes') return { database, kind };
@@ -67,7 +67,7 @@ function taskOf(database: string, fields: Fields): RestorePointTask {
     throw new Failure('REQUEST_INVALID', `"${name}" must be ${value < min ? `at least ${min}` : `at most ${max}`}`);
   };
   if (kind === 'history') {
-    const since = fields['since'] === undefined ? undefined : restorePointOf(fields, 'since');
+    const since = fields['since'] === undefined ? undefined : restorePointField(fields, 'since');
     const limit = count('limit', 1, MAX_ENTRIES) ?? DEFAULT_ENTRIES;
     return { database, kind, tables, since, limit, before: count('before', 2), minRows: count('minRows', 0) };
   }
@@ -96,7 +96,7 @@ function taskOf(database: string, fields: Fields): RestorePointTask {
 }
 
 /** Parses a restore point from the field `name`. Throws Failure. */
-function restorePointOf(fields: Fields, name: string): RestorePointText {
+function restorePointField(fields: Fields, name: string): RestorePointText {
   const at = fields[name];
   if (typeof at === 'number' && Number.isSafeInteger(at) && at >= 0) return at;
   if (typeof at !== 'string') {

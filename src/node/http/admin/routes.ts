@@ -7,12 +7,12 @@ import { handleApplications, moveApplication } from './applications.ts';
 import { withJson } from '../body.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
-import { NO_BODY, type Leadership, type LeadershipNode } from '../forwarding/leadership.ts';
+import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
 import type { HttpMemory } from '../memory.ts';
 import { handleRunning, cancelRunning } from './running.ts';
 import { handleStatements, resetStatements } from './statements.ts';
 import type { Fields } from '../shape.ts';
-import { sendable } from '../statement.ts';
+import { waitUntilSendable } from '../statement.ts';
 
 /** What the administrative routes need from the node. */
 export interface AdminNode extends LeadershipNode {
@@ -26,11 +26,11 @@ export interface AdminNode extends LeadershipNode {
 
 export class AdminRoutes {
   readonly #node: AdminNode;
-  readonly #leadership: Leadership;
+  readonly #leadership: LeaderRouter;
   readonly #memory: HttpMemory;
   readonly #activities: ActivityMonitor;
 
-  constructor(node: AdminNode, leadership: Leadership, memory: HttpMemory) {
+  constructor(node: AdminNode, leadership: LeaderRouter, memory: HttpMemory) {
     this.#node = node;
     this.#leadership = leadership;
     this.#memory = memory;
@@ -38,9 +38,10 @@ export class AdminRoutes {
   }
 
   /** Serves an administrative request. Returns undefined for any other request. */
-  answer(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
+  route(exchange: Exchange, method: string, name: string): Promise<void> | undefined {
     const { engine } = this.#node;
-    const atLeader = (here: () => Promise<void>): Promise<void> => this.#leadership.run(exchange, { ...NO_BODY, here });
+    const atLeader = (runLocally: () => Promise<void>): Promise<void> =>
+      this.#leadership.run(exchange, { ...NO_BODY, runLocally });
     switch (`${method} ${name}`) {
       case 'GET databases':
         return atLeader(() => handleDatabases(exchange, engine));
@@ -48,24 +49,30 @@ export class AdminRoutes {
         return atLeader(async () => handleRunning(exchange, engine, this.#activities));
       case 'GET statements':
       case 'DELETE statements': {
-        const here = (): Promise<void> =>
+        const runLocally = (): Promise<void> =>
           method === 'GET'
             ? handleStatements(exchange, engine, this.#node.addressOf(this.#node.id) ?? '')
             : resetStatements(exchange, engine);
-        return memberOf(exchange) === '' ? atLeader(here) : this.#atMember(exchange, here);
+        return memberOf(exchange) === '' ? atLeader(runLocally) : this.#serveAtMember(exchange, runLocally);
       }
       case 'POST running':
-        return this.#change(exchange, true, async fields => cancelRunning(exchange, engine, this.#activities, fields));
+        return this.#serveJsonAtLeader(exchange, true, async fields =>
+          cancelRunning(exchange, engine, this.#activities, fields),
+        );
       case 'POST cluster':
-        return this.#change(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
+        return this.#serveJsonAtLeader(exchange, false, fields =>
+          changeMembers(exchange, this.#node.administration(), fields),
+        );
       case 'GET applications':
         return atLeader(async () => handleApplications(exchange, this.#node.administration()));
       case 'POST applications':
-        return this.#change(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
+        return this.#serveJsonAtLeader(exchange, true, fields =>
+          moveApplication(exchange, this.#node.administration(), fields),
+        );
       case 'GET history':
-        return this.#newItems(exchange, after => this.#node.history(after));
+        return this.#serveNewItems(exchange, after => this.#node.history(after));
       case 'GET events':
-        return this.#newItems(exchange, after => {
+        return this.#serveNewItems(exchange, after => {
           // Require the admin permission, because log messages can contain SQL with user data.
           engine.permissions.check(exchange.user, '', 'admin');
           return this.#node.events(after);
@@ -75,20 +82,24 @@ export class AdminRoutes {
     }
   }
 
-  #change(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
+  #serveJsonAtLeader(
+    exchange: Exchange,
+    isRepeatable: boolean,
+    serve: (fields: Fields) => Promise<void>,
+  ): Promise<void> {
     return withJson(exchange, this.#memory, ({ fields, body }) =>
-      this.#leadership.run(exchange, { body, here: () => serve(fields), isRepeatable: () => isRepeatable }),
+      this.#leadership.run(exchange, { body, runLocally: () => serve(fields), isRepeatable: () => isRepeatable }),
     );
   }
 
   /** Responds with the items newer than `?after`, which identifies the newest item that the client has. */
-  #newItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
+  #serveNewItems(exchange: Exchange, answer: (after: number) => string): Promise<void> {
     const after = Number(parametersOf(exchange).get('after') ?? 0);
-    return this.#atMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
+    return this.#serveAtMember(exchange, async () => sendText(exchange, 200, answer(after), 'application/json'));
   }
 
   /** Responds with data from this node, or from the member in `?node`. */
-  async #atMember(exchange: Exchange, here: () => Promise<void>): Promise<void> {
+  async #serveAtMember(exchange: Exchange, runLocally: () => Promise<void>): Promise<void> {
     const member = memberOf(exchange);
     if (member !== '' && member !== String(this.#node.id) && !exchange.isForwarded) {
       const address = /^\d{1,20}$/.test(member) ? this.#node.addressOf(BigInt(member)) : undefined;
@@ -96,7 +107,7 @@ export class AdminRoutes {
       if (await this.#leadership.forward(exchange, address, NO_BODY.body)) return;
       throw new Failure('NO_ANSWER', `${address} is not responding`, 502);
     }
-    await here();
+    await runLocally();
   }
 }
 
@@ -107,6 +118,6 @@ const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('nod
 async function handleDatabases(exchange: Exchange, engine: Engine): Promise<void> {
   await new Promise<void>(resolve => engine.whenCurrent(resolve));
   const readable = engine.readableBy(exchange.user).map(({ name, bytes }) => ({ name: decodeUtf8(name), bytes }));
-  await sendable(engine);
+  await waitUntilSendable(engine);
   sendText(exchange, 200, JSON.stringify(readable), 'application/json');
 }

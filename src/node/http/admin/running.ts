@@ -5,7 +5,7 @@ import { sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { text, type Fields } from '../shape.ts';
 
-const CAUSE = 'an operator canceled it';
+const CANCEL_REASON = 'an operator canceled it';
 
 export function handleRunning(exchange: Exchange, { permissions }: Engine, activities: ActivityMonitor): void {
   permissions.check(exchange.user, '', 'admin');
@@ -19,7 +19,7 @@ export function cancelRunning(
   fields: Fields,
 ): void {
   permissions.check(exchange.user, '', 'admin');
-  const outcome = activities.end(text(fields, 'end'), CAUSE);
+  const outcome = activities.end(text(fields, 'end'), CANCEL_REASON);
   if (outcome === 'finished') throw new Failure('NOT_FOUND', 'the statement or transaction has already finished', 404);
   if (outcome === 'committing') {
     throw new Failure('COMMITTING', 'the write is already being committed, so it cannot be canceled', 409);

@@ -5,26 +5,26 @@ import type { Connection, ConnectionHandlers } from '../../../base/host/types.ts
 
 export class ConnectionStream extends Duplex {
   #connection: Connection | undefined = undefined;
-  #drained: (() => void) | undefined = undefined;
-  #isOver = false;
+  #onDrained: (() => void) | undefined = undefined;
+  #hasEnded = false;
 
   /** Handles the events of the connection. */
   readonly handlers: ConnectionHandlers = {
     received: bytes => {
-      if (this.#isOver || this.destroyed) return;
+      if (this.#hasEnded || this.destroyed) return;
       if (!this.push(bytes)) this.#connection?.pause();
     },
     drained: () => {
-      const drained = this.#drained;
-      this.#drained = undefined;
+      const drained = this.#onDrained;
+      this.#onDrained = undefined;
       drained?.();
     },
     ended: () => {
-      if (this.#isOver || this.destroyed) return;
-      this.#isOver = true;
+      if (this.#hasEnded || this.destroyed) return;
+      this.#hasEnded = true;
       this.push(null);
     },
-    closed: error => this.destroy(error ?? (this.#isOver ? undefined : new Error('the connection was closed'))),
+    closed: error => this.destroy(error ?? (this.#hasEnded ? undefined : new Error('the connection was closed'))),
   };
 
   /** Must be called once, before the stream is used. */
@@ -39,7 +39,7 @@ export class ConnectionStream extends Duplex {
   override _write(chunk: Uint8Array, _encoding: BufferEncoding, written: () => void): void {
     // Call `written` only after the connection has released the chunk. The writer then reuses the chunk's memory,
     // possibly for another client's result.
-    if (this.#connection?.send(chunk) === false) this.#drained = written;
+    if (this.#connection?.send(chunk) === false) this.#onDrained = written;
     else written();
   }
 

@@ -6,7 +6,7 @@
 import http from 'node:http';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';
 import type { Exchange } from '../exchange.ts';
-import { LeaderLost, NoHttp } from '../failure.ts';
+import { LeaderLost, HttpUnsupported } from '../failure.ts';
 import { Unreachable, type MemberAgent } from './member-agent.ts';
 
 /** Headers that apply only to one connection, or to the member that the client contacted. */
@@ -37,15 +37,15 @@ export function sendToMember(
   signal: AbortSignal,
 ): Promise<http.IncomingMessage | undefined> {
   const { method, url, headers } = request;
-  const passed: http.OutgoingHttpHeaders = Object.fromEntries(
+  const forwardedHeaders: http.OutgoingHttpHeaders = Object.fromEntries(
     Object.entries(headers).filter(([name]) => !HOP_HEADERS.includes(name)),
   );
-  passed[CLIENT_HEADER] = user;
+  forwardedHeaders[CLIENT_HEADER] = user;
   const peer = peerOf(request, false);
-  if (peer !== undefined) passed[PEER_HEADER] = peer;
-  if (body instanceof Uint8Array) passed['content-length'] = body.length;
+  if (peer !== undefined) forwardedHeaders[PEER_HEADER] = peer;
+  if (body instanceof Uint8Array) forwardedHeaders['content-length'] = body.length;
   return new Promise((resolve, reject) => {
-    const sent = http.request({ agent, host: address, method, path: url, headers: passed, signal });
+    const sent = http.request({ agent, host: address, method, path: url, headers: forwardedHeaders, signal });
     sent.on('response', response => {
       if (response.statusCode !== 421) return resolve(response);
       response.resume();
@@ -53,7 +53,7 @@ export function sendToMember(
     });
     sent.on('error', error => {
       if (error instanceof Unreachable) resolve(undefined);
-      else if (error instanceof NoHttp) reject(error);
+      else if (error instanceof HttpUnsupported) reject(error);
       else reject(new LeaderLost(address));
     });
     if (body instanceof Uint8Array) sent.end(body);

@@ -2,9 +2,9 @@
 
 import { sleep, type Clock, type Net, type Timer } from '../../../base/host/index.ts';
 import type { Engine } from '../../../core/engine/index.ts';
-import { Doubt } from '../plain/doubt.ts';
+import { OutcomeTracker } from '../plain/doubt.ts';
 import { endResponse, sendHead, type Exchange } from '../exchange.ts';
-import { Failure, interrupted, LeaderLost, Misdirected } from '../failure.ts';
+import { Failure, uploadInterrupted, LeaderLost, Misdirected } from '../failure.ts';
 import { sendToMember, type Body } from './forwarder.ts';
 import { MemberAgent } from './member-agent.ts';
 
@@ -27,7 +27,7 @@ export interface LeaderTask {
   /** The body of the request, to forward it to the leader. A stream can be forwarded only once. */
   readonly body: Body;
   /** Does the work locally. Rejects with Misdirected if this node is not the leader and nothing was executed. */
-  readonly here: () => Promise<void>;
+  readonly runLocally: () => Promise<void>;
   /** Whether the request may be retried if the leader fails while running it. */
   readonly isRepeatable: () => boolean;
   /** Whether the request has an idempotency key. */
@@ -36,21 +36,21 @@ export interface LeaderTask {
   readonly limitMs?: number;
 }
 
-export const NO_BODY: Omit<LeaderTask, 'here'> = { body: new Uint8Array(0), isRepeatable: () => true };
+export const NO_BODY: Omit<LeaderTask, 'runLocally'> = { body: new Uint8Array(0), isRepeatable: () => true };
 
 /** How long a request waits for a leader by default. */
-const LEADER_MS = 10_000;
+const LEADER_WAIT_MS = 10_000;
 const RETRY_MS = 50;
 /**
  * A forwarded request stops waiting for the old leader this long after a new one is known, because the old leader's
  * machine may be down.
  */
-const REPLACED_MS = 1000;
+const OLD_LEADER_GRACE_MS = 1000;
 
 const noLeader = (): Failure =>
   new Failure('NO_LEADER', 'the cluster has no leader: a majority of the voters must be running', 503);
 
-export class Leadership {
+export class LeaderRouter {
   readonly #node: LeadershipNode;
   readonly #agent: MemberAgent;
 
@@ -60,11 +60,11 @@ export class Leadership {
   }
 
   /**
-   * Resolves with `here` if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
+   * Resolves with 'here' if this node is the leader and is ready, otherwise with the leader. Waits up to `limitMs` for
    * a leader. Rejects with Misdirected if the request was forwarded and this node is not the leader, so that the
    * forwarding member looks up the leader itself.
    */
-  async find(isForwarded: boolean, limitMs: number = LEADER_MS): Promise<'here' | LeaderInfo> {
+  async find(isForwarded: boolean, limitMs: number = LEADER_WAIT_MS): Promise<'here' | LeaderInfo> {
     const { clock, engine, id } = this.#node;
     const endMs = clock.monotonicMs() + limitMs;
     for (;;) {
@@ -87,33 +87,33 @@ export class Leadership {
    * effect. If the leader fails, retries only a read (once) or a request with an idempotency key.
    */
   async run(exchange: Exchange, work: LeaderTask): Promise<void> {
-    const doubt = work.hasKey === true ? new Doubt() : undefined;
+    const outcome = work.hasKey === true ? new OutcomeTracker() : undefined;
     try {
-      await this.#run(exchange, work, doubt);
+      await this.#run(exchange, work, outcome);
     } catch (error) {
-      throw doubt === undefined ? error : doubt.final(error);
+      throw outcome === undefined ? error : outcome.finalError(error);
     }
   }
 
-  async #run(exchange: Exchange, work: LeaderTask, doubt: Doubt | undefined): Promise<void> {
-    const { body, here, isRepeatable, limitMs = LEADER_MS } = work;
+  async #run(exchange: Exchange, work: LeaderTask, outcome: OutcomeTracker | undefined): Promise<void> {
+    const { body, runLocally, isRepeatable, limitMs = LEADER_WAIT_MS } = work;
     const { clock } = this.#node;
     let endMs = clock.monotonicMs() + limitMs;
-    let isRepeated = false;
+    let hasRetried = false;
     while (!exchange.response.destroyed) {
       const leader = await this.find(exchange.isForwarded, endMs - clock.monotonicMs());
       try {
-        if (leader === 'here') return await here();
-        if (await this.forward(exchange, leader.address, body, doubt)) return;
+        if (leader === 'here') return await runLocally();
+        if (await this.forward(exchange, leader.address, body, outcome)) return;
       } catch (error) {
-        const isDoubtful = doubt?.note(error) === true;
+        const isUnknown = outcome?.recordError(error) === true;
         if (error instanceof LeaderLost) {
-          if (isRepeated || !isRepeatable()) throw error;
-          isRepeated = true;
+          if (hasRetried || !isRepeatable()) throw error;
+          hasRetried = true;
           endMs = clock.monotonicMs() + limitMs;
-        } else if (!(error instanceof Misdirected || isDoubtful) || exchange.isForwarded) throw error;
+        } else if (!(error instanceof Misdirected || isUnknown) || exchange.isForwarded) throw error;
       }
-      if (!(body instanceof Uint8Array) && body.readableDidRead) throw interrupted();
+      if (!(body instanceof Uint8Array) && body.readableDidRead) throw uploadInterrupted();
       if (clock.monotonicMs() > endMs) throw noLeader();
       await sleep(clock, RETRY_MS);
     }
@@ -123,10 +123,10 @@ export class Leadership {
    * Forwards a request and relays its response. Resolves with false if the request had no effect. Rejects with LeaderLost if the
    * outcome is unknown.
    */
-  async forward(exchange: Exchange, address: string, body: Body, doubt?: Doubt): Promise<boolean> {
+  async forward(exchange: Exchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
     const { response } = exchange;
     const replaced = new AbortController();
-    const watch = this.#watch(address, replaced);
+    const watch = this.#abortOnNewLeader(address, replaced);
     const sent = sendToMember(this.#agent, address, exchange, body, replaced.signal);
     const answer = await sent.finally(() => watch.cancel());
     if (answer === undefined) return false;
@@ -135,13 +135,13 @@ export class Leadership {
       return true;
     }
     const { statusCode = 502, headers } = answer;
-    const failure = doubt?.insteadOf(statusCode);
+    const failure = outcome?.errorForStatus(statusCode);
     if (failure !== undefined) {
       answer.destroy();
       throw failure;
     }
-    const { connection: _connection, 'keep-alive': _keepAlive, ...passed } = headers;
-    sendHead(exchange, statusCode, passed);
+    const { connection: _connection, 'keep-alive': _keepAlive, ...endToEnd } = headers;
+    sendHead(exchange, statusCode, endToEnd);
     answer.pipe(response, { end: false });
     answer.once('end', () => endResponse(exchange));
     await new Promise<void>(resolve => {
@@ -159,16 +159,16 @@ export class Leadership {
   }
 
   /** Aborts a forwarded request once a leader other than `address` has been known for a while. */
-  #watch(address: string, replaced: AbortController): Timer {
+  #abortOnNewLeader(address: string, replaced: AbortController): Timer {
     let wasReplaced = false;
     const check = (): void => {
       const leader = this.#node.leader();
       const isReplaced = leader !== undefined && leader.address !== address;
       if (isReplaced && wasReplaced) return replaced.abort();
       wasReplaced = isReplaced;
-      timer = this.#node.clock.setTimer(REPLACED_MS, check);
+      timer = this.#node.clock.setTimer(OLD_LEADER_GRACE_MS, check);
     };
-    let timer = this.#node.clock.setTimer(REPLACED_MS, check);
+    let timer = this.#node.clock.setTimer(OLD_LEADER_GRACE_MS, check);
     return { cancel: () => timer.cancel() };
   }
 }

@@ -15,7 +15,7 @@ import {
   type WireRequest,
 } from '../../../protocol/wire/index.ts';
 import { ConnectionStream } from './connection-stream.ts';
-import { NoHttp } from '../failure.ts';
+import { HttpUnsupported } from '../failure.ts';
 
 export interface AgentHost {
   readonly net: Net;
@@ -25,11 +25,11 @@ export interface AgentHost {
 /** The member could not be reached, so no request was sent. */
 export class Unreachable extends Error {}
 
-const CONNECT_MS = 3000;
+const CONNECT_TIMEOUT_MS = 3000;
 const MAX_FREE_CONNECTIONS = 64;
 const MAX_WELCOME_BYTES = 64 * 1024;
 const HELLO: WireRequest = { kind: 'client', id: EXTENSION_ID, features: feature.storedValues };
-const HTTP: WireRequest = { kind: 'http' };
+const HTTP_REQUEST: WireRequest = { kind: 'http' };
 
 /** An HTTP connection pool whose hosts are cluster members. */
 export class MemberAgent extends http.Agent {
@@ -43,7 +43,7 @@ export class MemberAgent extends http.Agent {
     this.#address = address;
   }
 
-  /** Connects to a member. Passes Unreachable or NoHttp to the callback on failure. */
+  /** Connects to a member. Passes Unreachable or HttpUnsupported to the callback on failure. */
   override createConnection(
     { host }: http.ClientRequestArgs,
     created: (error: Error | null, stream: Duplex) => void = () => {},
@@ -51,7 +51,7 @@ export class MemberAgent extends http.Agent {
     const stream = new ConnectionStream();
     this.#open(this.#address ?? host!, stream).then(
       () => created(null, stream),
-      (error: unknown) => created(error instanceof NoHttp ? error : new Unreachable(String(error)), stream),
+      (error: unknown) => created(error instanceof HttpUnsupported ? error : new Unreachable(String(error)), stream),
     );
   }
 
@@ -59,29 +59,33 @@ export class MemberAgent extends http.Agent {
   async #open(address: string, stream: ConnectionStream): Promise<void> {
     const { net, clock } = this.#host;
     const handshake = new Handshake();
-    const connection = (await net.connect(address, CONNECT_MS))(handshake);
-    connection.send(encoded(HELLO, true));
-    const timer = clock.setTimer(CONNECT_MS, () => handshake.ended());
+    const connection = (await net.connect(address, CONNECT_TIMEOUT_MS))(handshake);
+    connection.send(encodeMessage(HELLO, true));
+    const timer = clock.setTimer(CONNECT_TIMEOUT_MS, () => handshake.ended());
     const answer = await handshake.answer;
     timer.cancel();
     if (answer === 'ours' && !handshake.isClosed) {
-      handshake.successor = stream.handlers;
-      return begin(stream, connection, encoded(HTTP, false));
+      handshake.nextHandlers = stream.handlers;
+      return attachStream(stream, connection, encodeMessage(HTTP_REQUEST, false));
     }
     connection.destroy();
-    if (answer === 'foreign') throw new NoHttp(address);
+    if (answer === 'foreign') throw new HttpUnsupported(address);
     if (answer !== 'refused') throw new Error(`${address} is not responding`);
     // A member that is stopping rejects clients, but accepts HTTP as the first request of a connection.
-    begin(stream, (await net.connect(address, CONNECT_MS))(stream.handlers), encoded(HTTP, true));
+    attachStream(
+      stream,
+      (await net.connect(address, CONNECT_TIMEOUT_MS))(stream.handlers),
+      encodeMessage(HTTP_REQUEST, true),
+    );
   }
 }
 
-function begin(stream: ConnectionStream, connection: Connection, greeting: Uint8Array): void {
+function attachStream(stream: ConnectionStream, connection: Connection, greeting: Uint8Array): void {
   stream.attach(connection);
   stream.write(greeting);
 }
 
-function encoded(request: WireRequest, isFirst: boolean): Uint8Array {
+function encodeMessage(request: WireRequest, isFirst: boolean): Uint8Array {
   const writer = new Writer();
   if (isFirst) writer.uint64(protocolVersion.current);
   encodeRequest(writer, request);
@@ -95,11 +99,11 @@ class Handshake implements ConnectionHandlers {
   #settle!: (answer: HandshakeResult) => void;
   readonly answer = new Promise<HandshakeResult>(resolve => (this.#settle = resolve));
   readonly #parser = new FrameParser(MAX_WELCOME_BYTES);
-  successor: ConnectionHandlers | undefined = undefined;
+  nextHandlers: ConnectionHandlers | undefined = undefined;
   isClosed = false;
 
   received(bytes: Uint8Array): void {
-    if (this.successor !== undefined) return this.successor.received(bytes);
+    if (this.nextHandlers !== undefined) return this.nextHandlers.received(bytes);
     try {
       this.#parser.push(bytes);
       const frame = this.#parser.next();
@@ -114,18 +118,18 @@ class Handshake implements ConnectionHandlers {
   }
 
   drained(): void {
-    this.successor?.drained();
+    this.nextHandlers?.drained();
   }
 
   ended(): void {
     this.isClosed = true;
     this.#settle('none');
-    this.successor?.ended();
+    this.nextHandlers?.ended();
   }
 
   closed(error: Error | undefined): void {
     this.isClosed = true;
     this.#settle('none');
-    this.successor?.closed(error);
+    this.nextHandlers?.closed(error);
   }
 }

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { onlyReads } from './repeatable.ts';
+import { isReadOnlyRequest } from './repeatable.ts';
 
 test('only requests without side effects are retried, wherever the SQL appears in the request', () => {
   const hrana = (sql: string): boolean =>
-    onlyReads({
+    isReadOnlyRequest({
       baton: null,
       requests: [{ type: 'execute', stmt: { sql, args: [{ value: 'x' }] } }, { type: 'close' }],
     });
@@ -14,9 +14,9 @@ test('only requests without side effects are retried, wherever the SQL appears i
   assert.equal(hrana('SELECT 1; DELETE FROM t'), false);
   assert.equal(hrana('PRAGMA user_version = 1'), false);
   const steps = (...texts: string[]): object => ({ batch: { steps: texts.map(sql => ({ stmt: { sql } })) } });
-  assert.equal(onlyReads({ requests: [steps('BEGIN', 'SELECT 1', 'COMMIT')] }), true);
-  assert.equal(onlyReads({ requests: [steps('BEGIN', 'UPDATE t SET a = 1', 'COMMIT')] }), false);
-  assert.equal(onlyReads({ requests: [{ type: 'store_sql', sql_id: 1, sql: 'DROP TABLE t' }] }), false);
-  assert.equal(onlyReads({ statements: ['SELECT 1', { sql: 'SELECT 2' }] }), true);
-  assert.equal(onlyReads({ statements: ['SELECT 1', 'DELETE FROM t'] }), false);
+  assert.equal(isReadOnlyRequest({ requests: [steps('BEGIN', 'SELECT 1', 'COMMIT')] }), true);
+  assert.equal(isReadOnlyRequest({ requests: [steps('BEGIN', 'UPDATE t SET a = 1', 'COMMIT')] }), false);
+  assert.equal(isReadOnlyRequest({ requests: [{ type: 'store_sql', sql_id: 1, sql: 'DROP TABLE t' }] }), false);
+  assert.equal(isReadOnlyRequest({ statements: ['SELECT 1', { sql: 'SELECT 2' }] }), true);
+  assert.equal(isReadOnlyRequest({ statements: ['SELECT 1', 'DELETE FROM t'] }), false);
 });

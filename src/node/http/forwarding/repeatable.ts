@@ -7,7 +7,7 @@ import { isTransactionControl, scanSql, type StatementText } from '../../../base
 import { list, object, type Fields } from '../shape.ts';
 
 /** Returns whether a request is read-only. Applies only to requests without a Hrana baton, which start a new stream. */
-export function onlyReads(request: Fields): boolean {
+export function isReadOnlyRequest(request: Fields): boolean {
   return statementsIn(request).every(statement => statement.isRead || isTransactionControl(statement));
 }
 
@@ -18,19 +18,20 @@ export function onlyReads(request: Fields): boolean {
 export function mayReadLocally(request: Fields): boolean {
   const { batch } = request;
   return (
-    list(request, 'requests').every(part => PLAIN.includes(object(part, 'requests')['type'] as string)) &&
+    list(request, 'requests').every(part => STATELESS_TYPES.includes(object(part, 'requests')['type'] as string)) &&
     (batch === undefined || list(object(batch, 'batch'), 'steps').length <= 1) &&
     statementsIn(request).every(({ isRead }) => isRead)
   );
 }
 
-const PLAIN: readonly string[] = ['execute', 'batch', 'close'];
+const STATELESS_TYPES: readonly string[] = ['execute', 'batch', 'close'];
 
 /** Returns whether a request begins or ends a transaction. */
 export const endsTransaction = (request: Fields): boolean =>
   statementsIn(request).some(({ kind }) => ['begin', 'commit', 'rollback'].includes(kind));
 
-const statementsIn = (request: Fields): StatementText[] => textsIn(request).flatMap(sql => scanSql(sql).statements);
+const statementsIn = (request: Fields): StatementText[] =>
+  sqlStringsIn(request).flatMap(sql => scanSql(sql).statements);
 
 /** Returns whether a Hrana request runs statements, rather than only describing them or closing its stream. */
 export const runsSql = (request: Fields): boolean =>
@@ -43,7 +44,7 @@ export const runsSql = (request: Fields): boolean =>
  * Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without
  * limit.
  */
-function textsIn(request: Fields): string[] {
+function sqlStringsIn(request: Fields): string[] {
   const texts: string[] = [];
   const open: [string, unknown][] = [['', request]];
   for (let next = open.pop(); next !== undefined; next = open.pop()) {

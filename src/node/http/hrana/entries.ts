@@ -7,21 +7,21 @@ import { Failure } from '../failure.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** When this many entries are buffered, the statement pauses until the client fetches some. */
-const MAX_HELD = 1000;
+const MAX_BUFFERED = 1000;
 
 interface EntryChunk {
   readonly entries: readonly string[];
   readonly isDone: boolean;
 }
 
-export class Entries {
+export class CursorBuffer {
   readonly output: JsonOutput;
   /** The buffered entries, each as a JSON string. */
-  #held: string[] = [];
+  #buffered: string[] = [];
   #isDone = false;
   #failure: unknown = undefined;
   /** Settles when the latest fetch has finished. Concurrent fetches are chained on it, so that they are answered in order. */
-  #fetched: Promise<unknown> = Promise.resolve();
+  #lastFetch: Promise<unknown> = Promise.resolve();
   #wakeReader: () => void = () => {};
   #wakeWriter: () => void = () => {};
   #isClosed = false;
@@ -37,8 +37,8 @@ export class Entries {
   }
 
   /** Must be called when the batch ends. `failure` is the error that ended it, if any. */
-  finished(failure?: unknown): void {
-    this.#take();
+  finish(failure?: unknown): void {
+    this.#collectOutput();
     this.#isDone = true;
     this.#failure = failure;
     this.#wakeReader();
@@ -57,20 +57,20 @@ export class Entries {
    * that ended the batch.
    */
   fetch(count: number): Promise<EntryChunk> {
-    const piece = this.#fetched.then(() => this.#next(count));
-    this.#fetched = piece.catch(() => {});
-    return piece;
+    const chunk = this.#lastFetch.then(() => this.#next(count));
+    this.#lastFetch = chunk.catch(() => {});
+    return chunk;
   }
 
   async #next(count: number): Promise<EntryChunk> {
-    while (this.#held.length === 0 && !this.#isDone && !this.#isClosed) {
+    while (this.#buffered.length === 0 && !this.#isDone && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeReader = resolve));
     }
-    if (this.#held.length === 0 && this.#failure !== undefined) throw this.#failure;
-    const entries = this.#held.splice(0, Math.max(1, count));
-    this.#count();
-    if (this.#held.length < MAX_HELD) this.#wakeWriter();
-    return { entries, isDone: this.#isDone && this.#held.length === 0 && this.#failure === undefined };
+    if (this.#buffered.length === 0 && this.#failure !== undefined) throw this.#failure;
+    const entries = this.#buffered.splice(0, Math.max(1, count));
+    this.#updateUnreadBytes();
+    if (this.#buffered.length < MAX_BUFFERED) this.#wakeWriter();
+    return { entries, isDone: this.#isDone && this.#buffered.length === 0 && this.#failure === undefined };
   }
 
   async #flush(): Promise<void> {
@@ -81,26 +81,26 @@ export class Entries {
       writer.clear();
       throw error;
     }
-    this.#take();
-    while (this.#held.length >= MAX_HELD && !this.#isClosed) {
+    this.#collectOutput();
+    while (this.#buffered.length >= MAX_BUFFERED && !this.#isClosed) {
       await new Promise<void>(resolve => (this.#wakeWriter = resolve));
     }
     if (this.#isClosed) throw new Failure('CLOSED', 'the cursor was closed');
   }
 
-  #take(): void {
+  #collectOutput(): void {
     const { writer } = this.output;
     if (writer.offset === 0) return;
-    this.#held.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
+    this.#buffered.push(...decodeUtf8(writer.written()).trimEnd().split('\n'));
     writer.clear();
-    this.#count();
+    this.#updateUnreadBytes();
     // Wake the reader in a later turn of the event loop. By then a short result is complete, and one fetch returns all
     // of it.
     this.#clock.defer(() => this.#wakeReader());
   }
 
-  #count(): void {
+  #updateUnreadBytes(): void {
     if (this.#isClosed) return;
-    this.#unread.set(this.#held.reduce((size, entry) => size + entry.length, 0));
+    this.#unread.set(this.#buffered.reduce((size, entry) => size + entry.length, 0));
   }
 }

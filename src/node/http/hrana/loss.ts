@@ -9,7 +9,7 @@ import { Failure } from '../failure.ts';
 /** State that a new stream would not have: an open transaction, or temporary tables, settings and stored SQL. */
 export type StreamState = 'none' | 'transaction' | 'settings';
 
-export interface Loss {
+export interface StreamLoss {
   readonly failure: Failure;
   readonly state: StreamState;
   /** Whether an earlier request already used the baton, in which case this request may be a duplicate. */
@@ -25,7 +25,7 @@ export class StreamLost extends Failure {}
  * ROLLBACK, because the statement may belong to the lost transaction or depend on the lost settings.
  */
 export function lostStreamAction(
-  { state, wasUsed }: Loss,
+  { state, wasUsed }: StreamLoss,
   [first, ...more]: readonly StatementText[],
 ): 'acknowledge' | 'run' | 'refuse' | 'fail' {
   const kind = first?.kind;

@@ -3,10 +3,10 @@
 import { Writer } from '../../../base/lib/bytes.ts';
 import { UnreadResponse, type UnreadResponses } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
-import { reported, type HranaStream } from './requests.ts';
+import { toErrorBody, type HranaStream } from './requests.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
-import { Buffered } from '../buffered.ts';
+import { BufferedOutput } from '../buffered.ts';
 import { READ_TOKEN_HEADER, sendJson, sendChunk, type Exchange } from '../exchange.ts';
 import { list, object, type Fields } from '../shape.ts';
 import type { TimeSlicer } from '../time-slicer.ts';
@@ -21,12 +21,12 @@ export interface StreamHolder {
    */
   keep(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
-  readonly turns: TimeSlicer;
+  readonly slicer: TimeSlicer;
   /** Tracks the memory of responses that clients have not read. */
   readonly unread: UnreadResponses;
 }
 
-const CLOSED_WITHIN =
+const CLOSED_IN_TRANSACTION =
   'the client closed the stream during a write transaction, so the transaction was rolled back. With the libsql ' +
   'package, prepare statements after BEGIN. MikroORM needs a dialect: see docs/guides/orms.md';
 
@@ -37,18 +37,18 @@ export async function pipeline(
   exchange: Exchange,
   stream: HranaStream,
   fields: Fields,
-  keeper: StreamHolder,
+  holder: StreamHolder,
 ): Promise<void> {
   const requests = list(fields, 'requests');
   const closes = requests.some(isClose);
-  if (!closes) keeper.admit();
+  if (!closes) holder.admit();
   if (requests.length === 0) stream.checkLoss();
-  const output = Buffered.for(exchange, keeper.unread);
+  const output = BufferedOutput.for(exchange, holder.unread);
   const { writer } = output;
   let isClosed = false;
   ascii(writer, '{"results":[');
   for (const [position, value] of requests.entries()) {
-    await keeper.turns.next();
+    await holder.slicer.next();
     if (position > 0) ascii(writer, ',');
     const start = writer.offset;
     try {
@@ -59,21 +59,21 @@ export async function pipeline(
         isClosed = true;
         // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
         // stream right after the write. That rolls the write back, so the client must get an error.
-        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_WITHIN);
+        if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION);
         ascii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
       ascii(writer, '}');
     } catch (error) {
-      const report = reported(error);
+      const report = toErrorBody(error);
       writer.offset = start;
       json(writer, { type: 'error', error: report });
     }
     if (exchange.response.destroyed) return;
   }
   ascii(writer, '],"baton":');
-  json(writer, closes || stream.isOver ? null : keeper.keep(stream.state));
+  json(writer, closes || stream.isFinished ? null : holder.keep(stream.state));
   ascii(writer, ',"base_url":');
-  json(writer, keeper.baseUrl ?? null);
+  json(writer, holder.baseUrl ?? null);
   ascii(writer, '}');
   sendJson(exchange, writer);
 }
@@ -82,27 +82,27 @@ const isClose = (request: unknown): boolean =>
   typeof request === 'object' && request !== null && 'type' in request && request.type === 'close';
 
 /** Serves a Hrana 1 request on a dedicated stream. Its result is the whole response. Rejects if the request fails. */
-export const single =
+export const singleRequest =
   (type: 'execute' | 'batch') =>
   async (exchange: Exchange, stream: HranaStream, fields: Fields, { unread }: StreamHolder): Promise<void> => {
-    const output = Buffered.for(exchange, unread);
+    const output = BufferedOutput.for(exchange, unread);
     await stream.serve({ ...fields, type }, output);
     sendJson(exchange, output.writer);
   };
 
 export async function cursor(
-  { response, seen }: Exchange,
+  { response, readToken }: Exchange,
   stream: HranaStream,
   fields: Fields,
-  keeper: StreamHolder,
+  holder: StreamHolder,
 ): Promise<void> {
   const batch = object(fields['batch'], 'batch');
-  keeper.admit();
+  holder.admit();
   const writer = new Writer(1024);
-  const unread = new UnreadResponse(keeper.unread, () => response.destroy());
+  const unread = new UnreadResponse(holder.unread, () => response.destroy());
   let isComplete = false;
   let hasBegun = false;
-  const gone = (): void => stream.endResult();
+  const onClose = (): void => stream.endResult();
   const begin = (): void => {
     // Do not keep the stream for a client that has disconnected and will never receive the baton.
     if (response.destroyed) throw new Failure('CLOSED', 'the client disconnected');
@@ -110,12 +110,12 @@ export async function cursor(
     // Issue the baton before the batch ends, so the client can already send its next request. Remaining steps may add
     // state.
     const state = isComplete || list(batch, 'steps').length <= 1 ? stream.state : 'settings';
-    const baton = stream.isOver ? null : keeper.keep(state, () => response.destroy());
-    response.once('close', gone);
+    const baton = stream.isFinished ? null : holder.keep(state, () => response.destroy());
+    response.once('close', onClose);
     // Send a read token only if the batch is complete, because its remaining statements may write.
-    if (isComplete) response.setHeader(READ_TOKEN_HEADER, seen());
+    if (isComplete) response.setHeader(READ_TOKEN_HEADER, readToken());
     response.writeHead(200, { 'content-type': 'application/x-ndjson' });
-    response.write(`${JSON.stringify({ baton, base_url: keeper.baseUrl ?? null })}\n`);
+    response.write(`${JSON.stringify({ baton, base_url: holder.baseUrl ?? null })}\n`);
   };
   const send = async (): Promise<void> => {
     response.cork();
@@ -137,7 +137,7 @@ export async function cursor(
   try {
     await stream.writeEntries(batch, { writer, flush });
   } finally {
-    response.off('close', gone);
+    response.off('close', onClose);
   }
   isComplete = true;
   await send();

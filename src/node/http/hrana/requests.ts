@@ -17,14 +17,20 @@ import {
 import { scanSql } from '../../../base/sql/statements.ts';
 import { SQLITE_ABORT_ROLLBACK } from '../../../base/lib/sqlite-codes.ts';
 import { Failure, failureOf, Misdirected, needsLeader, type ErrorBody } from '../failure.ts';
-import { StreamLost, lostStreamAction, type Loss, type StreamState } from './loss.ts';
-import { entriesOf, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultOf } from './style.ts';
+import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
+import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, run, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
+import {
+  NO_PARAMETERS,
+  runStatement,
+  type StatementEffect,
+  type JsonOutput,
+  type StatementRequest,
+} from '../statement.ts';
 import type { HttpMemory } from '../memory.ts';
-import { StoredTexts } from './stored-texts.ts';
+import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
 /** The error for closing a session. It is created once, because creating an error costs more than a short request. */
@@ -54,27 +60,27 @@ export class HranaStream {
   readonly user: string;
   readonly #options: HranaStreamOptions;
   readonly #style: RowStyle;
-  readonly #texts: StoredTexts;
-  readonly #ownsTexts: boolean;
+  readonly #storedSql: StoredSql;
+  readonly #ownsStoredSql: boolean;
   #session: Session | undefined = undefined;
   #hasRun = false;
   #isLocal: boolean;
   /** Whether the client has disconnected. */
   #isDisconnected = false;
   /** Set if this stream replaces a lost one that the client thinks it still has. */
-  #loss: Loss | undefined = undefined;
+  #loss: StreamLoss | undefined = undefined;
   /** Whether this request has reported the loss to the client. */
-  #isClosed = false;
+  #hasReportedLoss = false;
 
   /** `texts` is stored SQL shared with other streams. By default, stored SQL is private to the stream. */
-  constructor(options: HranaStreamOptions, texts?: StoredTexts) {
+  constructor(options: HranaStreamOptions, texts?: StoredSql) {
     const { memory, user, version, isLocal = false } = options;
     this.#options = options;
     this.#isLocal = isLocal;
     this.user = user;
-    this.#style = resultOf(version);
-    this.#texts = texts ?? new StoredTexts(memory);
-    this.#ownsTexts = texts === undefined;
+    this.#style = resultStyle(version);
+    this.#storedSql = texts ?? new StoredSql(memory);
+    this.#ownsStoredSql = texts === undefined;
   }
 
   /**
@@ -86,7 +92,7 @@ export class HranaStream {
   }
 
   /** Marks this stream as the replacement for a lost one. */
-  replace(loss: Loss): void {
+  replace(loss: StreamLoss): void {
     this.#loss = loss;
   }
 
@@ -99,27 +105,27 @@ export class HranaStream {
     const { state } = this;
     this.#session = undefined;
     this.#hasRun = false;
-    if (state !== 'none') this.#loss = { failure: replaced(), state, wasUsed: false };
+    if (state !== 'none') this.#loss = { failure: leaderChanged(), state, wasUsed: false };
   }
 
   /** How the previous stream was lost, if this stream replaces one. */
-  get loss(): Loss | undefined {
+  get loss(): StreamLoss | undefined {
     return this.#loss;
   }
 
   /** Throws StreamLost if this stream replaces a lost one. */
   checkLoss(): void {
-    if (this.#loss !== undefined) throw lost(this.#loss);
+    if (this.#loss !== undefined) throw streamLostError(this.#loss);
   }
 
   /** Whether the client must open a new stream. */
-  get isOver(): boolean {
-    return this.#isClosed;
+  get isFinished(): boolean {
+    return this.#hasReportedLoss;
   }
 
   get state(): StreamState {
     if (this.#loss !== undefined) return this.#loss.state;
-    return this.#ownsTexts && !this.#texts.isEmpty ? 'settings' : (this.#session?.heldState ?? 'none');
+    return this.#ownsStoredSql && !this.#storedSql.isEmpty ? 'settings' : (this.#session?.heldState ?? 'none');
   }
 
   /** Whether other clients cannot write until this stream ends its transaction. */
@@ -129,7 +135,7 @@ export class HranaStream {
 
   /** Ends the stream and rolls back its transaction. */
   close(): void {
-    if (this.#ownsTexts) this.#texts.clear();
+    if (this.#ownsStoredSql) this.#storedSql.clear();
     this.#session?.terminate(CLOSED);
   }
 
@@ -158,20 +164,20 @@ export class HranaStream {
         await this.#batch(object(request['batch'], 'batch'), output);
         return ascii(writer, '}');
       case 'sequence':
-        await this.#run({ mode: 'script', sql: this.#textOf(request), style: RESULT_WITHOUT_ROWS }, output);
+        await this.#run({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
         break;
       case 'describe':
-        return this.#describe(this.#textOf(request), output);
+        return this.#describe(this.#sqlOf(request), output);
       case 'store_sql':
-        this.#texts.store(request);
+        this.#storedSql.store(request);
         break;
       case 'close_sql':
-        this.#texts.close(request);
+        this.#storedSql.close(request);
         break;
       case 'get_autocommit':
         return json(writer, { type, is_autocommit: this.#isAutocommit });
       default:
-        throw new Failure('REQUEST_INVALID', `unknown request type ${named(type)}`);
+        throw new Failure('REQUEST_INVALID', `unknown request type ${describeName(type)}`);
     }
     return json(writer, { type });
   }
@@ -180,7 +186,7 @@ export class HranaStream {
   async writeEntries(batch: Fields, { writer, flush }: JsonOutput): Promise<void> {
     const output: JsonOutput = { writer, flush: () => this.#awaitReader(flush()) };
     await this.#steps(batch, async (step, statement) => {
-      const style = wantsRows(statement) ? entriesOf(step) : { ...entriesOf(step), isWithoutRows: true };
+      const style = wantsRows(statement) ? cursorStyle(step) : { ...cursorStyle(step), isWithoutRows: true };
       let hasFailed = false;
       try {
         const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
@@ -188,7 +194,7 @@ export class HranaStream {
         const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
         json(writer, { type: 'step_end', ...counters });
       } catch (error) {
-        json(writer, { type: 'step_error', step, error: reported(error) });
+        json(writer, { type: 'step_error', step, error: toErrorBody(error) });
         hasFailed = true;
       }
       ascii(writer, '\n');
@@ -198,20 +204,20 @@ export class HranaStream {
   }
 
   /** Waits for the client to read a chunk of a result. Rolls back the client's write transaction on timeout. */
-  async #awaitReader(taken: Promise<void> | void): Promise<void> {
-    if (!this.ownsWriteLock) return taken;
+  async #awaitReader(flushed: Promise<void> | void): Promise<void> {
+    if (!this.ownsWriteLock) return flushed;
     const cause = `the client did not read any rows for ${WRITER_IDLE_MS / 1000} s inside a write transaction`;
     const error = new SqlError(SQLITE_ABORT_ROLLBACK, cause);
     const timer = this.#options.clock.setTimer(WRITER_IDLE_MS, () => this.#session?.abort(error));
     try {
-      return await taken;
+      return await flushed;
     } finally {
       timer.cancel();
     }
   }
 
   get #isAutocommit(): boolean {
-    if (this.#loss?.state === 'transaction') return this.#isClosed;
+    if (this.#loss?.state === 'transaction') return this.#hasReportedLoss;
     return this.#session?.isAutocommit !== false;
   }
 
@@ -240,7 +246,7 @@ export class HranaStream {
           errors.push(null);
           return true;
         } catch (error) {
-          errors.push(reported(error));
+          errors.push(toErrorBody(error));
           writer.offset = start;
           ascii(writer, 'null');
           return false;
@@ -263,9 +269,9 @@ export class HranaStream {
     skipped: (step: number) => void = () => {},
   ): Promise<void> {
     const succeeded: (boolean | undefined)[] = [];
-    const turns = new TimeSlicer(this.#options.clock);
+    const slicer = new TimeSlicer(this.#options.clock);
     for (const [position, value] of list(batch, 'steps').entries()) {
-      await turns.next();
+      await slicer.next();
       const step = object(value, 'steps');
       const condition = step['condition'] ?? undefined;
       if (condition === undefined || this.#evaluateCondition(object(condition, 'condition'), succeeded, 0)) {
@@ -299,7 +305,7 @@ export class HranaStream {
       case 'is_autocommit':
         return this.#isAutocommit;
       default:
-        throw new Failure('REQUEST_INVALID', `unknown condition type ${named(condition['type'])}`);
+        throw new Failure('REQUEST_INVALID', `unknown condition type ${describeName(condition['type'])}`);
     }
   }
 
@@ -315,7 +321,7 @@ export class HranaStream {
 
   #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {
     const parameters = parametersOf(statement);
-    return this.#run({ mode: 'query', sql: this.#textOf(statement), parameters, style }, output);
+    return this.#run({ mode: 'query', sql: this.#sqlOf(statement), parameters, style }, output);
   }
 
   async #run(
@@ -323,9 +329,14 @@ export class HranaStream {
     output: JsonOutput,
   ): Promise<StatementEffect> {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
-      return NOTHING;
+      return NO_EFFECT;
     try {
-      const effect = await run(this.#open(), this.#options.clock, { parameters: NO_PARAMETERS, ...request }, output);
+      const effect = await runStatement(
+        this.#open(),
+        this.#options.clock,
+        { parameters: NO_PARAMETERS, ...request },
+        output,
+      );
       this.#hasRun = true;
       return effect;
     } catch (error) {
@@ -336,36 +347,36 @@ export class HranaStream {
   }
 
   /** Returns the SQL of a request. Stored SQL does not survive the loss of its stream. */
-  #textOf(request: Fields): string {
+  #sqlOf(request: Fields): string {
     try {
-      return this.#texts.of(request);
+      return this.#storedSql.sqlOf(request);
     } catch (error) {
-      throw this.#loss === undefined ? error : lost(this.#loss);
+      throw this.#loss === undefined ? error : streamLostError(this.#loss);
     }
   }
 
   /** Returns false if a statement on a lost stream has nothing to do. Throws Failure if it must not run. */
-  #mayRun(loss: Loss, sql: string): boolean {
-    if (this.#isClosed) throw loss.failure;
+  #mayRun(loss: StreamLoss, sql: string): boolean {
+    if (this.#hasReportedLoss) throw loss.failure;
     switch (lostStreamAction(loss, scanSql(sql).statements)) {
       case 'acknowledge':
         // Keep reporting lost settings: they can be essential, like `PRAGMA foreign_keys = OFF` for a table rebuild.
-        this.#isClosed = loss.state !== 'settings';
+        this.#hasReportedLoss = loss.state !== 'settings';
         return false;
       case 'run':
         this.#loss = undefined;
         return true;
       case 'refuse':
-        this.#isClosed = true;
+        this.#hasReportedLoss = true;
         throw loss.failure;
       case 'fail':
-        throw lost(loss);
+        throw streamLostError(loss);
     }
   }
 
   #open(): Session {
     if (this.#session?.isClosed === true) {
-      if (this.#hasRun) throw replaced();
+      if (this.#hasRun) throw leaderChanged();
       this.#session = undefined;
     }
     if (this.#session !== undefined) return this.#session;
@@ -379,22 +390,22 @@ export class HranaStream {
   }
 }
 
-const replaced = (): Failure => {
+const leaderChanged = (): Failure => {
   const reason = 'the stream was closed because the leader changed: any open transaction was rolled back';
   return new Failure('STREAM_EXPIRED', reason);
 };
 
-function lost({ failure: { code, message, status }, state }: Loss): StreamLost {
+function streamLostError({ failure: { code, message, status }, state }: StreamLoss): StreamLost {
   const settings = '. Reconnect: temporary tables, settings and stored SQL may have been lost';
   return new StreamLost(code, state === 'settings' ? message + settings : message, status);
 }
 
-const NOTHING: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
+const NO_EFFECT: StatementEffect = { hasRows: false, affectedRows: 0, lastInsertId: 0n };
 
 const wantsRows = (statement: Fields): boolean => flagOrTrue(statement, 'want_rows');
 
 /** Converts an error to a response field. Rethrows errors that apply to the whole HTTP request. */
-export function reported(error: unknown): ErrorBody {
+export function toErrorBody(error: unknown): ErrorBody {
   if (error instanceof Misdirected || error instanceof StreamLost) throw error;
   return failureOf(error).report;
 }
@@ -402,15 +413,15 @@ export function reported(error: unknown): ErrorBody {
 function parametersOf(statement: Fields): Parameters {
   const named = list(statement, 'named_args').map(argument => {
     const fields = object(argument, 'named_args');
-    return [text(fields, 'name'), valueOf(object(fields['value'], 'value'))] as const;
+    return [text(fields, 'name'), parseValue(object(fields['value'], 'value'))] as const;
   });
   const values = new Map(named);
   if (values.size < named.length) throw new Failure('REQUEST_INVALID', '"named_args" contains a duplicate name');
-  const positional = list(statement, 'args').map(argument => valueOf(object(argument, 'args')));
+  const positional = list(statement, 'args').map(argument => parseValue(object(argument, 'args')));
   return { positional, named: values };
 }
 
-function valueOf(value: Fields): BoundValue {
+function parseValue(value: Fields): BoundValue {
   switch (value['type']) {
     case 'null':
       return null;
@@ -436,11 +447,11 @@ function valueOf(value: Fields): BoundValue {
     }
     default:
   }
-  throw new Failure('REQUEST_INVALID', `an argument of type ${named(value['type'])} is not a valid SQL value`);
+  throw new Failure('REQUEST_INVALID', `an argument of type ${describeName(value['type'])} is not a valid SQL value`);
 }
 
 /** Returns the byte string by which the engine knows a database. */
 export const databaseKey = (name: string): string => Buffer.from(name).toString('latin1');
 
 /** Formats a client-supplied name for an error message. Prints only strings: other values can be deeply nested. */
-const named = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);
+const describeName = (value: unknown): string => (typeof value === 'string' ? `"${value}"` : `a ${typeof value}`);

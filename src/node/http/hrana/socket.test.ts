@@ -35,7 +35,7 @@ test('batches queued behind the first cursor count as pending requests until the
       send: (_data: unknown, _options: unknown, sent: () => void) => sent(),
       close: (code: number) => codes.push(code),
     };
-    const host = { engine, clock, memory, database: 'app', user: 'everybody', version: 3, defect: () => {} };
+    const host = { engine, clock, memory, database: 'app', user: 'everybody', version: 3, logInternalError: () => {} };
     const client = new HranaSocket(socket as unknown as WebSocket, host);
     const ask = (request: object, size: number): Promise<void> => {
       client.received({ request_id: 1, request }, size);
@@ -77,7 +77,7 @@ test('pending requests are limited per WebSocket and in total', () => {
       version: 3,
       database: 'app',
       user: 'everybody',
-      defect: () => {},
+      logInternalError: () => {},
     });
     const message = { request_id: 1, request: { type: 'store_sql' } };
     return { received: () => client.received(message, 60 * MIB), events, closed: () => closed() };

@@ -5,21 +5,21 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import { UnreadResponse } from '../../../core/engine/index.ts';
-import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
-import { Buffered } from '../buffered.ts';
-import { Entries } from './entries.ts';
+import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
+import { BufferedOutput } from '../buffered.ts';
+import { CursorBuffer } from './entries.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
 import { HranaStream, type HranaStreamOptions } from './requests.ts';
 import { ascii, json } from '../../../base/lib/json-text.ts';
 import { integer, object, type Fields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
-import { StoredTexts } from './stored-texts.ts';
+import { StoredSql } from './stored-texts.ts';
 import type { WebSocket } from 'ws';
 
 /** What a WebSocket needs from the node. */
 export interface SocketHost extends HranaStreamOptions {
   /** Logs an unexpected internal error. */
-  defect(error: unknown): void;
+  logInternalError(error: unknown): void;
 }
 
 const MAX_STREAMS = 1000;
@@ -32,7 +32,7 @@ const MAX_REQUEST_BYTES = MAX_BODY_BYTES;
  * answered earlier ones while idle. Go clients answer pings only while they wait for a response, so
  * `transactionIdleTimeoutMs` ends their idle transactions instead.
  */
-const PING_MS = 2000;
+const PING_INTERVAL_MS = 2000;
 
 // Codes for closing a connection (RFC 6455, section 7.4, and its registry).
 export const PROTOCOL_ERROR = 1002;
@@ -43,12 +43,12 @@ export const TRY_AGAIN = 1013;
 interface Stream {
   readonly hrana: HranaStream;
   /** Settles when the stream's latest request has finished. */
-  last: Promise<void>;
+  lastRequest: Promise<void>;
 }
 
 interface OpenCursor {
   readonly stream: Stream;
-  readonly entries: Entries;
+  readonly entries: CursorBuffer;
   /** Settles when the batch has ended. */
   readonly ended: Promise<void>;
   /** Ends the batch, because the client wants no more entries. */
@@ -58,7 +58,7 @@ interface OpenCursor {
 export class HranaSocket {
   readonly #socket: WebSocket;
   readonly #host: SocketHost;
-  readonly #texts: StoredTexts;
+  readonly #storedSql: StoredSql;
   /** The open streams, keyed by stream id. */
   readonly #streams = new Map<number, Stream>();
   /** Open streams, and those that will close when their last request ends. */
@@ -66,31 +66,31 @@ export class HranaSocket {
   readonly #cursors = new Map<number, OpenCursor>();
   /** Maps the request that opened a cursor to a promise that settles when its batch ends. */
   readonly #batches = new WeakMap<Fields, Promise<void>>();
-  #running = 0;
+  #runningCount = 0;
   #runningBytes = 0;
   #timer: Timer;
   #isAlive = true;
   /** The number of requests received so far. */
-  #received = 0;
-  /** The value of `#received` at the last ping, if no request was running at that time. */
-  #idleSince: number | undefined = undefined;
+  #receivedCount = 0;
+  /** The value of `#receivedCount` at the last ping, if no request was running at that time. */
+  #countAtIdlePing: number | undefined = undefined;
   #respondsWhenIdle = false;
 
   constructor(socket: WebSocket, host: SocketHost) {
     this.#socket = socket;
     this.#host = host;
-    this.#texts = new StoredTexts(host.memory);
+    this.#storedSql = new StoredSql(host.memory);
     socket.on('pong', () => {
       this.#isAlive = true;
-      if (this.#idleSince === this.#received) this.#respondsWhenIdle = true;
+      if (this.#countAtIdlePing === this.#receivedCount) this.#respondsWhenIdle = true;
     });
-    socket.on('close', () => this.#closed());
-    this.#timer = host.clock.setTimer(PING_MS, () => this.#ping());
+    socket.on('close', () => this.#onClose());
+    this.#timer = host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
   }
 
   /** Whether every request has been answered and every batch has ended. */
   get isIdle(): boolean {
-    return this.#running === 0 && this.#cursors.size === 0;
+    return this.#runningCount === 0 && this.#cursors.size === 0;
   }
 
   /** Handles a client request. `size` is the length of the message in bytes. */
@@ -103,22 +103,22 @@ export class HranaSocket {
     } catch (error) {
       return this.#socket.close(PROTOCOL_ERROR, failureOf(error).message);
     }
-    const held = new HeldRequest(this.#host.memory, () => {});
+    const reservation = new RequestReservation(this.#host.memory, () => {});
     try {
-      held.grow(size);
-      held.complete();
+      reservation.grow(size);
+      reservation.complete();
     } catch (error) {
-      held.release();
+      reservation.release();
       return this.#socket.close(TRY_AGAIN, failureOf(error).message);
     }
-    this.#received++;
-    this.#running++;
+    this.#receivedCount++;
+    this.#runningCount++;
     this.#runningBytes += size;
     if (this.#isFull) this.#socket.pause();
     void this.#answer(id, request).finally(() => {
       // `open_cursor` is answered before its batch has run, so keep counting the request's memory until the batch ends.
-      void (this.#batches.get(request) ?? Promise.resolve()).then(() => held.release());
-      this.#running--;
+      void (this.#batches.get(request) ?? Promise.resolve()).then(() => reservation.release());
+      this.#runningCount--;
       this.#runningBytes -= size;
       if (this.#isFull || !this.#socket.isPaused) return;
       this.#socket.resume();
@@ -127,11 +127,11 @@ export class HranaSocket {
   }
 
   get #isFull(): boolean {
-    return this.#running >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
+    return this.#runningCount >= MAX_REQUESTS || this.#runningBytes >= MAX_REQUEST_BYTES;
   }
 
   async #answer(id: number, request: Fields): Promise<void> {
-    const output = new Buffered(this.#host.engine.unread, () => this.#socket.terminate());
+    const output = new BufferedOutput(this.#host.engine.unread, () => this.#socket.terminate());
     try {
       await this.#respond(id, request, output);
     } finally {
@@ -139,7 +139,7 @@ export class HranaSocket {
     }
   }
 
-  async #respond(id: number, request: Fields, output: Buffered): Promise<void> {
+  async #respond(id: number, request: Fields, output: BufferedOutput): Promise<void> {
     const { writer } = output;
     ascii(writer, `{"type":"response_ok","request_id":${id},"response":`);
     try {
@@ -151,7 +151,7 @@ export class HranaSocket {
       try {
         failure = failureOf(error);
       } catch {
-        this.#host.defect(error);
+        this.#host.logInternalError(error);
         return this.#socket.close(INTERNAL_ERROR, "internal error: see the node's log");
       }
       json(writer, { type: 'response_error', request_id: id, error: failure.report });
@@ -185,10 +185,10 @@ export class HranaSocket {
         return json(writer, { type });
       }
       case 'store_sql':
-        this.#texts.store(request);
+        this.#storedSql.store(request);
         return json(writer, { type });
       case 'close_sql':
-        this.#texts.close(request);
+        this.#storedSql.close(request);
         return json(writer, { type });
       case 'open_cursor':
         this.#openCursor(request);
@@ -205,15 +205,15 @@ export class HranaSocket {
       }
       default: {
         const stream = this.#streamOf(request);
-        return this.#inOrder(stream, () => stream.hrana.serve(request, output));
+        return this.#enqueue(stream, () => stream.hrana.serve(request, output));
       }
     }
   }
 
   /** Runs `work` after all earlier requests of the stream. */
-  #inOrder(stream: Stream, work: () => Promise<void>): Promise<void> {
-    const result = stream.last.then(work);
-    stream.last = result.catch(() => {});
+  #enqueue(stream: Stream, work: () => Promise<void>): Promise<void> {
+    const result = stream.lastRequest.then(work);
+    stream.lastRequest = result.catch(() => {});
     return result;
   }
 
@@ -221,15 +221,15 @@ export class HranaSocket {
     if (this.#streams.has(id)) throw new Failure('REQUEST_INVALID', `stream ${id} is already open`);
     if (this.#streams.size >= MAX_STREAMS)
       throw new Failure('LIMIT', `too many open streams: the limit is ${MAX_STREAMS}`);
-    const hrana = new HranaStream(this.#host, this.#texts);
-    const stream = { hrana, last: Promise.resolve() };
+    const hrana = new HranaStream(this.#host, this.#storedSql);
+    const stream = { hrana, lastRequest: Promise.resolve() };
     this.#streams.set(id, stream);
     this.#liveStreams.add(stream);
   }
 
   /** Closes a stream when its last request has ended. */
   async #close(stream: Stream): Promise<void> {
-    await stream.last;
+    await stream.lastRequest;
     stream.hrana.close();
     this.#liveStreams.delete(stream);
   }
@@ -242,7 +242,7 @@ export class HranaSocket {
     const stream = this.#streamOf(request);
     const batch = object(request['batch'], 'batch');
     const unread = new UnreadResponse(this.#host.engine.unread, () => this.#socket.terminate());
-    const entries = new Entries(unread, this.#host.clock);
+    const entries = new CursorBuffer(unread, this.#host.clock);
     let isRunning = false;
     const run = (): Promise<void> => {
       isRunning = true;
@@ -250,9 +250,9 @@ export class HranaSocket {
     };
     const finished = (error?: unknown): void => {
       isRunning = false;
-      entries.finished(error);
+      entries.finish(error);
     };
-    const ended = this.#inOrder(stream, run).then(() => finished(), finished);
+    const ended = this.#enqueue(stream, run).then(() => finished(), finished);
     const close = (): void => {
       entries.close();
       if (isRunning) stream.hrana.endResult();
@@ -281,15 +281,15 @@ export class HranaSocket {
     if (!this.#isAlive && this.#respondsWhenIdle && !this.#socket.isPaused) return this.#socket.terminate();
     if ([...this.#liveStreams].some(({ hrana }) => hrana.ownsWriteLock)) {
       this.#isAlive = false;
-      this.#idleSince = this.#running === 0 ? this.#received : undefined;
+      this.#countAtIdlePing = this.#runningCount === 0 ? this.#receivedCount : undefined;
       this.#socket.ping();
     }
-    this.#timer = this.#host.clock.setTimer(PING_MS, () => this.#ping());
+    this.#timer = this.#host.clock.setTimer(PING_INTERVAL_MS, () => this.#ping());
   }
 
-  #closed(): void {
+  #onClose(): void {
     this.#timer.cancel();
-    this.#texts.clear();
+    this.#storedSql.clear();
     for (const { entries } of this.#cursors.values()) entries.close();
     for (const stream of this.#liveStreams) {
       stream.hrana.disconnected();

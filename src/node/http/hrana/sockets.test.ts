@@ -23,7 +23,7 @@ test('an unsolicited pong is harmless while the leader is unresponsive', async t
     clock,
     memory: new HttpMemory(clock),
     net: { connect } as unknown as Net,
-    defect: () => {},
+    logInternalError: () => {},
   });
   const target = (): Promise<{ id: bigint; address: string }> => Promise.resolve({ id: 2n, address: 'leader' });
   const server = http.createServer().on('upgrade', (request, socket, head) => {

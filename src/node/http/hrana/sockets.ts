@@ -6,8 +6,8 @@ import { WebSocket, WebSocketServer } from 'ws';
 import { UnreadResponse } from '../../../core/engine/index.ts';
 import type { Net } from '../../../base/host/types.ts';
 import { CLIENT_HEADER, PEER_HEADER, peerOf, forwardedUser, type Access } from '../access.ts';
-import { HeldRequest, MAX_BODY_BYTES } from '../body.ts';
-import { Failure, failureOf, NoHttp } from '../failure.ts';
+import { RequestReservation, MAX_BODY_BYTES } from '../body.ts';
+import { Failure, failureOf, HttpUnsupported } from '../failure.ts';
 import { HranaSocket, PROTOCOL_ERROR, RESTART, TRY_AGAIN, type SocketHost } from './socket.ts';
 import type { LeaderInfo } from '../forwarding/leadership.ts';
 import { MemberAgent } from '../forwarding/member-agent.ts';
@@ -19,10 +19,10 @@ export interface SocketsNode extends Omit<SocketHost, 'database' | 'user' | 'ver
 }
 
 const PROTOCOLS = ['hrana3', 'hrana2', 'hrana1'];
-const HELLO_MS = 10_000;
-const CONNECT_MS = 5000;
+const HELLO_TIMEOUT_MS = 10_000;
+const CONNECT_TIMEOUT_MS = 5000;
 /** How long a client may take to answer a close frame. */
-const CLOSE_MS = 2000;
+const CLOSE_TIMEOUT_MS = 2000;
 /** Reading from one side pauses while the other side has this many unsent bytes. */
 const MAX_PENDING_BYTES = 1024 * 1024;
 
@@ -37,7 +37,7 @@ const MAX_REASON_BYTES = 120;
 const POLICY_VIOLATION = 1008;
 const STOPPING = 'this node is shutting down';
 
-interface Link {
+interface SocketState {
   readonly inbox: Inbox;
   /** Whether every request has been answered. */
   isIdle: () => boolean;
@@ -47,12 +47,12 @@ interface Link {
 
 export class Sockets {
   readonly #node: SocketsNode;
-  readonly #open = new Map<WebSocket, Link>();
+  readonly #open = new Map<WebSocket, SocketState>();
   readonly #server = new WebSocketServer({
     noServer: true,
     maxPayload: MAX_BODY_BYTES,
     perMessageDeflate: false,
-    closeTimeout: CLOSE_MS,
+    closeTimeout: CLOSE_TIMEOUT_MS,
     handleProtocols: offered => PROTOCOLS.find(protocol => offered.has(protocol)) ?? false,
   });
 
@@ -75,10 +75,10 @@ export class Sockets {
     }: { database: string; access: Access | undefined; target: () => Promise<'here' | LeaderInfo> },
   ): void {
     this.#server.handleUpgrade(request, socket, head, client => {
-      countUnfinished(client, socket, this.#node.memory);
+      trackPartialMessages(client, socket, this.#node.memory);
       const inbox = new Inbox(client);
-      const link: Link = { inbox, isIdle: () => true, user: undefined };
-      this.#open.set(client, link);
+      const state: SocketState = { inbox, isIdle: () => true, user: undefined };
+      this.#open.set(client, state);
       client.on('close', () => this.#open.delete(client));
       client.on('error', () => {}); // A 'close' event follows.
       let helloBytes = head.length;
@@ -87,15 +87,15 @@ export class Sockets {
         if (helloBytes > MAX_HELLO_BYTES) client.terminate();
       };
       if (access !== undefined) socket.on('data', count);
-      this.#greet(client, inbox, request, access, user => {
+      this.#awaitHello(client, inbox, request, access, user => {
         socket.off('data', count);
-        if (access !== undefined) link.user = user;
+        if (access !== undefined) state.user = user;
         const peer = peerOf(request, access === undefined);
         target()
           .then(found => {
             if (client.readyState !== client.OPEN) return;
-            if (found === 'here') this.#serve(client, link, { database, user, peer });
-            else this.#relay(client, link, { address: found.address, url: request.url ?? '/', user, peer });
+            if (found === 'here') this.#serve(client, state, { database, user, peer });
+            else this.#relay(client, state, { address: found.address, url: request.url ?? '/', user, peer });
           })
           .catch((error: unknown) => inbox.close(TRY_AGAIN, failureOf(error).message));
       });
@@ -108,7 +108,7 @@ export class Sockets {
   }
 
   /** Closes connections whose token has been revoked. */
-  closeRefused(access: Access): void {
+  closeRevoked(access: Access): void {
     for (const { inbox, user } of this.#open.values()) {
       if (user !== undefined && !access.isAccepted(user)) inbox.close(POLICY_VIOLATION, 'the token was revoked');
     }
@@ -118,20 +118,20 @@ export class Sockets {
     for (const socket of this.#open.keys()) socket.terminate();
   }
 
-  /** Waits for `hello`, checks its token, and calls `greeted` with the client's identity. */
-  #greet(
+  /** Waits for `hello`, checks its token, and calls `onHello` with the client's identity. */
+  #awaitHello(
     client: WebSocket,
     inbox: Inbox,
     request: IncomingMessage,
     access: Access | undefined,
-    greeted: (user: string) => void,
+    onHello: (user: string) => void,
   ): void {
-    const timer = this.#node.clock.setTimer(HELLO_MS, () => client.terminate());
+    const timer = this.#node.clock.setTimer(HELLO_TIMEOUT_MS, () => client.terminate());
     client.on('close', () => timer.cancel());
     inbox.deliver((data, isBinary) => {
       timer.cancel();
       inbox.hold();
-      const message = messageIn(data, isBinary);
+      const message = parseMessage(data, isBinary);
       if (message?.['type'] !== 'hello') return inbox.close(PROTOCOL_ERROR, 'the first message must be a hello');
       let user: string;
       try {
@@ -142,16 +142,16 @@ export class Sockets {
         return inbox.close(POLICY_VIOLATION, text);
       }
       client.send('{"type":"hello_ok"}', { binary: false });
-      return greeted(user);
+      return onHello(user);
     });
   }
 
-  #serve(client: WebSocket, link: Link, served: Pick<SocketHost, 'database' | 'user' | 'peer'>): void {
-    const { inbox } = link;
+  #serve(client: WebSocket, state: SocketState, served: Pick<SocketHost, 'database' | 'user' | 'peer'>): void {
+    const { inbox } = state;
     const socket = new HranaSocket(client, { ...this.#node, ...served, version: client.protocol === 'hrana3' ? 3 : 2 });
-    link.isIdle = () => socket.isIdle;
+    state.isIdle = () => socket.isIdle;
     inbox.deliver((data, isBinary) => {
-      const message = messageIn(data, isBinary);
+      const message = parseMessage(data, isBinary);
       if (message?.['type'] === 'request') socket.received(message, data.length);
       // Clients may send a new token at any time. It is acknowledged but ignored.
       else if (message?.['type'] === 'hello') client.send('{"type":"hello_ok"}', { binary: false });
@@ -161,12 +161,12 @@ export class Sockets {
 
   #relay(
     client: WebSocket,
-    link: Link,
+    state: SocketState,
     { address, url, user, peer }: { address: string; url: string; user: string; peer: string | undefined },
   ): void {
-    const { inbox } = link;
+    const { inbox } = state;
     let unanswered = 0;
-    link.isIdle = () => unanswered === 0;
+    state.isIdle = () => unanswered === 0;
     const agent = new MemberAgent(this.#node, address);
     const leader = new WebSocket(`ws://member${url}`, client.protocol === '' ? [] : [client.protocol], {
       agent,
@@ -175,13 +175,13 @@ export class Sockets {
       autoPong: false,
       maxPayload: Number.MAX_SAFE_INTEGER,
       perMessageDeflate: false,
-      handshakeTimeout: CONNECT_MS,
+      handshakeTimeout: CONNECT_TIMEOUT_MS,
     });
     leader.on('open', () => {
       leader.send('{"type":"hello","jwt":null}', { binary: false });
       inbox.deliver((data, isBinary) => {
         unanswered++;
-        pass(client, leader, data, isBinary);
+        relayMessage(client, leader, data, isBinary);
       });
     });
     let isGreeted = false;
@@ -190,7 +190,7 @@ export class Sockets {
     leader.on('message', (data, isBinary) => {
       if (isGreeted) {
         unanswered--;
-        pass(leader, client, data, isBinary, countUnread);
+        relayMessage(leader, client, data, isBinary, countUnread);
         countUnread();
       }
       isGreeted = true;
@@ -201,7 +201,10 @@ export class Sockets {
       if (leader.readyState === leader.OPEN) leader.pong(data);
     });
     leader.on('error', error => {
-      inbox.close(TRY_AGAIN, error instanceof NoHttp ? error.message : `the connection to ${address} was lost`);
+      inbox.close(
+        TRY_AGAIN,
+        error instanceof HttpUnsupported ? error.message : `the connection to ${address} was lost`,
+      );
     });
     leader.on('close', (code, reason) => {
       agent.destroy();
@@ -219,22 +222,22 @@ export class Sockets {
 const CONTROL_HEADER_BYTES = 6;
 
 /** Accounts for the memory of partially received messages. Must be called before other listeners are added. */
-function countUnfinished(client: WebSocket, socket: Duplex, memory: HttpMemory): void {
-  const held = new HeldRequest(memory, () => client.terminate());
+function trackPartialMessages(client: WebSocket, socket: Duplex, memory: HttpMemory): void {
+  const reservation = new RequestReservation(memory, () => client.terminate());
   const count = (size: number): void => {
     try {
-      held.grow(size);
+      reservation.grow(size);
     } catch {
       client.terminate();
     }
   };
   // Count the bytes before `ws` processes them, because it may complete and release the message immediately.
   socket.prependListener('data', (bytes: Buffer) => count(bytes.length));
-  client.on('message', () => held.release());
+  client.on('message', () => reservation.release());
   const ignore = (data: Buffer): void => count(-data.length - CONTROL_HEADER_BYTES);
   client.on('ping', ignore);
   client.on('pong', ignore);
-  client.on('close', () => held.release());
+  client.on('close', () => reservation.release());
 }
 
 type Receiver = (data: Buffer, isBinary: boolean) => void;
@@ -242,13 +245,13 @@ type Receiver = (data: Buffer, isBinary: boolean) => void;
 /** Buffers a client's messages while there is no receiver. Several can arrive before the socket is paused. */
 class Inbox {
   readonly #socket: WebSocket;
-  readonly #held: Parameters<Receiver>[] = [];
+  readonly #pending: Parameters<Receiver>[] = [];
   #receiver: Receiver | undefined = undefined;
 
   constructor(socket: WebSocket) {
     this.#socket = socket;
     socket.on('message', (data, isBinary) => {
-      if (this.#receiver === undefined) this.#held.push([data, isBinary]);
+      if (this.#receiver === undefined) this.#pending.push([data, isBinary]);
       else this.#receiver(data, isBinary);
     });
   }
@@ -267,12 +270,12 @@ class Inbox {
   deliver(receiver: Receiver): void {
     this.#receiver = receiver;
     this.#socket.resume();
-    for (const [data, isBinary] of this.#held.splice(0)) receiver(data, isBinary);
+    for (const [data, isBinary] of this.#pending.splice(0)) receiver(data, isBinary);
   }
 }
 
 /** Relays a message, and calls `sent` once it is written. Pauses `from` while `to` has too many unsent bytes. */
-function pass(from: WebSocket, to: WebSocket, data: Buffer, binary: boolean, sent = (): void => {}): void {
+function relayMessage(from: WebSocket, to: WebSocket, data: Buffer, binary: boolean, sent = (): void => {}): void {
   to.send(data, { binary }, () => {
     sent();
     if (from.isPaused && to.bufferedAmount < MAX_PENDING_BYTES) from.resume();
@@ -280,7 +283,7 @@ function pass(from: WebSocket, to: WebSocket, data: Buffer, binary: boolean, sen
   if (to.bufferedAmount >= MAX_PENDING_BYTES) from.pause();
 }
 
-function messageIn(data: Buffer, isBinary: boolean): Fields | undefined {
+function parseMessage(data: Buffer, isBinary: boolean): Fields | undefined {
   if (isBinary) return undefined;
   try {
     return object(JSON.parse(data.toString()), 'message');

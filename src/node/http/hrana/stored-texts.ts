@@ -15,10 +15,10 @@ const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
  * Rewrites BEGIN READONLY, which the Rust client sends but only libSQL accepts. SQLite parses the word after BEGIN TRANSACTION as
  * a name and ignores it.
  */
-const standard = (sql: string): string =>
+const toStandardSql = (sql: string): string =>
   sql.length < 20 && /^BEGIN READONLY;?$/i.test(sql) ? 'BEGIN TRANSACTION READONLY' : sql;
 
-export class StoredTexts {
+export class StoredSql {
   readonly #memory: HttpMemory;
   readonly #texts = new Map<number, string>();
   #length = 0;
@@ -66,8 +66,8 @@ export class StoredTexts {
   }
 
   /** Returns the SQL of a request, which contains either the string or its id. */
-  of(request: Fields): string {
-    if ((request['sql'] ?? undefined) !== undefined) return standard(text(request, 'sql'));
+  sqlOf(request: Fields): string {
+    if ((request['sql'] ?? undefined) !== undefined) return toStandardSql(text(request, 'sql'));
     const id = integer(request, 'sql_id');
     const sql = this.#texts.get(id);
     if (sql === undefined) throw new Failure('REQUEST_INVALID', `no stored SQL with id ${id}`);

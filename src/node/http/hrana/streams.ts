@@ -8,10 +8,10 @@ import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Clock, Timer } from '../../../base/host/types.ts';
 import { Failure } from '../failure.ts';
 import { WRITER_IDLE_MS, type HranaStream } from './requests.ts';
-import type { Loss, StreamState } from './loss.ts';
+import type { StreamLoss, StreamState } from './loss.ts';
 
 /** How long an idle stream is kept. A stream in a write transaction uses `WRITER_IDLE_MS` instead. */
-const IDLE_MS = 10_000;
+const IDLE_TIMEOUT_MS = 10_000;
 const MAX_STREAMS = 10_000;
 /** How many expired batons are remembered, so that their clients get an accurate error. */
 const MAX_EXPIRED = 10_000;
@@ -29,19 +29,19 @@ interface IdleStream {
   readonly interrupt: () => void;
   timer: Timer | undefined;
   /** Wakes the next request, if it is waiting for the stream to be released. */
-  released: (() => void) | undefined;
+  onReleased: (() => void) | undefined;
 }
 
 export class Streams {
-  readonly #node: string;
+  readonly #nodePrefix: string;
   readonly #clock: Clock;
   readonly #key = randomBytes(32);
   readonly #idle = new Map<string, IdleStream>();
   readonly #expired = new Map<string, StreamState>();
-  #last = 0;
+  #lastSequence = 0;
 
   constructor(node: bigint, clock: Clock) {
-    this.#node = node.toString(36);
+    this.#nodePrefix = node.toString(36);
     this.#clock = clock;
   }
 
@@ -57,14 +57,14 @@ export class Streams {
    * is called.
    */
   keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): StreamLease {
-    const name = `${this.#node}.${(++this.#last).toString(36)}-${state}`;
+    const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
-    const kept: IdleStream = { stream, database, interrupt, timer: undefined, released: undefined };
+    const kept: IdleStream = { stream, database, interrupt, timer: undefined, onReleased: undefined };
     this.#idle.set(baton, kept);
     const release = (): void => {
       // The next request has already claimed the stream, or the node is stopping.
-      if (!this.#idle.has(baton)) return kept.released?.();
-      const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_MS;
+      if (!this.#idle.has(baton)) return kept.onReleased?.();
+      const idleMs = stream.ownsWriteLock ? WRITER_IDLE_MS : IDLE_TIMEOUT_MS;
       kept.timer = this.#clock.setTimer(idleMs, () => this.#expire(baton, stream));
     };
     return { baton, release };
@@ -81,10 +81,10 @@ export class Streams {
   }
 
   /**
-   * Resolves with the baton's stream, or with a Loss if this node does not have it. Each baton can be used once.
+   * Resolves with the baton's stream, or with a StreamLoss if this node does not have it. Each baton can be used once.
    * `user`: the required owner of the stream; undefined if permissions are not enforced. Rejects with Failure.
    */
-  async take(baton: string, database: string, user?: string): Promise<HranaStream | Loss> {
+  async take(baton: string, database: string, user?: string): Promise<HranaStream | StreamLoss> {
     const kept = this.#idle.get(baton);
     if (kept === undefined) return this.#lossOf(baton);
     const { stream, timer } = kept;
@@ -97,7 +97,7 @@ export class Streams {
     else {
       // The previous request is still streaming a cursor, so interrupt it and wait for it to release the stream.
       await new Promise<void>(resolve => {
-        kept.released = resolve;
+        kept.onReleased = resolve;
         kept.interrupt();
       });
     }
@@ -105,16 +105,16 @@ export class Streams {
     return stream;
   }
 
-  #lossOf(baton: string): Loss {
+  #lossOf(baton: string): StreamLoss {
     const [node = '', number = '', signature = ''] = baton.split('.');
     const expected = Buffer.from(this.#sign(`${node}.${number}`));
     const given = Buffer.from(signature);
     // The signature also fails for batons from before a restart, because the node then has a new key.
-    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return remoteLoss(baton, GONE);
+    if (given.length !== expected.length || !timingSafeEqual(given, expected)) return remoteLoss(baton, UNKNOWN_BATON);
     const state = this.#expired.get(baton);
-    if (state === undefined) return { failure: reused(), state: stateIn(baton), wasUsed: true };
+    if (state === undefined) return { failure: batonReusedError(), state: batonState(baton), wasUsed: true };
     this.#expired.delete(baton);
-    return { failure: idle(), state, wasUsed: false };
+    return { failure: idleExpiredError(), state, wasUsed: false };
   }
 
   close(): void {
@@ -130,10 +130,10 @@ export class Streams {
   }
 }
 
-const GONE = 'the baton does not match any stream on this node: any open transaction was rolled back';
+const UNKNOWN_BATON = 'the baton does not match any stream on this node: any open transaction was rolled back';
 
-const idle = (): Failure => {
-  const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_MS / 1000} s`;
+const idleExpiredError = (): Failure => {
+  const limits = `${WRITER_IDLE_MS / 1000} s in a write transaction, otherwise ${IDLE_TIMEOUT_MS / 1000} s`;
   return new Failure(
     'STREAM_EXPIRED',
     `the stream expired after being idle (limit: ${limits}): any open transaction was rolled back`,
@@ -141,21 +141,21 @@ const idle = (): Failure => {
 };
 
 /** The error for a reused baton. It says nothing about the stream, which may be open or may have closed after a COMMIT. */
-const reused = (): Failure =>
+const batonReusedError = (): Failure =>
   new Failure(
     'BATON_REUSED',
     'the baton was already used, so this request was not executed: the response to the request that first used the baton reports the outcome',
   );
 
 /** Describes the loss of a stream whose node is unreachable or does not have the stream. */
-export const remoteLoss = (baton: string, message: string, status?: number): Loss => ({
+export const remoteLoss = (baton: string, message: string, status?: number): StreamLoss => ({
   failure: new Failure('STREAM_EXPIRED', message, status),
-  state: stateIn(baton),
+  state: batonState(baton),
   wasUsed: false,
 });
 
 /** Returns the stream's state when the baton was issued. Batons from older versions do not record it. */
-function stateIn(baton: string): StreamState {
+function batonState(baton: string): StreamState {
   const state = /^[^.]*\.[^.]*-([a-z]+)\./.exec(baton)?.[1];
   return state === 'none' || state === 'transaction' ? state : 'settings';
 }

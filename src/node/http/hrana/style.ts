@@ -26,13 +26,13 @@ const RESULT: RowStyle = {
 };
 const RESULT_3: RowStyle = { ...RESULT, values: VALUES_3 };
 
-export const resultOf = (version: number): RowStyle => (version < 3 ? RESULT : RESULT_3);
+export const resultStyle = (version: number): RowStyle => (version < 3 ? RESULT : RESULT_3);
 export const RESULT_WITHOUT_ROWS: RowStyle = { ...RESULT, isWithoutRows: true };
 /** The columns and rows of a StmtResult for a statement that has none. */
 export const NO_COLUMNS: string = headOf(RESULT, []) + RESULT.end;
 
 /** The entries of a cursor, one per line. Cursors exist from version 3 on. */
-export const entriesOf = (step: number): RowStyle => ({
+export const cursorStyle = (step: number): RowStyle => ({
   values: VALUES_3,
   head: [`{"type":"step_begin","step":${step},"cols":`, { columns: 'all' }, '}\n'],
   beforeRow: encodeUtf8('{"type":"row","row":['),

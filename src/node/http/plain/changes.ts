@@ -8,7 +8,7 @@ import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { Exchange } from '../exchange.ts';
 import { Failure, failureOf } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { encoded, expanded } from './event-text.ts';
+import { encodeEvent, expandChunks } from './event-text.ts';
 
 /** The response headers. `x-accel-buffering` stops nginx from buffering the events. */
 const HEADERS = { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'x-accel-buffering': 'no' };
@@ -21,34 +21,35 @@ const PARAMETERS = ['tables', 'after', 'initial'];
 /** Resolves when the stream has ended. Rejects if the request is invalid or not permitted. */
 export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: Engine, database: string): Promise<void> {
   const { request, response, user } = exchange;
-  const options = optionsOf(exchange);
+  const options = parseFeedOptions(exchange);
   const key = databaseKey(database);
   engine.permissions.check(user, key, 'read');
   if (request.method === 'HEAD') return void response.writeHead(200, HEADERS).end();
   const begin = (): void => void response.writeHead(200, STREAM_HEADERS).write(`retry: ${RETRY_MS}\n\n`);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   /** The unwritten chunks of the current event. */
-  let rest: Iterator<Uint8Array> | undefined;
+  let remaining: Iterator<Uint8Array> | undefined;
   let restBytes = 0;
-  const pump = (): void => {
-    if (rest !== undefined && !writeChunks(response, rest)) return unread.set(restBytes + response.writableLength);
-    rest = undefined;
+  const writeRest = (): void => {
+    if (remaining !== undefined && !writeChunks(response, remaining))
+      return unread.set(restBytes + response.writableLength);
+    remaining = undefined;
   };
   const sink: FeedSink = {
     get isFull() {
-      return rest !== undefined || response.writableNeedDrain;
+      return remaining !== undefined || response.writableNeedDrain;
     },
     send: event => {
-      const { pieces, largeBytes } = encoded(event);
-      [rest, restBytes] = [expanded(pieces), largeBytes];
-      pump();
+      const { pieces, largeBytes } = encodeEvent(event);
+      [remaining, restBytes] = [expandChunks(pieces), largeBytes];
+      writeRest();
     },
     beat: position => void response.write(position === undefined ? ':\n\n' : `id: ${position}\n\n`),
     end: error => {
       // An error event cannot follow a partially written event, so drop the connection.
-      if (rest !== undefined && restBytes > 0) return void response.destroy();
-      rest = undefined;
-      response.end(`event: failure\ndata: ${JSON.stringify({ error: reportOf(error) })}\n\n`);
+      if (remaining !== undefined && restBytes > 0) return void response.destroy();
+      remaining = undefined;
+      response.end(`event: failure\ndata: ${JSON.stringify({ error: errorBody(error) })}\n\n`);
     },
   };
   try {
@@ -59,7 +60,7 @@ export async function streamChanges(exchange: Exchange, feeds: Feeds, engine: En
       // Defer the next write, so that a fast reader cannot starve the event loop.
       realClock.defer(() => {
         if (response.destroyed) return;
-        pump();
+        writeRest();
         subscription.drained();
       });
     });
@@ -88,11 +89,11 @@ function writeChunks(response: Exchange['response'], pieces: Iterator<Uint8Array
   }
 }
 
-const reportOf = (error: SqlError): object =>
+const errorBody = (error: SqlError): object =>
   error.code === SQLITE_IOERR_NOT_LEADER ? { message: error.message, code: 'NOT_READY' } : failureOf(error).report;
 
 /** Parses the feed options from the query string and `Last-Event-ID`. Throws Failure. */
-function optionsOf({ request }: Exchange): FeedOptions {
+function parseFeedOptions({ request }: Exchange): FeedOptions {
   const query = new URLSearchParams(/\?(.*)$/s.exec(request.url ?? '')?.[1]);
   const unknown = [...query.keys()].find(name => !PARAMETERS.includes(name));
   if (unknown !== undefined)
@@ -106,7 +107,7 @@ function optionsOf({ request }: Exchange): FeedOptions {
     after: request.headers['last-event-id'] || (query.get('after') ?? undefined),
     initial: initial === 'true' || initial === 'false' ? initial === 'true' : initial,
   };
-  const defect = feedOptionsDefect(options) ?? feedOptionsDefect({ after: query.get('after') ?? undefined });
-  if (defect !== undefined) throw new Failure('REQUEST_INVALID', defect);
+  const problem = feedOptionsDefect(options) ?? feedOptionsDefect({ after: query.get('after') ?? undefined });
+  if (problem !== undefined) throw new Failure('REQUEST_INVALID', problem);
   return options as FeedOptions;
 }

@@ -8,34 +8,34 @@ import { Failure, failureOf, outcomeUnknown } from '../failure.ts';
 
 const UNKNOWN = outcomeUnknown('the leader changed');
 /** The statuses that settle the outcome: the key is stored for this request (200) or for a different one (422). */
-const SETTLED = [200, 422];
+const SETTLED_STATUSES = [200, 422];
 
-export class Doubt {
-  #isRaised = false;
+export class OutcomeTracker {
+  #mayHaveCommitted = false;
 
   /** Records the error of an attempt. Returns whether that error leaves the outcome unknown. */
-  note(error: unknown): boolean {
+  recordError(error: unknown): boolean {
     const isUnknown = isExpected(error) && failureOf(error).code === UNKNOWN.code;
-    this.#isRaised ||= isUnknown;
+    this.#mayHaveCommitted ||= isUnknown;
     return isUnknown;
   }
 
   /** Returns the error that replaces a leader's response with this status, or undefined to pass the response on. */
-  insteadOf(status: number): Failure | undefined {
+  errorForStatus(status: number): Failure | undefined {
     if (status === UNKNOWN.status) return UNKNOWN;
     // `finalError` converts this to OUTCOME_UNKNOWN. Returning that code here would trigger another retry.
-    return this.#hides(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
+    return this.#hidesOutcome(status) ? new Failure('RETRY_FAILED', `status ${status}`, status) : undefined;
   }
 
   /** Returns the error that the client gets after the last attempt. */
-  final(error: unknown): unknown {
+  finalError(error: unknown): unknown {
     if (!isExpected(error)) return error;
     const { status, message } = failureOf(error);
-    return this.#hides(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
+    return this.#hidesOutcome(status) ? outcomeUnknown(`the leader changed, and the retry failed (${message})`) : error;
   }
 
-  #hides(status: number): boolean {
-    return this.#isRaised && status !== UNKNOWN.status && !SETTLED.includes(status);
+  #hidesOutcome(status: number): boolean {
+    return this.#mayHaveCommitted && status !== UNKNOWN.status && !SETTLED_STATUSES.includes(status);
   }
 }
 

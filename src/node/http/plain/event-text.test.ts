@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { DiffTable } from '../../../core/feed/index.ts';
-import { encoded, expanded } from './event-text.ts';
+import { encodeEvent, expandChunks } from './event-text.ts';
 
 test('large values are encoded in bounded slices that concatenate to the same JSON as unsliced encoding', () => {
   const table = { name: 't', columns: [{ name: 'text' }, { name: 'blob' }] } as unknown as DiffTable;
@@ -9,7 +9,9 @@ test('large values are encoded in bounded slices that concatenate to the same JS
   const blob = Buffer.alloc(1_000_001, 'abcdefg');
   const changes = [{ kind: 'insert' as const, key: [1n], before: undefined, after: [text, blob] }];
   const flags = { position: '-1', reset: false, partial: false, merged: false, schema: [] };
-  const slices = [...expanded(encoded({ ...flags, tables: [{ before: table, after: table, changes }] }).pieces)];
+  const slices = [
+    ...expandChunks(encodeEvent({ ...flags, tables: [{ before: table, after: table, changes }] }).pieces),
+  ];
   assert.ok(slices.every(({ length }) => length < 500_000));
   assert.deepEqual(JSON.parse(Buffer.concat(slices).toString().slice('id: -1\ndata: '.length)), {
     ...flags,

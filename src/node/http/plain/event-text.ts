@@ -37,7 +37,7 @@ class EventText {
   }
 }
 
-export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = memoize(
+export const encodeEvent: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = memoize(
   ({ tables, ...event }: FeedEvent) => {
     const text = new EventText();
     ascii(text.writer, `id: ${event.position}\ndata: `);
@@ -53,14 +53,14 @@ export const encoded: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeByt
   },
 );
 
-export function* expanded(pieces: readonly TextChunk[]): Generator<Uint8Array, void> {
+export function* expandChunks(pieces: readonly TextChunk[]): Generator<Uint8Array, void> {
   for (const piece of pieces) {
     if (piece instanceof Uint8Array) yield piece;
-    else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield textOf(slice);
+    else for (const slice of slicesOfValue(piece.large, SLICE_BYTES)) yield encodeSlice(slice);
   }
 }
 
-const textOf = (slice: string | Uint8Array): Uint8Array =>
+const encodeSlice = (slice: string | Uint8Array): Uint8Array =>
   encodeUtf8(typeof slice === 'string' ? JSON.stringify(slice).slice(1, -1) : base64(slice));
 
 const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>

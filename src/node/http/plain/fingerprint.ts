@@ -16,7 +16,7 @@ export async function fingerprintOf(
   endpoint: SqlRoute,
   fields: Fields,
   json: string,
-  turns: TimeSlicer,
+  slicer: TimeSlicer,
 ): Promise<string> {
   const hash = createHash('sha256').update(endpoint);
   const add = (value: BoundValue): void => {
@@ -24,7 +24,7 @@ export async function fingerprintOf(
     hash.update(` ${value === null ? 'null' : typeof value} ${bytes.length} `).update(bytes);
   };
   for (const item of endpoint === 'batch' ? list(fields, 'statements') : [fields]) {
-    await turns.next();
+    await slicer.next();
     const statement = statementOf(item);
     const { positional, named } = parametersOf(statement, json);
     hash.update(` statement ${positional.length} ${named.size}`);

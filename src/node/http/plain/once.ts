@@ -10,14 +10,14 @@ import { decodeUtf8, encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
 import { SQLITE_PERM } from '../../../base/lib/sqlite-codes.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
 import type { PlainSql } from './requests.ts';
-import { endsTransaction, onlyReads } from '../forwarding/repeatable.ts';
+import { endsTransaction, isReadOnlyRequest } from '../forwarding/repeatable.ts';
 import type { Fields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 
 /** Returns the request's `Idempotency-Key`, or undefined if it has none or is read-only. Throws Failure. */
-export function keyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
+export function idempotencyKeyOf({ headers }: IncomingMessage, fields: Fields): string | undefined {
   const { 'idempotency-key': key } = headers;
-  if (key === undefined || onlyReads(fields)) return undefined;
+  if (key === undefined || isReadOnlyRequest(fields)) return undefined;
   if (typeof key !== 'string' || !/^[\x20-\x7e]+$/.test(key)) {
     throw new Failure('REQUEST_INVALID', 'the Idempotency-Key must be an ASCII string');
   }
@@ -39,23 +39,27 @@ export interface KeyedRequest {
  * Runs a request and stores its key in one transaction. A retry gets the original response. Rejects with Misdirected if
  * this node lost leadership and the request definitely had no effect.
  */
-export async function once(sql: PlainSql, request: KeyedRequest, output: JsonOutput): Promise<void> {
+export async function runOnce(sql: PlainSql, request: KeyedRequest, output: JsonOutput): Promise<void> {
   let isCommitting = false;
   try {
-    await rowsOf(sql, 'BEGIN IMMEDIATE');
-    await answer(sql, request, output);
+    await queryRows(sql, 'BEGIN IMMEDIATE');
+    await runOrReplay(sql, request, output);
     isCommitting = true;
-    await rowsOf(sql, 'COMMIT');
+    await queryRows(sql, 'COMMIT');
   } catch (error) {
     const { code } = failureOf(error);
     throw code === 'NOT_LEADER' || (code === 'OUTCOME_UNKNOWN' && !isCommitting) ? new Misdirected() : error;
   }
 }
 
-async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { writer }: JsonOutput): Promise<void> {
-  const [taken] = await withTable(sql, () => rowsOf(sql, ONCE_SQL.take, key, KEEP_SECONDS, 0));
+async function runOrReplay(
+  sql: PlainSql,
+  { key, fingerprint, run }: KeyedRequest,
+  { writer }: JsonOutput,
+): Promise<void> {
+  const [taken] = await withKeyTable(sql, () => queryRows(sql, ONCE_SQL.take, key, KEEP_SECONDS, 0));
   if (taken === undefined) {
-    const [stored, request] = (await rowsOf(sql, ONCE_SQL.readRequest, key))[0]!;
+    const [stored, request] = (await queryRows(sql, ONCE_SQL.readRequest, key))[0]!;
     // The fingerprint is NULL if the key was stored by the client's `once` or by a node of version 0.3.0.
     if (request !== null && request !== (await fingerprint())) {
       const message =
@@ -66,20 +70,20 @@ async function answer(sql: PlainSql, { key, fingerprint, run }: KeyedRequest, { 
     return;
   }
   const start = writer.offset;
-  await rowsOf(sql, ONCE_SQL.forget);
+  await queryRows(sql, ONCE_SQL.forget);
   await run();
-  await rowsOf(sql, ONCE_SQL.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
-  await rowsOf(sql, ONCE_SQL.keepRequest, key, await fingerprint());
+  await queryRows(sql, ONCE_SQL.keep, key, decodeUtf8(writer.bytes.subarray(start, writer.offset)));
+  await queryRows(sql, ONCE_SQL.keepRequest, key, await fingerprint());
 }
 
-async function rowsOf(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
+async function queryRows(sql: PlainSql, text: string, ...args: (string | number)[]): Promise<unknown[][]> {
   const writer = new Writer();
   await sql.step({ sql: text, args }, { writer, flush() {} });
   return (JSON.parse(decodeUtf8(writer.written())) as { readonly rows?: unknown[][] }).rows ?? [];
 }
 
 /** Runs `work`. If the table of idempotency keys does not exist, creates it and runs `work` again. */
-async function withTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
+async function withKeyTable<T>(sql: PlainSql, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {

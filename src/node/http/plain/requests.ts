@@ -14,7 +14,7 @@ import {
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { ascii } from '../../../base/lib/json-text.ts';
 import { list, object, text, wellFormed, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, run, type JsonOutput } from '../statement.ts';
+import { NO_PARAMETERS, runStatement, type JsonOutput } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
 export const VALUES: RowStyle['values'] = {
@@ -73,23 +73,23 @@ export class PlainSql {
   async batch(fields: Fields, output: JsonOutput): Promise<void> {
     // `list` treats a missing field as an empty array, so a misspelled name would silently do nothing.
     if (fields['statements'] === undefined) throw new Failure('REQUEST_INVALID', 'the request is missing "statements"');
-    if (this.#session.inTransaction) return this.#statements(fields, output);
+    if (this.#session.inTransaction) return this.#runStatements(fields, output);
     const { writer } = output;
     const ignored = writer.offset;
     await this.step('BEGIN IMMEDIATE', output);
     writer.offset = ignored;
-    await this.#statements(fields, output);
+    await this.#runStatements(fields, output);
     const end = writer.offset;
     await this.step('COMMIT', output);
     writer.offset = end;
   }
 
-  async #statements(fields: Fields, output: JsonOutput): Promise<void> {
+  async #runStatements(fields: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     ascii(writer, '{"results":[');
-    const turns = new TimeSlicer(this.#clock);
+    const slicer = new TimeSlicer(this.#clock);
     for (const [position, statement] of list(fields, 'statements').entries()) {
-      await turns.next();
+      await slicer.next();
       if (position > 0) ascii(writer, ',');
       try {
         await this.step(statement, output);
@@ -120,7 +120,7 @@ export class PlainSql {
     ascii(writer, '{');
     try {
       const request = { sql, mode, parameters, style: mode === 'query' ? ROWS : { ...ROWS, isWithoutRows: true } };
-      const { affectedRows, lastInsertId } = await run(this.#session, this.#clock, request, output);
+      const { affectedRows, lastInsertId } = await runStatement(this.#session, this.#clock, request, output);
       ascii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
       this.#hasRun = true;
     } catch (error) {
@@ -140,19 +140,19 @@ const isEmpty = (args: unknown): boolean =>
 export function parametersOf(fields: Fields, json: string): Parameters {
   const { args } = fields;
   if (args === undefined || args === null || Array.isArray(args)) {
-    return { positional: list(fields, 'args').map(value => valueOf(value, json)), named: new Map() };
+    return { positional: list(fields, 'args').map(value => parseValue(value, json)), named: new Map() };
   }
-  const named = Object.entries(object(args, 'args')).map(([name, value]) => [name, valueOf(value, json)] as const);
+  const named = Object.entries(object(args, 'args')).map(([name, value]) => [name, parseValue(value, json)] as const);
   return { positional: [], named: new Map(named) };
 }
 
-function valueOf(value: unknown, json: string): BoundValue {
+function parseValue(value: unknown, json: string): BoundValue {
   if (value === null) return value;
   if (typeof value === 'string') return wellFormed(value);
   if (typeof value === 'boolean') return value ? 1n : 0n;
   if (typeof value === 'number') {
     if (Number.isSafeInteger(value)) return BigInt(value);
-    if (!Number.isInteger(value) || !hasDigits(json, value)) return value;
+    if (!Number.isInteger(value) || !hasIntegerLiteral(json, value)) return value;
     // `JSON.parse` may already have rounded the number.
     const message = `an integer beyond 2^53 in args must be sent as {"integer":"<digits>"} or {"real":${value}}`;
     throw new Failure('REQUEST_INVALID', message);
@@ -173,7 +173,7 @@ function valueOf(value: unknown, json: string): BoundValue {
 }
 
 /** Returns whether the JSON contains `value` as an integer literal, rather than as a REAL such as `1e300` or `1.0`. */
-function hasDigits(json: string, value: number): boolean {
+function hasIntegerLiteral(json: string, value: number): boolean {
   for (const [digits] of json.matchAll(/-?(?<![\d.])\d{16,}(?![\d.eE])/g)) if (Number(digits) === value) return true;
   return false;
 }

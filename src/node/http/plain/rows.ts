@@ -7,10 +7,10 @@ import { peerOf } from '../access.ts';
 import { sendChunk, type Exchange } from '../exchange.ts';
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { databaseKey } from '../hrana/requests.ts';
-import { keyOf } from './once.ts';
+import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUES } from './requests.ts';
 import { text, type Fields } from '../shape.ts';
-import { run } from '../statement.ts';
+import { runStatement } from '../statement.ts';
 
 const LINES: RowStyle = {
   values: VALUES,
@@ -37,7 +37,7 @@ export async function streamRows(
   json: string,
 ): Promise<void> {
   const { response, user } = exchange;
-  if (allowsChanges(fields) && keyOf(exchange.request, fields) !== undefined) {
+  if (allowsChanges(fields) && idempotencyKeyOf(exchange.request, fields) !== undefined) {
     const message =
       '/rows does not support Idempotency-Key, because streamed responses are not stored: send the write to /query';
     throw new Failure('REQUEST_INVALID', message);
@@ -46,8 +46,8 @@ export async function streamRows(
   const request = { sql: text(fields, 'sql'), mode: 'query', style: LINES } as const;
   const parameters = parametersOf(fields, json);
   const session = engine.open(databaseKey(database), dialect, user, peerOf(exchange.request, exchange.isForwarded));
-  const gone = (): void => session.disconnected();
-  response.once('close', gone);
+  const onClose = (): void => session.disconnected();
+  response.once('close', onClose);
   const writer = new Writer(1024);
   const unread = new UnreadResponse(engine.unread, () => response.destroy());
   const flush = async (): Promise<void> => {
@@ -55,16 +55,21 @@ export async function streamRows(
     if (!response.headersSent) response.writeHead(200, { 'content-type': 'application/x-ndjson' });
     if (writer.offset > 0) await sendChunk(response, writer, unread);
   };
-  const last = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
+  const writeLastLine = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
   try {
-    const { affectedRows, lastInsertId } = await run(session, clock, { ...request, parameters }, { writer, flush });
-    last({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
+    const { affectedRows, lastInsertId } = await runStatement(
+      session,
+      clock,
+      { ...request, parameters },
+      { writer, flush },
+    );
+    writeLastLine({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
   } catch (error) {
     if (!response.headersSent) throw needsLeader(error, false) ? new Misdirected() : error;
     writer.clear();
-    last({ error: failureOf(error).report });
+    writeLastLine({ error: failureOf(error).report });
   } finally {
-    response.off('close', gone);
+    response.off('close', onClose);
     session.terminate(noDatabase());
   }
   await flush();
