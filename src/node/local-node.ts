@@ -199,7 +199,7 @@ export class LocalNode implements RunningNode {
   }
 
   hold(database: string): ReturnType<RunningNode['hold']> {
-    const held = this.#parts.engine.hold(bytesKey(encodeUtf8(database)));
+    const held = this.#parts.engine.pinForReader(bytesKey(encodeUtf8(database)));
     // Keep the spread last: on Node.js 20, a key after a leading spread is 30 times slower, and this runs per
     // transaction.
     return held && { index: this.#services.replica.appliedIndex, ...held };

@@ -91,7 +91,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   #isReplacingSqlite = false;
   #isHandingOver = false;
   /** Requests that wait for the end of an election or of a restart of SQLite. */
-  #waiting: (() => void)[] = [];
+  #waitingRequests: (() => void)[] = [];
   /** Returns the error for writes while the log cannot be written; undefined if it can. */
   #diskRefusal: (() => SqlError) | undefined = undefined;
   readonly streams: Set<VersionHolder> = new Set();
@@ -183,7 +183,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
 
   /** The disk space that long reads keep in use, or undefined while it is small. */
   get heldSpace(): HeldSpace | undefined {
-    return this.#maintenance.oldReads.held;
+    return this.#maintenance.oldReads.heldSpace;
   }
 
   /** Size of all databases, in bytes. */
@@ -300,7 +300,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   whenReady(ready: () => void): void {
-    if (this.#state === 'starting' || this.#isRestarting) this.#waiting.push(ready);
+    if (this.#state === 'starting' || this.#isRestarting) this.#waitingRequests.push(ready);
     else ready();
   }
 
@@ -373,7 +373,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   /** Pins the newest committed version for a transaction of an in-process reader. Returns undefined if the database has no such reader. */
-  hold(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
+  pinForReader(key: string): (HeldVersion & { readonly release: () => void }) | undefined {
     const database = this.databases.get(key);
     const newest = database?.sharedReaders.newest;
     if (database === undefined || newest === undefined) return undefined;
@@ -591,8 +591,8 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   }
 
   #resumeWaiting(): void {
-    const waiting = this.#waiting;
-    this.#waiting = [];
+    const waiting = this.#waitingRequests;
+    this.#waitingRequests = [];
     for (const ready of waiting) this.whenReady(ready);
   }
 

@@ -17,9 +17,9 @@ const EPOCHS_TABLE = `CREATE TABLE IF NOT EXISTS applications (
 /** The node must be the leader. `finished` is called when the new epoch is committed, or with an error. */
 export function advanceEpoch(engine: Engine, application: string, next: Assignment, finished: DoneCallback): void {
   const { epochs } = engine;
-  assert(!epochs.advancing.has(application), 'one change of an epoch at a time');
+  assert(!epochs.pendingChanges.has(application), 'one change of an epoch at a time');
   const done: DoneCallback = error => {
-    epochs.advancing.delete(application);
+    epochs.pendingChanges.delete(application);
     finished(error);
   };
   const write = (): void => {
@@ -29,7 +29,7 @@ export function advanceEpoch(engine: Engine, application: string, next: Assignme
     const values = [quoteText(application), next.epoch, quoteText(next.address), quoteText(next.supervisor)].join(', ');
     writeAsNode(engine, EPOCHS_DATABASE, `${EPOCHS_TABLE}; REPLACE INTO applications VALUES (${values})`, done);
   };
-  epochs.advancing.add(application);
+  epochs.pendingChanges.add(application);
   for (const { sessions } of engine.databases.values()) for (const session of sessions) session.epochChanged();
   whenAllCommitted(engine, error => {
     if (error === undefined) engine.clock.defer(() => engine.whenReady(write));

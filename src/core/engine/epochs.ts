@@ -14,7 +14,7 @@ const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
 
 export class Epochs {
   /** The applications whose next epoch is not committed yet. Their current epoch is suspended. */
-  readonly advancing: Set<string> = new Set();
+  readonly pendingChanges: Set<string> = new Set();
   readonly #engine: PermissionEngine;
   /** Undefined if the table cannot be read. No epoch is valid then. */
   #assignments: ReadonlyMap<string, Assignment> | undefined = undefined;
@@ -38,7 +38,7 @@ export class Epochs {
       return new SqlError(SQLITE_PERM_FENCED, message);
     }
     // The next epoch may fail to commit, so the client must retry.
-    return current === undefined || this.advancing.has(epoch.application) ? notLeader() : undefined;
+    return current === undefined || this.pendingChanges.has(epoch.application) ? notLeader() : undefined;
   }
 
   /** Reads the table again. Must be called after each commit of its database. */

@@ -21,7 +21,7 @@ test('reports long-running reads that pin disk space, and cancels the oldest onl
   };
   const reads = new OldReadLimiter(engine as unknown as MaintenanceEngine, silentLogger);
   reads.tick();
-  assert.deepEqual([reads.held, canceled], [{ bytes: 100 * PAGE_SIZE, reads: 2, oldestMs: 59_000 }, []]);
+  assert.deepEqual([reads.heldSpace, canceled], [{ bytes: 100 * PAGE_SIZE, reads: 2, oldestMs: 59_000 }, []]);
   freePages = 24;
   reads.tick();
   reads.tick();

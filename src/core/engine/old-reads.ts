@@ -20,7 +20,7 @@ export interface HeldSpace {
 export class OldReadLimiter {
   readonly #engine: MaintenanceEngine;
   readonly #logger: Logger;
-  held: HeldSpace | undefined = undefined;
+  heldSpace: HeldSpace | undefined = undefined;
   #nextWarningMs = -Infinity;
   #nextCancelMs = -Infinity;
 
@@ -36,7 +36,7 @@ export class OldReadLimiter {
     const reads = [...streams, ...connections.holders]
       .filter(({ readStartMs = Infinity }) => readStartMs < nowMs - OLD_READ_MS)
       .sort((a, b) => a.readStartMs! - b.readStartMs!);
-    this.held = undefined;
+    this.heldSpace = undefined;
     if (reads.length > 0 && !this.#limitMemory(reads[0]!)) this.#limitDisk(reads, nowMs);
   }
 
@@ -46,7 +46,7 @@ export class OldReadLimiter {
     let retained = 0;
     for (const { store } of databases.values()) retained += store.retainedImages;
     if (retained * PAGE_SIZE <= options.maxOldVersionBytes) return false;
-    const cause = `${CANCELED}: old page versions used more than ${options.maxOldVersionBytes} bytes`;
+    const cause = `${CANCELED_MESSAGE}: old page versions used more than ${options.maxOldVersionBytes} bytes`;
     this.#logger.warn({ retainedBytes: retained * PAGE_SIZE }, cause);
     oldest.cancelRead(cause);
     return true;
@@ -58,17 +58,17 @@ export class OldReadLimiter {
     const { slots, file } = pool.file;
     const bytes = (slots.count - slots.freeCount - pool.databasePages) * PAGE_SIZE;
     if (bytes <= options.maxOldVersionBytes) return;
-    this.held = { bytes, reads: reads.length, oldestMs: Math.round(nowMs - reads[0]!.readStartMs!) };
+    this.heldSpace = { bytes, reads: reads.length, oldestMs: Math.round(nowMs - reads[0]!.readStartMs!) };
     if (nowMs >= this.#nextWarningMs) {
       this.#nextWarningMs = nowMs + WARN_INTERVAL_MS;
-      this.#logger.warn(this.held, 'long reads keep old page versions on disk');
+      this.#logger.warn(this.heldSpace, 'long reads keep old page versions on disk');
     }
     if (nowMs < this.#nextCancelMs) return;
     const freeBytes = freeBytesOf(file) + slots.freeCount * PAGE_SIZE;
     if (freeBytes >= Math.max(options.maxOldVersionBytes, bytes / 4)) return;
     this.#nextCancelMs = nowMs + CANCEL_INTERVAL_MS;
-    const cause = `${CANCELED}: old page versions were filling the disk`;
-    this.#logger.warn({ ...this.held, freeBytes }, cause);
+    const cause = `${CANCELED_MESSAGE}: old page versions were filling the disk`;
+    this.#logger.warn({ ...this.heldSpace, freeBytes }, cause);
     reads[0]!.cancelRead(cause);
   }
 }
@@ -82,4 +82,4 @@ function freeBytesOf(file: { freeBytes(): number }): number {
   }
 }
 
-const CANCELED = `a read running for more than ${OLD_READ_MS / 1000} s was canceled`;
+const CANCELED_MESSAGE = `a read running for more than ${OLD_READ_MS / 1000} s was canceled`;

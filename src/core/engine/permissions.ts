@@ -67,18 +67,18 @@ export interface PermissionEngine extends EngineBase {
   readonly databases: ReadonlyMap<string, ReplicatedDatabase>;
 }
 
-const OFF: PermissionState = { isOn: false, grants: [] };
+const NOT_ENFORCED: PermissionState = { isOn: false, grants: [] };
 /** The fallback state if the grants cannot be read: only cluster members have access. */
-const UNREADABLE: PermissionState = { isOn: true, grants: [] };
+const MEMBERS_ONLY: PermissionState = { isOn: true, grants: [] };
 
 export class Permissions {
   readonly #engine: PermissionEngine;
-  #state = OFF;
+  #state = NOT_ENFORCED;
   /** Each client's levels, by database key. */
   #levels = new Map<string, Map<string, number>>();
   readonly #fingerprints = new Map<string, string>();
   /** The keys of the frozen databases. */
-  #frozen: ReadonlySet<string> = new Set();
+  #frozenKeys: ReadonlySet<string> = new Set();
 
   constructor(engine: PermissionEngine) {
     this.#engine = engine;
@@ -90,11 +90,11 @@ export class Permissions {
 
   /** The names of the frozen databases, sorted. */
   get frozen(): string[] {
-    return [...this.#frozen].map(key => decodeUtf8(keyBytes(key)));
+    return [...this.#frozenKeys].map(key => decodeUtf8(keyBytes(key)));
   }
 
   isFrozen(key: string): boolean {
-    return this.#frozen.has(key);
+    return this.#frozenKeys.has(key);
   }
 
   /** Like `levelOf`, but a frozen database can only be read. */
@@ -170,18 +170,18 @@ export class Permissions {
   reload(): void {
     const database = this.#engine.databases.get(PERMISSIONS_DATABASE);
     if (database === undefined || database.isEmpty) {
-      this.#frozen = new Set();
-      if (this.#state !== OFF) this.#setState(OFF);
+      this.#frozenKeys = new Set();
+      if (this.#state !== NOT_ENFORCED) this.#setState(NOT_ENFORCED);
       return;
     }
     this.#engine.guard(() => {
       try {
-        this.#frozen = readFrozen(this.#engine.sqlite, database);
+        this.#frozenKeys = readFrozen(this.#engine.sqlite, database);
         this.#setState(readGrants(this.#engine.sqlite, database));
       } catch (error) {
         if (!(error instanceof SqlError)) throw error;
         this.#engine.logError('the rights of clients cannot be read: only members may do anything', error);
-        this.#setState(UNREADABLE);
+        this.#setState(MEMBERS_ONLY);
       }
     });
   }

@@ -129,11 +129,11 @@ export class DatabaseWatch {
     const [sent, after] = [this.#sent, this.#after];
     if (sent !== undefined) {
       if (sent.grants !== grants || sent.index < changeIndex.horizon) return undefined;
-      return this.#pending ?? changeIndex.since(sent.index);
+      return this.#pending ?? changeIndex.changedSince(sent.index);
     }
     if (after === undefined || (after.term !== undefined && terms.matches(after.index, after.term) !== true))
       return undefined;
-    const keys = changeIndex.since(after.index);
+    const keys = changeIndex.changedSince(after.index);
     return keys?.includes(PERMISSIONS_DATABASE) === true ? undefined : keys;
   }
 

@@ -124,7 +124,7 @@ export class VersionHistory implements ChangeListener {
     this.database = database;
     this.#owner = owner;
     this.#grown = grown;
-    database.use();
+    database.addUse();
     database.changes.listen(this);
     if (!owner.isInstalling) this.newest = new RetainedVersion(this, database.changedIndex, { schema: undefined });
   }
@@ -194,6 +194,6 @@ export class VersionHistory implements ChangeListener {
     if (newest?.previous !== undefined) this.#owner.recent.forget(this);
     for (let version = newest; version !== undefined; version = version.previous) database.store.unpin(version.pin);
     database.changes.unlisten(this);
-    database.unuse();
+    database.removeUse();
   }
 }

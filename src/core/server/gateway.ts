@@ -49,7 +49,7 @@ export class Gateway implements Responder {
    * that the next request can start.
    */
   #holdResponse: (() => void) | undefined = undefined;
-  #processing = false;
+  #isProcessing = false;
   #clientEnded = false;
   isDisconnected = false;
   #isShuttingDown = false;
@@ -81,7 +81,7 @@ export class Gateway implements Responder {
 
   ended(): void {
     this.#clientEnded = true;
-    this.#dispatcher.session?.withdraw();
+    this.#dispatcher.session?.halfClosed();
     this.#process();
     if (this.#inbound.busy && !this.isDisconnected)
       this.#node.clock.setTimer(HALF_CLOSED_MS, () => this.#dispatcher.session?.endResult());
@@ -116,15 +116,15 @@ export class Gateway implements Responder {
 
   /** Serves requests until one has to wait. */
   #process(): void {
-    if (this.#processing) return;
-    this.#processing = true;
+    if (this.#isProcessing) return;
+    this.#isProcessing = true;
     for (
       let served = 0;
       !this.#inbound.busy && !this.isDisconnected && (!this.#responses.holdsResponses || this.#mayRunAhead());
       served++
     ) {
       if (served === REQUESTS_PER_TURN) {
-        this.#processing = false;
+        this.#isProcessing = false;
         this.#node.clock.defer(() => this.#process());
         return;
       }
@@ -133,7 +133,7 @@ export class Gateway implements Responder {
       this.#inbound.busy = true;
       this.#serve(frame);
     }
-    this.#processing = false;
+    this.#isProcessing = false;
     if (this.#inbound.busy) this.#checkForInterrupt();
     else if (this.isDisconnected || this.#responses.holdsResponses) return;
     else if (this.#clientEnded) this.#inbound.finish();

@@ -120,7 +120,7 @@ export class Leases {
     const { name, arbiter } = application;
     const { engine, clock, logger, address: leader } = this.#node;
     const current = engine.epochs.assignmentOf(name);
-    if (current === undefined || engine.epochs.advancing.has(name) || engine.writeRefusal() !== undefined) return;
+    if (current === undefined || engine.epochs.pendingChanges.has(name) || engine.writeRefusal() !== undefined) return;
     const isFollowing = this.#node.isFollowing(current.address);
     const mayGrant = this.#node.voterWithoutFencing() === undefined;
     const next = arbiter.next(current, { leader, isFollowing, mayGrant }, clock.monotonicMs());

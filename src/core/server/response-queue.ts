@@ -29,7 +29,7 @@ export class ResponseQueue {
   readonly #writer: Writer;
   /** Called when the last held response has been sent. */
   readonly #onAllReleased: () => void;
-  readonly #held = new Queue<HeldResponse>();
+  readonly #heldResponses = new Queue<HeldResponse>();
   #heldBytes = 0;
   /** Whether output is paused until the socket has drained or the held responses are sent. */
   isCongested = false;
@@ -46,7 +46,7 @@ export class ResponseQueue {
   /** Sends the content of the output buffer, or queues it behind the held responses. */
   send(): void {
     const writer = this.#writer;
-    if (this.#held.length === 0) this.#stream.send(writer);
+    if (this.#heldResponses.length === 0) this.#stream.send(writer);
     else if (writer.offset > 0) this.hold(writer.copy(), true);
     if (writer.bytes.length > MAX_KEPT_BUFFER) writer.renew();
     else writer.clear();
@@ -55,17 +55,17 @@ export class ResponseQueue {
   // --- Held responses -------------------------------------------------------------------------------------------
 
   get holdsResponses(): boolean {
-    return this.#held.length > 0;
+    return this.#heldResponses.length > 0;
   }
 
   get mayHoldMore(): boolean {
-    return this.#held.length < MAX_HELD && this.#heldBytes < MAX_HELD_BYTES;
+    return this.#heldResponses.length < MAX_HELD && this.#heldBytes < MAX_HELD_BYTES;
   }
 
   /** Appends a response to the queue of held responses. */
   hold(bytes: Uint8Array, isReady: boolean): HeldResponse {
     const response = { bytes, isReady };
-    this.#held.push(response);
+    this.#heldResponses.push(response);
     this.#heldBytes += bytes.length;
     return response;
   }
@@ -79,16 +79,16 @@ export class ResponseQueue {
       response.bytes = failure.copy();
     }
     response.isReady = true;
-    const first = this.#held.peek();
+    const first = this.#heldResponses.peek();
     if (first !== response) return;
     const writer = this.#writer;
-    for (let next = first; next?.isReady === true; next = this.#held.peek()!) {
-      this.#held.shift();
+    for (let next = first; next?.isReady === true; next = this.#heldResponses.peek()!) {
+      this.#heldResponses.shift();
       this.#heldBytes -= next.bytes.length;
       writer.raw(next.bytes);
     }
     this.#stream.send(writer);
-    if (this.#held.length === 0) this.#onAllReleased();
+    if (this.#heldResponses.length === 0) this.#onAllReleased();
   }
 
   // --- Clients that read slowly ---------------------------------------------------------------------------------
@@ -122,6 +122,6 @@ export class ResponseQueue {
   /** Discards everything, because the client has disconnected. */
   close(): void {
     this.countUnread(0);
-    this.#held.drain();
+    this.#heldResponses.drain();
   }
 }

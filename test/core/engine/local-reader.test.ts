@@ -215,7 +215,7 @@ test('an in-process transaction sees one version and returns its changed pages t
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
   const copy = open(world, 'x', { maxMs: Infinity, ownsConnection: true });
   assert.deepEqual(values(copy, 'SELECT a FROM t'), ['1']);
-  const { release, ...held } = world.engine.hold('x')!;
+  const { release, ...held } = world.engine.pinForReader('x')!;
   assert.ok(copy.begin(held));
   runWithin(copy, 'BEGIN', 'UPDATE t SET a = 5', 'CREATE TABLE v AS SELECT * FROM t', 'INSERT INTO v VALUES (6)');
   assert.deepEqual(runWithin(copy, 'SELECT a FROM v'), [['5', '6']]);
@@ -244,7 +244,7 @@ test("in-process transactions never write to the node's memory", async () => {
   const before = pages();
   for (let i = 0; i < 3; i++) {
     assert.deepEqual(values(copy, 'SELECT a FROM t'), ['1']);
-    const { release, ...held } = world.engine.hold('x')!;
+    const { release, ...held } = world.engine.pinForReader('x')!;
     assert.ok(copy.begin(held));
     runWithin(copy, 'BEGIN', 'INSERT INTO t SELECT zeroblob(1e5)', 'COMMIT');
     assert.ok(copy.end().written!.pages.length > 1e5);
@@ -261,7 +261,7 @@ test('an in-process transaction detects a lost write lock if the shared page tab
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
   const copy = open(world, 'x', { maxMs: Infinity, ownsConnection: true });
   values(copy, 'SELECT 1 FROM t');
-  const { release, ...held } = world.engine.hold('x')!;
+  const { release, ...held } = world.engine.pinForReader('x')!;
   assert.ok(copy.begin(held));
   runWithin(copy, 'BEGIN', 'SELECT a FROM t');
   // The database outgrows the table.
@@ -280,11 +280,11 @@ test('an in-process transaction that has lost the write lock fails instead of re
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
   const copy = open(world, 'x', { maxMs: Infinity, ownsConnection: true });
   values(copy, 'SELECT 1 FROM t');
-  const { release, ...held } = world.engine.hold('x')!;
+  const { release, ...held } = world.engine.pinForReader('x')!;
   world.exec(client, 'UPDATE u SET a = 2');
   assert.equal(copy.begin(held), false, 'it is not the newest version');
   release();
-  const next = world.engine.hold('x')!;
+  const next = world.engine.pinForReader('x')!;
   assert.ok(copy.begin(next));
   assert.deepEqual(runWithin(copy, 'BEGIN', 'SELECT a FROM t'), [[], ['1']]);
   world.exec(client, 'UPDATE t SET a = 3; UPDATE u SET a = 3');

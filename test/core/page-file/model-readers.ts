@@ -50,7 +50,7 @@ export function* readPinned(process: ModelProcess, database: ReplicatedDatabase)
   const { key, store } = database;
   const { committed } = process.expected.get(key)!;
   const pin = store.pin(store.committed);
-  database.use();
+  database.addUse();
   do {
     yield* pause(process);
     checkAll(process, store, pin.version, committed, 'pinned reads');
@@ -59,7 +59,7 @@ export function* readPinned(process: ModelProcess, database: ReplicatedDatabase)
   const image = process.random.chance(0.3) ? new DatabaseImage(database, undefined, pin.version) : undefined;
   store.unpin(pin);
   if (image !== undefined) yield* readImage(process, image, committed);
-  database.unuse();
+  database.removeUse();
 }
 
 export function readOnRunner(process: ModelProcess, database: ReplicatedDatabase): Actor {

@@ -56,11 +56,11 @@ function publish(process: ModelProcess, store: PageStore, set: WriteSet): boolea
 function withLock(process: ModelProcess, database: ReplicatedDatabase, expected: Expected, work: () => Actor): void {
   if (expected.writer !== undefined || process.isInstalling) return;
   expected.writer = (function* () {
-    database.use();
+    database.addUse();
     try {
       yield* work();
     } finally {
-      database.unuse();
+      database.removeUse();
       expected.writer = undefined;
     }
   })();
@@ -85,7 +85,7 @@ export function transact(process: ModelProcess, database: ReplicatedDatabase, ex
 export function* replaceContent(process: ModelProcess, database: ReplicatedDatabase): Actor {
   const set = new WriteSet(process.pool);
   const content = newDatabase();
-  database.use();
+  database.addUse();
   yield* change(process, set, content);
   attempt(() => set.preview());
   while (process.random.chance(0.9)) yield;
@@ -95,7 +95,7 @@ export function* replaceContent(process: ModelProcess, database: ReplicatedDatab
     process.history.count('replacements');
   }
   set.discard();
-  database.unuse();
+  database.removeUse();
 }
 
 /** Does what `LongWrite` and a write runner do. */

@@ -28,7 +28,7 @@ export class ChangeIndex {
   }
 
   /** Returns the databases that entries after `index` have changed, or undefined if that is unknown. */
-  since(index: number): string[] | undefined {
+  changedSince(index: number): string[] | undefined {
     if (index < this.horizon) return undefined;
     const keys: string[] = [];
     for (const [key, last] of this.#entries) if (last > index) keys.push(key);

@@ -247,12 +247,12 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     if (isOpen && !this.hasGroup) this.#retireSharedConnections();
   }
 
-  /** Prevents the engine from dropping this database until the matching `unuse`. */
-  use(): void {
+  /** Prevents the engine from dropping this database until the matching `removeUse`. */
+  addUse(): void {
     this.#useCount++;
   }
 
-  unuse(): void {
+  removeUse(): void {
     this.#useCount--;
     this.#engine.dropIfUnused(this);
   }

@@ -71,7 +71,7 @@ export class Forks {
         this.#engine.whenCurrent(() => clock.defer(() => settled(error)), request.source),
       );
     const expired = (): void => this.#finish(fork, this.#engine.writeRefusal() ?? databaseLocked(lock.describeOwner()));
-    database.use();
+    database.addUse();
     this.#engine.guard(() => database.closeGroup());
     if (lock.request({ owner: fork, deadlineMs: 0, granted, expired })) granted();
   }
@@ -129,7 +129,7 @@ export class Forks {
 
   #finish(fork: Fork, outcome: number | SqlError): void {
     fork.database.lock.release(fork);
-    fork.database.unuse();
+    fork.database.removeUse();
     fork.finished(outcome);
   }
 

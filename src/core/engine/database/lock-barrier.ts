@@ -14,7 +14,7 @@ export class LockBarrier {
   readonly #onAwaited: (version: number) => void;
   #pin: Pin | undefined = undefined;
   /** The reads that wait at the barrier, in version order. */
-  readonly #waiting = new Queue<{ readonly version: number; readonly proceed: () => void }>();
+  readonly #waitingReads = new Queue<{ readonly version: number; readonly proceed: () => void }>();
 
   constructor(store: PageStore, raised: Set<LockBarrier>, onAwaited: (version: number) => void) {
     this.#store = store;
@@ -43,14 +43,14 @@ export class LockBarrier {
   /** Calls back, possibly synchronously, when the current `version` is committed or undone. */
   whenPassed(proceed: () => void): void {
     if (!this.isRaised) return proceed();
-    this.#waiting.push({ version: this.version, proceed });
+    this.#waitingReads.push({ version: this.version, proceed });
     this.#onAwaited(this.version);
   }
 
   /** Resumes the reads whose version is committed. Must be called after each commit. */
   afterCommit(): void {
     if (!this.isRaised) this.lower();
-    const waiting = this.#waiting;
+    const waiting = this.#waitingReads;
     while (waiting.length > 0 && waiting.peek()!.version <= this.#store.committed) waiting.shift()!.proceed();
   }
 
@@ -64,7 +64,7 @@ export class LockBarrier {
 
   /** Resumes all waiting reads. Must be called after an undo. */
   afterUndo(): void {
-    for (const { proceed } of this.#waiting.drain()) proceed();
+    for (const { proceed } of this.#waitingReads.drain()) proceed();
   }
 }
 

@@ -12,7 +12,7 @@ const PAUSE_MS = 250;
 export class Pause {
   readonly #clock: Clock;
   #timer: Timer | undefined = undefined;
-  #waiting: (() => void)[] = [];
+  #callbacks: (() => void)[] = [];
   #longStepsMs = 0;
 
   constructor(clock: Clock) {
@@ -42,7 +42,7 @@ export class Pause {
 
   /** Calls back in a later turn of the event loop, when no pause is active. */
   whenOver(callback: () => void): void {
-    if (this.isActive) this.#waiting.push(callback);
+    if (this.isActive) this.#callbacks.push(callback);
     else this.#clock.defer(callback);
   }
 
@@ -57,10 +57,10 @@ export class Pause {
     // Another long step may have begun a new pause.
     if (timer !== this.#timer) return;
     this.#timer = undefined;
-    const waiting = this.#waiting;
-    this.#waiting = [];
+    const waiting = this.#callbacks;
+    this.#callbacks = [];
     // A slow callback starts the next pause, and the remaining ones then wait for its end.
     while (waiting.length > 0 && !this.isActive) waiting.shift()!();
-    this.#waiting.unshift(...waiting);
+    this.#callbacks.unshift(...waiting);
   }
 }

@@ -35,7 +35,7 @@ export class Proposer {
   replicator: Replicator | undefined = undefined;
   readonly #engine: ProposerEngine;
   /** Databases with changes to propose, in arrival order. */
-  readonly #waiting = new Set<ReplicatedDatabase>();
+  readonly #queuedDatabases = new Set<ReplicatedDatabase>();
   /** The uncommitted proposals of the current term. */
   readonly #proposals = new Queue<Proposal>();
   #isAppending = false;
@@ -69,14 +69,14 @@ export class Proposer {
 
   /** Records that a database has something to propose. If no append is in progress, proposes it soon. */
   add(database: ReplicatedDatabase): void {
-    this.#waiting.add(database);
+    this.#queuedDatabases.add(database);
     if (!this.#isAppending && !this.#delayAppend()) this.#proposeSoon();
   }
 
   /** Delays the next append if every database in it expects more transactions. Returns whether the append is delayed. */
   #delayAppend(): boolean {
     if (this.#delayTimer === 'over') return false;
-    for (const database of this.#waiting) if (!database.expectsMoreWrites) return false;
+    for (const database of this.#queuedDatabases) if (!database.expectsMoreWrites) return false;
     this.#delayTimer ??= this.#engine.clock.setTimer(MAX_DELAY_MS, () => {
       this.#delayTimer = 'over';
       this.resume();
@@ -90,7 +90,7 @@ export class Proposer {
   }
 
   remove(database: ReplicatedDatabase): void {
-    this.#waiting.delete(database);
+    this.#queuedDatabases.delete(database);
   }
 
   /**
@@ -100,20 +100,20 @@ export class Proposer {
    */
   appendStored(): void {
     this.#isAppending = false;
-    if (this.#waiting.size === 0 || this.#delayAppend()) return;
+    if (this.#queuedDatabases.size === 0 || this.#delayAppend()) return;
     if (this.#lastAppendBytes < SMALL_APPEND_BYTES) this.#proposeSoon();
     else this.#propose();
   }
 
   /** Proposes the waiting batches, for example after a disk failure or a failed handover has ended. */
   resume(): void {
-    if (this.#waiting.size > 0 && !this.#isAppending) this.#proposeSoon();
+    if (this.#queuedDatabases.size > 0 && !this.#isAppending) this.#proposeSoon();
   }
 
   /** Discards all waiting and uncommitted proposals. Called when their versions are undone. */
   clear(): void {
     this.#isAppending = false;
-    this.#waiting.clear();
+    this.#queuedDatabases.clear();
     this.#proposals.drain();
     this.#isPartInFlight = false;
     this.#endDelay();
@@ -190,10 +190,10 @@ export class Proposer {
   #propose(): void {
     const replicator = this.replicator!;
     const { isLeading } = this.#engine;
-    if (this.#isAppending || !isLeading || !replicator.canPropose || this.#waiting.size === 0) return;
+    if (this.#isAppending || !isLeading || !replicator.canPropose || this.#queuedDatabases.size === 0) return;
     this.#isProposing = true;
     this.#engine.guard(() => {
-      for (const database of [...this.#waiting]) database.closeGroup();
+      for (const database of [...this.#queuedDatabases]) database.closeGroup();
     });
     this.#isProposing = false;
     const commands: ProposedCommand[] = [];
@@ -201,10 +201,10 @@ export class Proposer {
     const requeued: ReplicatedDatabase[] = [];
     let bytes = 0;
     const part = this.#nextPart();
-    for (const database of part === undefined ? this.#waiting : [part]) {
+    for (const database of part === undefined ? this.#queuedDatabases : [part]) {
       if (bytes >= APPEND_BYTES) break;
       if (part === undefined && database.hasPart) continue;
-      this.#waiting.delete(database);
+      this.#queuedDatabases.delete(database);
       if (!database.hasBatch) {
         if (database.hasGroup) requeued.push(database);
         continue;
@@ -225,7 +225,7 @@ export class Proposer {
     }
     // Each append takes one batch per database, and the next batch queues behind the other databases. A group that
     // opened while the previous one was closing also waits: it holds new requests from clients that were just answered.
-    for (const database of requeued) this.#waiting.add(database);
+    for (const database of requeued) this.#queuedDatabases.add(database);
     if (commands.length === 0) {
       if (requeued.length > 0) this.#proposeSoon();
       return;
@@ -254,7 +254,7 @@ export class Proposer {
     if (this.#isPartInFlight) return undefined;
     let next: ReplicatedDatabase | undefined;
     let isOtherWaiting = false;
-    for (const database of this.#waiting) {
+    for (const database of this.#queuedDatabases) {
       if (!database.hasPart) isOtherWaiting ||= database.hasBatch;
       else if (next === undefined || database.isSplit) next = database;
     }

@@ -75,9 +75,9 @@ export class Upload implements LockOwner {
   /** For an upload into an empty database: page 1, and the pages that are temporarily used for the free list. */
   readonly #heldBackPages = new Map<number, Uint8Array>();
   /** The pages of the upload's final transaction. With `replaces`, they are the whole file. */
-  #staged: WriteSet | undefined = undefined;
-  /** The version that the final transaction builds on. Undefined if `#staged` holds the whole file. */
-  #base: DatabaseImage | undefined = undefined;
+  #stagedPages: WriteSet | undefined = undefined;
+  /** The version that the final transaction builds on. Undefined if `#stagedPages` holds the whole file. */
+  #baseImage: DatabaseImage | undefined = undefined;
   #isComplete = false;
   /** The number of pages that have arrived, and the total that the file header specifies. */
   #size = 0;
@@ -130,21 +130,21 @@ export class Upload implements LockOwner {
 
   #cleanUp(): void {
     this.#heldBackPages.clear();
-    this.#staged?.discard();
-    this.#base?.release();
+    this.#stagedPages?.discard();
+    this.#baseImage?.release();
     if (this.#lastWritten === undefined) return;
     const { database, version } = this.#lastWritten;
     const { lock, store } = database;
     this.#lastWritten = undefined;
-    if (this.#isComplete) return database.unuse();
+    if (this.#isComplete) return database.removeUse();
     const remove = (): void => {
       if (version === store.newest && store.mayShrink && this.#options.refusal() === undefined) {
         database.deleteContent();
       }
       lock.release(this);
-      database.unuse();
+      database.removeUse();
     };
-    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.unuse() })) remove();
+    if (lock.request({ owner: this, deadlineMs: 0, granted: remove, expired: () => database.removeUse() })) remove();
   }
 
   /** Does nothing, because an upload holds the lock only while it publishes one chunk. */
@@ -171,7 +171,7 @@ export class Upload implements LockOwner {
       this.isWalMode = isWalMode(chunk);
     }
     const size = this.#size + chunk.length / PAGE_SIZE;
-    const stated = statedSize(this.#heldBackPages.get(1) ?? this.#staged?.firstPage ?? chunk) ?? size;
+    const stated = statedSize(this.#heldBackPages.get(1) ?? this.#stagedPages?.firstPage ?? chunk) ?? size;
     if (isLast ? stated !== size || !Number.isInteger(size) : stated < size) {
       const present = `it has ${size * PAGE_SIZE} bytes${isLast ? '' : ' or more'}`;
       return invalidFile(
@@ -215,8 +215,8 @@ export class Upload implements LockOwner {
   /** Adds a chunk to the upload's final transaction. Throws SqlError. */
   #stage(database: ReplicatedDatabase, chunk: Uint8Array): void {
     const { pool } = this.#options;
-    if (this.#lastWritten !== undefined) this.#base = new DatabaseImage(database);
-    const set = (this.#staged ??= this.#base === undefined ? new WriteSet(pool) : database.store.begin());
+    if (this.#lastWritten !== undefined) this.#baseImage = new DatabaseImage(database);
+    const set = (this.#stagedPages ??= this.#baseImage === undefined ? new WriteSet(pool) : database.store.begin());
     for (const [page, content] of [...this.#heldBackPages, ...this.#pagesOf(chunk)]) {
       const refusal = sizeRefusal(set, pool.limits, Infinity);
       if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
@@ -227,11 +227,11 @@ export class Upload implements LockOwner {
 
   /** Returns the complete file, for the runner that checks it. Throws if the page file fails. */
   #finishFile(): SharedVersion {
-    const set = this.#staged!;
+    const set = this.#stagedPages!;
     set.truncate(this.#size);
     toStored(set.firstPage!, 0);
     setValidSize(set.firstPage!, this.#size);
-    return this.#base?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
+    return this.#baseImage?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }
 
   *#pagesOf(chunk: Uint8Array): Generator<[page: number, content: Uint8Array]> {
@@ -284,7 +284,7 @@ export class Upload implements LockOwner {
 
   #afterPublish(database: ReplicatedDatabase, done: DoneCallback): void {
     const version = database.store.newest;
-    if (this.#lastWritten === undefined) database.use();
+    if (this.#lastWritten === undefined) database.addUse();
     this.#lastWritten = { database, version };
     database.lock.release(this);
     database.whenSendable(version, true, done);
@@ -295,8 +295,8 @@ export class Upload implements LockOwner {
     this.#whenLocked(this.#size, done, database => {
       const { store, changes } = database;
       // The new schema needs a new cookie. Otherwise SQLite would keep using its cached schema.
-      setSchemaCookie(this.#staged!.firstPage!, store.schemaCookieAt(store.newest) + 1);
-      changes.publish(this.#staged!);
+      setSchemaCookie(this.#stagedPages!.firstPage!, store.schemaCookieAt(store.newest) + 1);
+      changes.publish(this.#stagedPages!);
       this.#isComplete = true;
     });
   }

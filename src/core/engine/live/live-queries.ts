@@ -138,7 +138,7 @@ export class LiveQueries {
     const known = this.#groups.get(database);
     if (known !== undefined) return known;
     const listener: ChangeListener = {
-      committed: change => this.#committed(group, change),
+      committed: change => this.#onCommit(group, change),
       schemaForgotten: () => this.#invalidateAll(group),
     };
     const group: DatabaseQueries = { database, queries: new Map(), watchers: new PageWatchers(), listener };
@@ -179,7 +179,7 @@ export class LiveQueries {
 
   // --- Commits --------------------------------------------------------------------------------------------------
 
-  #committed(group: DatabaseQueries, { store, before, batch }: CommittedChange): void {
+  #onCommit(group: DatabaseQueries, { store, before, batch }: CommittedChange): void {
     if (store.schemaCookieAt(before) !== store.schemaCookieAt(batch.version)) return this.#invalidateAll(group);
     // Page 1 changes with the size of the database. Queries use only its schema, which the cookie covers.
     const pages = Array.from(batch.pages).filter(page => page !== 1);

@@ -26,27 +26,27 @@ export const watchBytes = (pages: Uint32Array | undefined): number =>
 
 export class PageWatchers<Watcher> {
   readonly #byPage = new Map<number, Set<Watcher>>();
-  readonly #indexed = new Map<Watcher, Uint32Array>();
-  readonly #unindexed = new Map<Watcher, Uint32Array | undefined>();
+  readonly #indexedWatchers = new Map<Watcher, Uint32Array>();
+  readonly #unindexedWatchers = new Map<Watcher, Uint32Array | undefined>();
 
   /** Registers a watcher for `pages` (undefined: all pages). The watcher must not be registered already. */
   add(watcher: Watcher, pages: Uint32Array | undefined): void {
     if (pages === undefined || !isIndexed(pages)) {
-      this.#unindexed.set(watcher, pages);
+      this.#unindexedWatchers.set(watcher, pages);
       return;
     }
-    this.#indexed.set(watcher, pages);
+    this.#indexedWatchers.set(watcher, pages);
     for (const page of pages) this.#byPage.set(page, (this.#byPage.get(page) ?? new Set()).add(watcher));
   }
 
   delete(watcher: Watcher): void {
-    for (const page of this.#indexed.get(watcher) ?? []) {
+    for (const page of this.#indexedWatchers.get(watcher) ?? []) {
       const watchers = this.#byPage.get(page)!;
       watchers.delete(watcher);
       if (watchers.size === 0) this.#byPage.delete(page);
     }
-    this.#indexed.delete(watcher);
-    this.#unindexed.delete(watcher);
+    this.#indexedWatchers.delete(watcher);
+    this.#unindexedWatchers.delete(watcher);
   }
 
   /** Returns the watchers of any of these pages. */
@@ -55,8 +55,9 @@ export class PageWatchers<Watcher> {
     for (const page of changed) for (const watcher of this.#byPage.get(page) ?? []) found.add(watcher);
     // After a large commit, iterate over each query's pages. A search for every changed page would block the node.
     const set = new PageSet();
-    if (changed.length > MAX_INDEXED_PAGES && this.#unindexed.size > 0) for (const page of changed) set.add(page);
-    for (const [watcher, pages] of this.#unindexed) {
+    if (changed.length > MAX_INDEXED_PAGES && this.#unindexedWatchers.size > 0)
+      for (const page of changed) set.add(page);
+    for (const [watcher, pages] of this.#unindexedWatchers) {
       const isShorter = pages !== undefined && pages.length < set.size;
       if (isShorter ? pages.some(page => set.has(page)) : changed.some(page => hasPage(pages, page)))
         found.add(watcher);

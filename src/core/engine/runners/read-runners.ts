@@ -112,7 +112,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   readonly unread: UnreadResponses;
   readonly #threads: Threads;
   /** Results that are waiting for their next chunk, in request order. */
-  readonly #waiting = new Set<RemoteRead>();
+  readonly #queuedResults = new Set<RemoteRead>();
 
   constructor(threads: Threads, clock: Clock, options: EngineOptions, logger: Logger, unread: UnreadResponses) {
     super(clock, options, logger);
@@ -128,12 +128,12 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   }
 
   scheduleChunk(result: RemoteRead): void {
-    this.#waiting.add(result);
+    this.#queuedResults.add(result);
     this.#dispatch();
   }
 
   drop(result: RemoteRead): void {
-    this.#waiting.delete(result);
+    this.#queuedResults.delete(result);
     const runner = this.#runnerOf(result);
     if (runner === undefined) result.version.release();
     else runner.drop(result);
@@ -171,11 +171,11 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
 
   #dispatch(): void {
     if (this.isClosed) return;
-    for (const result of this.#waiting) {
+    for (const result of this.#queuedResults) {
       const runner = this.#runnerOf(result) ?? this.#freeRunner();
       if (runner === undefined) break;
       if (runner.running !== undefined) continue;
-      this.#waiting.delete(result);
+      this.#queuedResults.delete(result);
       runner.run(result);
     }
     this.updateIdle(({ results }) => results.size === 0);
@@ -204,7 +204,7 @@ export class ReadRunners extends RunnerPool<ReadRunner> implements LongReads, Re
   }
 
   #disable(error: unknown): void {
-    this.disable(error, 'statements', this.#waiting);
-    this.#waiting.clear();
+    this.disable(error, 'statements', this.#queuedResults);
+    this.#queuedResults.clear();
   }
 }

@@ -26,7 +26,7 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   protected readonly control: Int32Array = new Int32Array(new SharedArrayBuffer(4 * CONTROL.size));
   #watchdog: Timer | undefined = undefined;
   /** Why the node terminated the thread. */
-  #cause: SqlError | undefined = undefined;
+  #terminationError: SqlError | undefined = undefined;
   hasReplied = false;
 
   constructor(threads: Threads, program: ThreadProgram, clock: Clock) {
@@ -59,14 +59,16 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
   }
 
   #terminate(cause: SqlError): void {
-    this.#cause = cause;
+    this.#terminationError = cause;
     this.stop();
   }
 
   /** Returns the error for the statement that was running when the thread ended. */
   failure(error: Error | undefined): SqlError {
     const reason = error === undefined ? 'it was stopped' : messageOf(error);
-    return this.#cause ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`);
+    return (
+      this.#terminationError ?? new SqlError(SQLITE_ERROR, `the worker thread running the statement exited: ${reason}`)
+    );
   }
 
   /** Asks the runner to stop a job, and terminates the thread if the job keeps running. */

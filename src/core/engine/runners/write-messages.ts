@@ -185,7 +185,7 @@ export type FromWriteRunner = { readonly kind: 'done' } & StepResult;
 /** A transaction that stays open on one thread. It occupies that thread only during its steps. */
 export interface RunnerTransaction {
   /** Called when the thread has exited, which loses the transaction. */
-  lost(error: SqlError): void;
+  threadLost(error: SqlError): void;
 }
 
 /** A write, or a step of a transaction, on a thread. Exactly one of `done` and `failed` is called, once. */

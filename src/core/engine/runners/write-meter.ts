@@ -16,30 +16,30 @@ export interface WriteReport {
 }
 
 /** The meter slot, after the `TRAFFIC` slots, that holds the offset of the current statement in the SQL string. */
-const OFFSET = TRAFFIC.size;
+const OFFSET_SLOT = TRAFFIC.size;
 /** Set by the runner if the current step of a transaction is a query. The node clears it before each step. */
-const QUERYING = OFFSET + 1;
+const QUERYING_SLOT = OFFSET_SLOT + 1;
 
 export function newMeter(offset: number): Uint32Array {
-  const meter = new Uint32Array(new SharedArrayBuffer(4 * (QUERYING + 1)));
+  const meter = new Uint32Array(new SharedArrayBuffer(4 * (QUERYING_SLOT + 1)));
   beginStatement(meter, offset);
   return meter;
 }
 
 export function beginStatement(meter: Uint32Array, offset: number): void {
-  Atomics.store(meter, OFFSET, offset);
+  Atomics.store(meter, OFFSET_SLOT, offset);
 }
 
 export function setQuerying(meter: Uint32Array, isOn: boolean): void {
-  Atomics.store(meter, QUERYING, Number(isOn));
+  Atomics.store(meter, QUERYING_SLOT, Number(isOn));
 }
 
-export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, QUERYING) === 1;
+export const isQuerying = (meter: Uint32Array): boolean => Atomics.load(meter, QUERYING_SLOT) === 1;
 
 /** Returns the progress of a write. `usedPages` is the size of the database without its free pages. */
 export function readMeter(meter: Uint32Array, sql: Uint8Array, usedPages: number): WriteReport {
   const bytes = (slot: number): number => 1024 * Atomics.load(meter, slot);
-  const statement = statementName(sql, Atomics.load(meter, OFFSET));
+  const statement = statementName(sql, Atomics.load(meter, OFFSET_SLOT));
   const [readBytes, writtenBytes] = [bytes(TRAFFIC.read), bytes(TRAFFIC.written)];
   // VACUUM reads every used page into a temporary copy, and then writes that copy back.
   const share = (done: number): number => Math.min(1, done / (Math.max(1, usedPages) * PAGE_SIZE));

@@ -62,7 +62,7 @@ class WriteProgram {
   readonly #port: ThreadPort;
   readonly #host: ThreadHost;
   /** Memory for changed pages, reused from one write to the next. */
-  readonly #spare: Uint8Array[] = [];
+  readonly #spareBuffers: Uint8Array[] = [];
   /** The open interactive transactions, by number. */
   readonly #transactions = new Map<number, HostedTransaction>();
   /** The deadline of the running write, in CPU time. */
@@ -102,7 +102,7 @@ class WriteProgram {
     if (action.kind === 'replay' && action.opens !== undefined) {
       const { pages } = action.opens;
       const host = { sqlite: this.#sqlite, clock: this.#clock, settings: this.#settings };
-      const store = new RunnerStore(pages, this.#host, this.#spare);
+      const store = new RunnerStore(pages, this.#host, this.#spareBuffers);
       transactions.set(number, new HostedTransaction(host, store, pages.meter, transactions.size > 0));
     }
     const result = transactions.get(number)!.step(action, maxMs);
@@ -113,7 +113,7 @@ class WriteProgram {
   #run(start: WriteStart, maxMs: number): Omit<WriteResult, 'computedMs'> {
     this.#clock.wallMs = start.wallMs;
     this.#sqlite.vfs.traffic = start.meter;
-    const store = new RunnerStore(start, this.#host, this.#spare);
+    const store = new RunnerStore(start, this.#host, this.#spareBuffers);
     const progress = new WriteProgress(start);
     let connection: SqlConnection | undefined;
     let failure: RunnerFailure | undefined;

@@ -67,7 +67,7 @@ class WriteRunner extends RunnerThread<ToWriteRunner, FromWriteRunner> {
     this.running = undefined;
     this.#owner.threadEnded(this, error);
     if (write?.transaction === undefined) write?.failed(this.failure(error));
-    for (const transaction of this.transactions) transaction.lost(this.failure(error));
+    for (const transaction of this.transactions) transaction.threadLost(this.failure(error));
   }
 }
 
@@ -85,7 +85,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   /** The size of each thread's temporary files (`SharedBudget`). */
   readonly tempUsed: Int32Array = new Int32Array(new SharedArrayBuffer(4 * THREAD_SLOTS));
   readonly #threads: Threads;
-  readonly #waiting = new Queue<RemoteWrite>();
+  readonly #queuedWrites = new Queue<RemoteWrite>();
   #lastSlot = 0;
   readonly #closeWaiters: (() => void)[] = [];
 
@@ -102,12 +102,12 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   }
 
   start(write: RemoteWrite): void {
-    this.#waiting.push(write);
+    this.#queuedWrites.push(write);
     this.#dispatch();
   }
 
   stop(write: RemoteWrite): boolean {
-    this.#waiting.remove(write);
+    this.#queuedWrites.remove(write);
     const thread = [...this.runners].find(({ running }) => running === write);
     thread?.interrupt(write.number);
     return thread !== undefined;
@@ -134,7 +134,7 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
 
   threadFree(thread: WriteRunner, isLarge: boolean): void {
     // Stop the thread after a large write, because replication needs the memory.
-    if (isLarge && isIdle(thread) && this.#waiting.length === 0) {
+    if (isLarge && isIdle(thread) && this.#queuedWrites.length === 0) {
       this.runners.delete(thread);
       thread.stop();
     }
@@ -153,17 +153,17 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
 
   #dispatch(): void {
     // Starting a thread can fail, and the callbacks then change the queue.
-    for (let next = this.#next(); next !== undefined; next = this.#next()) {
-      this.#waiting.remove(next.write);
+    for (let next = this.#nextAssignment(); next !== undefined; next = this.#nextAssignment()) {
+      this.#queuedWrites.remove(next.write);
       next.thread.run(next.write);
     }
     this.updateIdle(isIdle);
   }
 
   /** Returns the first waiting write that a thread can take now. */
-  #next(): { write: RemoteWrite; thread: WriteRunner } | undefined {
+  #nextAssignment(): { write: RemoteWrite; thread: WriteRunner } | undefined {
     if (this.isClosed) return undefined;
-    for (const write of this.#waiting) {
+    for (const write of this.#queuedWrites) {
       const thread = this.#threadOf(write) ?? this.#freeThread();
       if (thread !== undefined && thread.running === undefined) return { write, thread };
     }
@@ -175,8 +175,8 @@ export class WriteRunners extends RunnerPool<WriteRunner> implements LongWrites 
   }
 
   #takeWaiting(isTaken: (write: RemoteWrite) => boolean): RemoteWrite[] {
-    const taken = [...this.#waiting].filter(isTaken);
-    for (const write of taken) this.#waiting.remove(write);
+    const taken = [...this.#queuedWrites].filter(isTaken);
+    for (const write of taken) this.#queuedWrites.remove(write);
     return taken;
   }
 

@@ -127,7 +127,7 @@ export class DedicatedStatements implements LockedWork {
       throw abortedError(client, client.abortCause);
     }
     if (client.longTransaction !== undefined && !isCachePragma(sql, offset)) {
-      this.#movedWrite.interactive.run(kind);
+      this.#movedWrite.movedTransaction.run(kind);
       return 'stop';
     }
     if (this.#movedWrite.mayCompileOnRunner) return this.#runUncompiled(kind);

@@ -44,7 +44,7 @@ export class LongTransaction implements RunnerTransaction {
   readonly #record: TransactionRecord;
   readonly #number: number;
   readonly #steps = new Queue<RunnerStep>();
-  #current: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
+  #currentStep: { readonly step: RunnerStep; readonly write: RemoteWrite } | undefined = undefined;
   /** Whether all earlier versions are committed, so that the runner may read them. */
   #mayStart = false;
   /** A runner has the transaction open, or is about to open it. */
@@ -77,7 +77,7 @@ export class LongTransaction implements RunnerTransaction {
   begin(): void {
     const { database, engine } = this.#client;
     database.whenAllCommitted(error => {
-      if (error !== undefined) return this.lost(engine.writeRefusal() ?? notLeader());
+      if (error !== undefined) return this.threadLost(engine.writeRefusal() ?? notLeader());
       this.#mayStart = true;
       this.#sendNext();
     });
@@ -103,14 +103,14 @@ export class LongTransaction implements RunnerTransaction {
 
   /** Whether the runner is executing this step, and it is a query. */
   isQuerying(step: RunnerStep): boolean {
-    return this.#current?.step === step && this.pages.isQuerying;
+    return this.#currentStep?.step === step && this.pages.isQuerying;
   }
 
   /** Cancels a step. This aborts the transaction, unless the step turns out to have had no effect. */
   cancel(step: RunnerStep): void {
     step.callback = undefined;
     this.#steps.remove(step);
-    if (this.#current?.step === step) this.#stopCurrent();
+    if (this.#currentStep?.step === step) this.#stopCurrent();
   }
 
   /** Closes the runner's transaction. Must be called when the transaction has ended, or has moved back to the main thread. */
@@ -119,15 +119,15 @@ export class LongTransaction implements RunnerTransaction {
     this.#isClosed = true;
     this.#error ??= this.#client.engine.writeRefusal() ?? transactionAborted(cause);
     for (const step of this.#steps.drain()) this.#failLater(step);
-    if (this.#current === undefined) return this.#sendNext();
-    this.#failLater(this.#current.step);
+    if (this.#currentStep === undefined) return this.#sendNext();
+    this.#failLater(this.#currentStep.step);
     this.#stopCurrent();
   }
 
-  lost(error: SqlError): void {
+  threadLost(error: SqlError): void {
     this.#isHosted = false;
-    const step = this.#current?.step;
-    this.#current = undefined;
+    const step = this.#currentStep?.step;
+    this.#currentStep = undefined;
     if (step !== undefined) this.#steps.unshift(step);
     if (this.#isClosed) return this.#sendNext();
     if (!this.#runners.isAvailable) this.#tryMoveBack();
@@ -157,14 +157,14 @@ export class LongTransaction implements RunnerTransaction {
   }
 
   #stopCurrent(): void {
-    if (this.#runners.stop(this.#current!.write)) return;
+    if (this.#runners.stop(this.#currentStep!.write)) return;
     // The step was still queued, so no reply will arrive.
-    this.#current = undefined;
+    this.#currentStep = undefined;
     this.#sendNext();
   }
 
   #sendNext(): void {
-    if (this.#current !== undefined) return;
+    if (this.#currentStep !== undefined) return;
     if (this.#isClosed && !this.#isHosted) {
       this.pages.release();
       return this.#runners.transactionClosed(this);
@@ -181,10 +181,10 @@ export class LongTransaction implements RunnerTransaction {
       // Moving to a runner must not shorten the time limit.
       maxMs: maxStatementMs === 0 || maxStepMs === 0 ? 0 : Math.max(maxStatementMs, maxStepMs),
       start: () => ({ transaction: this.#number, action: this.#start(step.action) }),
-      done: result => this.#done(step, result),
-      failed: error => this.lost(error),
+      done: result => this.#onStepDone(step, result),
+      failed: error => this.threadLost(error),
     };
-    this.#current = { step, write };
+    this.#currentStep = { step, write };
     this.pages.stepStarts();
     this.#runners.start(write);
   }
@@ -192,7 +192,7 @@ export class LongTransaction implements RunnerTransaction {
   #start(action: TransactionAction): TransactionAction {
     if (action.kind === 'replay' && !this.#isHosted) {
       this.#isHosted = true;
-      return { ...action, opens: { pages: this.pages.lend(0), needsBegin: this.#record.needsBegin } };
+      return { ...action, opens: { pages: this.pages.lendVersion(0), needsBegin: this.#record.needsBegin } };
     }
     if (action.kind !== 'run') return action;
     if (action.job === this.#job) return { ...action, job: undefined };
@@ -200,7 +200,7 @@ export class LongTransaction implements RunnerTransaction {
     return action;
   }
 
-  #done(step: RunnerStep, result: StepResult): void {
+  #onStepDone(step: RunnerStep, result: StepResult): void {
     const { isOpen, failure, traits, computedMs } = result;
     const { kind } = step.action;
     const { maxStepMs } = this.#client.engine.options;
@@ -213,7 +213,7 @@ export class LongTransaction implements RunnerTransaction {
     if (hasChanged && computedMs - this.#computedMs >= (maxStepMs || Infinity)) this.#hasSlowStatement = true;
     this.#computedMs = computedMs;
     this.#isHosted = isOpen;
-    this.#current = undefined;
+    this.#currentStep = undefined;
     if (this.#isClosed) return this.#sendNext();
     if (kind === 'replay' && failure?.code === SQLITE_BUSY_SNAPSHOT) this.hasDiverged = true;
     // Retry on the main thread, which has a larger heap and the ANALYZE statistics that the statements were first

@@ -144,7 +144,7 @@ export class LongWrite implements RemoteWrite, LockOwner {
 
   start(): WriteStart {
     this.#client.meter?.runnerStarted();
-    return { ...this.#job, ...this.#pages.lend(this.#job.offset) };
+    return { ...this.#job, ...this.#pages.lendVersion(this.#job.offset) };
   }
 
   done(result: WriteResult): void {

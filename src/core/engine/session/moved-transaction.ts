@@ -67,7 +67,7 @@ export class MovedTransaction {
     this.#resetTransaction(connection, kind, true);
     connection.flags = flags;
     client.transaction.mayHaveWritten = true;
-    record.exempt(record.jobOf(this.#request));
+    record.exemptFromLimit(record.jobOf(this.#request));
     const long = (client.longTransaction = new LongTransaction(client, record));
     this.#send(long, kind);
     long.begin();

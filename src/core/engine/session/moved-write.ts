@@ -28,7 +28,7 @@ export class MovedWrite {
   #longWrite: LongWrite | undefined = undefined;
   /** The open transaction, if this request began it. */
   #transaction: ScriptTransaction | undefined = undefined;
-  #interactive: MovedTransaction | undefined = undefined;
+  #movedTransaction: MovedTransaction | undefined = undefined;
   /** Whether the transaction must run on the dedicated connection after all. The client already holds the write lock. */
   staysLocal = false;
 
@@ -47,15 +47,15 @@ export class MovedWrite {
   }
 
   /** Handles a transaction that spans several requests. */
-  get interactive(): MovedTransaction {
-    this.#interactive ??= new MovedTransaction(
+  get movedTransaction(): MovedTransaction {
+    this.#movedTransaction ??= new MovedTransaction(
       this.#client,
       this.#request,
       this.#response,
       this.#position,
       this.#resume,
     );
-    return this.#interactive;
+    return this.#movedTransaction;
   }
 
   /** Whether the current statement may move to a runner if it is slow. */
@@ -89,7 +89,7 @@ export class MovedWrite {
     const connection = client.connection();
     const transaction = client.inTransaction ? this.#transaction : undefined;
     if (client.inTransaction && transaction?.mayMove(kind, position.offset) !== true)
-      return this.interactive.begin(kind);
+      return this.movedTransaction.begin(kind);
     transaction?.rollBack(connection);
     const { offset, usedParameters } = transaction ?? position;
     position.goTo(offset, usedParameters);
@@ -112,12 +112,12 @@ export class MovedWrite {
 
   /** Handles an INTERRUPT. Returns true if the caller may cancel the request now. */
   interrupt(): boolean {
-    return this.#interactive?.interrupt() ?? true;
+    return this.#movedTransaction?.interrupt() ?? true;
   }
 
   /** Cancels the write, if any. The caller must end the request or fail it. */
   cancel(): void {
-    this.#interactive?.cancel();
+    this.#movedTransaction?.cancel();
     this.#longWrite?.cancel();
     this.#longWrite = undefined;
   }
@@ -187,7 +187,7 @@ class ScriptTransaction {
   /** The settings of the client's connection at BEGIN. */
   readonly #flags: number;
   /** The offset of the next keyword that could end the transaction. */
-  #end: number;
+  #endOffset: number;
 
   constructor(client: ClientState, sql: Uint8Array, offset: number, usedParameters: number) {
     this.#client = client;
@@ -196,7 +196,7 @@ class ScriptTransaction {
     this.usedParameters = usedParameters;
     this.#counters = countersOf(client);
     this.#flags = client.connection().flags;
-    this.#end = offset;
+    this.#endOffset = offset;
   }
 
   /** Whether the transaction may move to a runner if the statement at `offset` is slow. */
@@ -204,8 +204,8 @@ class ScriptTransaction {
     const { isThreadBound, ownsWriteLock, engine } = this.#client;
     if (isThreadBound || !ownsWriteLock || engine.writeRunners?.isAvailable !== true) return false;
     if (kind !== 'change' && kind !== 'other') return false;
-    if (this.#end <= offset) this.#end = findCommitOrEnd(this.#sql, offset);
-    return this.#end < this.#sql.length;
+    if (this.#endOffset <= offset) this.#endOffset = findCommitOrEnd(this.#sql, offset);
+    return this.#endOffset < this.#sql.length;
   }
 
   /** Rolls the transaction back on the client's connection. The client keeps the write lock. */

@@ -82,7 +82,7 @@ const RECORDABLE_KINDS: ReadonlySet<StatementKind> = new Set(['change', 'other',
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const RECORD_BYTES = 300;
 
-const conflict = (): SqlError =>
+const conflictError = (): SqlError =>
   new SqlError(
     SQLITE_BUSY_SNAPSHOT,
     'this transaction was rolled back because a concurrent transaction changed data that it had read. Retry it',
@@ -208,7 +208,7 @@ export class OptimisticTransaction {
     const { file } = connection;
     if (this.#position === undefined) {
       const isNewest = !connection.autocommit && (this.#tornVersion ?? file.version) === database.store.newest;
-      if (!isNewest && this.hasUnrecordedRead) throw conflict();
+      if (!isNewest && this.hasUnrecordedRead) throw conflictError();
       const keepsPages = isNewest && connection.isWriting && this.#tornVersion === undefined;
       if (!keepsPages && !connection.autocommit) connection.rollBack();
       file.isPrivate = false;
@@ -227,7 +227,7 @@ export class OptimisticTransaction {
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
     while (this.#position < this.#entries.length) {
-      if (!this.#replay(connection, this.#position)) throw conflict();
+      if (!this.#replay(connection, this.#position)) throw conflictError();
       this.#position++;
       if (engine.clock.monotonicMs() >= endMs) return false;
     }
@@ -274,10 +274,10 @@ export class OptimisticTransaction {
     const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements));
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
-    if (connection.autocommit) return outcomeOf(counters, conflict(), true);
+    if (connection.autocommit) return outcomeOf(counters, conflictError(), true);
     if (!isSame) connection.savepoint('rollBack');
     connection.savepoint('release');
-    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, conflict(), false);
+    return isSame ? outcomeOf(counters, undefined, false) : outcomeOf(this.#client, conflictError(), false);
   }
 
   /** Runs a recorded statement again. Returns whether its result is the same. */

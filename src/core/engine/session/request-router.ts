@@ -154,7 +154,7 @@ export class RequestRouter {
    * Fails a write that waits for the lock or runs on another thread, because the client is leaving. Any other request
    * runs to completion (design rules, "Clients that leave").
    */
-  withdraw(): void {
+  failPendingWrite(): void {
     // Let a moved transaction's statement finish, since most are short. `Session.endResult` stops the long ones.
     if (!this.#isStoppable || (this.#client.longTransaction !== undefined && !this.#client.isDisconnected)) return;
     const isWaiting = this.response.state === 'waitingForLock';

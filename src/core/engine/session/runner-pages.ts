@@ -33,7 +33,7 @@ export class RunnerPages {
   }
 
   /** Lends the committed version to a runner until `release`. `offset` is the position of its first statement. */
-  lend(offset: number): PagesStart {
+  lendVersion(offset: number): PagesStart {
     const { database } = this.#client;
     const { store } = database;
     const { pool } = store;

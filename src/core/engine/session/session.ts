@@ -53,7 +53,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
    * SQL strings by statement id. A new statement gets the lowest free id (wire spec section 5.1). Compilation is
    * deferred until execution.
    */
-  readonly #prepared: (SqlSource | undefined)[] = [];
+  readonly #preparedSql: (SqlSource | undefined)[] = [];
   #preparedCount = 0;
   #preparedBytes = 0;
   #execution: RequestRouter | undefined = undefined;
@@ -128,9 +128,10 @@ export class Session implements DatabaseSession, ConnectionHolder {
 
   /** Returns the id of a new prepared statement. */
   addPrepared(prepared: SqlSource): number {
-    const id = this.#preparedCount === this.#prepared.length ? this.#preparedCount : this.#prepared.indexOf(undefined);
+    const id =
+      this.#preparedCount === this.#preparedSql.length ? this.#preparedCount : this.#preparedSql.indexOf(undefined);
     assert(id >= 0, 'a free statement id');
-    this.#prepared[id] = prepared;
+    this.#preparedSql[id] = prepared;
     this.#preparedCount++;
     this.#countPrepared(prepared.sql.length);
     return id;
@@ -151,17 +152,18 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   prepared(id: number): SqlSource | undefined {
-    return this.#prepared[id];
+    return this.#preparedSql[id];
   }
 
   /** Removes a prepared statement. Throws SqlError if the id is unknown. */
   finalize(id: number): void {
-    const prepared = this.#prepared[id];
+    const prepared = this.#preparedSql[id];
     if (prepared === undefined) throw noStatement();
     this.#countPrepared(-prepared.sql.length);
-    this.#prepared[id] = undefined;
+    this.#preparedSql[id] = undefined;
     this.#preparedCount--;
-    while (this.#prepared.length > 0 && this.#prepared[this.#prepared.length - 1] === undefined) this.#prepared.pop();
+    while (this.#preparedSql.length > 0 && this.#preparedSql[this.#preparedSql.length - 1] === undefined)
+      this.#preparedSql.pop();
   }
 
   // --- Requests -------------------------------------------------------------------------------------------------
@@ -228,15 +230,15 @@ export class Session implements DatabaseSession, ConnectionHolder {
   }
 
   /** Makes writes fail instead of waiting for the lock. Called when the client half-closes or closes its connection. */
-  withdraw(): void {
+  halfClosed(): void {
     this.client.isHalfClosed = true;
-    this.#execution?.withdraw();
+    this.#execution?.failPendingWrite();
   }
 
   /** Must be called when the client disconnects. Cancels the current result and any later ones. */
   disconnected(): void {
     this.client.isDisconnected = true;
-    this.withdraw();
+    this.halfClosed();
     this.endResult();
   }
 
@@ -406,7 +408,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     if (this.isClosed) return;
     this.client.isClosed = true;
     this.#countPrepared(-this.#preparedBytes);
-    this.#prepared.length = 0;
+    this.#preparedSql.length = 0;
     this.#preparedCount = 0;
     this.#execution?.failIfRunning(error);
     this.#execution = undefined;

@@ -54,7 +54,7 @@ export class TransactionRecord {
   }
 
   /** Excludes the request that moves the transaction from the memory limit, because the record is needed to move back. */
-  exempt(job: ReadJob): void {
+  exemptFromLimit(job: ReadJob): void {
     this.#countedJob = job;
   }
 

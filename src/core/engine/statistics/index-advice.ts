@@ -62,19 +62,19 @@ export function adviseIndexes(database: QueryPlanner, sql: string, yieldRatio: n
 
 class Advisor {
   readonly #database: QueryPlanner;
-  readonly #copy: QueryPlanner;
+  readonly #schemaCopy: QueryPlanner;
   readonly #sql: string;
   /** The names and keywords in the statement and in the views that it uses, in lowercase. */
   readonly #words: Set<string>;
   readonly #originalPlan: PlanStep[];
   readonly #tables: Table[];
-  readonly #writes: boolean;
+  readonly #isWrite: boolean;
   /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
   readonly #matchedFraction: number | undefined;
 
   constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yieldRatio: number | undefined) {
     this.#database = database;
-    this.#copy = copy;
+    this.#schemaCopy = copy;
     this.#sql = sql;
     this.#words = new Set(wordsOf(sql));
     const views = new Map(
@@ -86,7 +86,7 @@ class Advisor {
     const has = (opcode: string): boolean => program.some(row => row[1] === opcode);
     const roots = program.filter(row => /^Open(?:Read|Write)$/.test(row[1]!) && row[4] === '0').map(row => row[3]);
     const names = `SELECT DISTINCT tbl_name FROM sqlite_schema WHERE rootpage IN (${roots.join()}) AND tbl_name NOT GLOB 'sqlite_*'`;
-    this.#writes = has('OpenWrite');
+    this.#isWrite = has('OpenWrite');
     this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
     const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
     this.#matchedFraction = hidesMatches || tableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
@@ -98,10 +98,10 @@ class Advisor {
 
   #describe(name: string): Table {
     const count = `SELECT count(*) FROM (SELECT 1 FROM ${quoteName(name)} LIMIT ${SAMPLE_ROWS})`;
-    const all = this.#copy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
+    const all = this.#schemaCopy.rows(`SELECT name FROM pragma_table_xinfo(${quoteText(name)})`).flat();
     // A write also searches for the rows that refer to the changed ones.
-    const keys = this.#writes
-      ? this.#copy.rows(`SELECT "from" FROM pragma_foreign_key_list(${quoteText(name)})`).flat()
+    const keys = this.#isWrite
+      ? this.#schemaCopy.rows(`SELECT "from" FROM pragma_foreign_key_list(${quoteText(name)})`).flat()
       : [];
     const columns = all.filter(column => this.#words.has(fold(column)) || keys.includes(column)).map(sqlName);
     const functions = FUNCTIONS.filter(word => this.#words.has(word));
@@ -131,7 +131,7 @@ class Advisor {
   }
 
   #withIndexes<T>(indexes: readonly Candidate[], work: () => T): T {
-    const copy = this.#copy;
+    const copy = this.#schemaCopy;
     copy.rows('SAVEPOINT trial');
     for (const index of indexes) copy.rows(definitionOf(index));
     const answer = work();
@@ -141,12 +141,12 @@ class Advisor {
   }
 
   #planWith(indexes: readonly Candidate[]): PlanStep[] {
-    return this.#withIndexes(indexes, () => this.#copy.plan(this.#sql));
+    return this.#withIndexes(indexes, () => this.#schemaCopy.plan(this.#sql));
   }
 
   /** Whether the compiled statement still filters the rows that the indexes find. Ignores the LIMIT test, which follows MustBeInt. */
   #filtersRows(indexes: readonly Candidate[]): boolean {
-    const opcodes = this.#withIndexes(indexes, () => this.#copy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
+    const opcodes = this.#withIndexes(indexes, () => this.#schemaCopy.rows(`EXPLAIN ${this.#sql}`)).map(row => row[1]!);
     return opcodes.some((opcode, i) => TEST_OPCODES.test(opcode) && opcodes[i - 1] !== 'MustBeInt');
   }
 
@@ -186,7 +186,7 @@ class Advisor {
     const stopsEarly = isExact && sortsOf(plan) < sortsOf(this.#originalPlan) && this.#mentions('limit');
     const isNarrow = 2 * terms.length <= table.columnCount && tableSteps(plan) === 1;
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
-      if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#writes)) return true;
+      if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#isWrite)) return true;
       if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
       return (isExact && matched !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
     };
@@ -242,7 +242,7 @@ class Advisor {
 
   /** Names the indexes, and checks that the planner uses exactly the statements that are proposed. */
   #nameAndVerify(indexes: readonly Candidate[]): IndexAdvice[] {
-    const taken = new Set(this.#copy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
+    const taken = new Set(this.#schemaCopy.rows('SELECT name FROM sqlite_schema').map(([name]) => fold(name!)));
     const named = indexes.map(index => {
       const stem = fold([index.table.name, ...index.terms, 'idx'].join(' '))
         .replaceAll(/[^\p{L}\d]+/gu, '_')
