@@ -1,7 +1,7 @@
 /** The S3 options of the archive and the witness. */
 
 import type { S3Options } from '../base/host/index.ts';
-import { optional } from '../base/lib/environment.ts';
+import { optionalVariable } from '../base/lib/environment.ts';
 import { targetVariable } from './environment.ts';
 import { section, text, type OptionTable } from './options.ts';
 
@@ -38,7 +38,7 @@ export function archiveLocationOf<To extends string | undefined>(to: To, values:
     values[name] ??
     (overridden.includes(name)
       ? undefined
-      : optional(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
+      : optionalVariable(process.env, `DQLITE_${name.toUpperCase().replaceAll('-', '_')}`));
   return {
     to,
     endpoint: values['s3-endpoint'] ?? targetVariable('DQLITE_S3_ENDPOINT'),

@@ -1,6 +1,6 @@
 /** Defaults for options from `DQLITE_*` variables. An option on the command line always takes precedence. */
 
-import { addressList, decisive, optional } from '../base/lib/environment.ts';
+import { addressList, strictVariable, optionalVariable } from '../base/lib/environment.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 
 /** The synchronous driver's address variables. Commands read them too, so that they work in an application's environment. */
@@ -16,7 +16,8 @@ function readVariable<T>(read: () => T): T {
 }
 
 /** Reads a variable that selects the data to operate on. Throws DqliteError CONFIGURATION if it is empty. */
-export const targetVariable = (name: string): string | undefined => readVariable(() => decisive(process.env, name));
+export const targetVariable = (name: string): string | undefined =>
+  readVariable(() => strictVariable(process.env, name));
 
 /** Returns the first variable that lists servers, with its addresses. Throws DqliteError CONFIGURATION. */
 export function serversVariable(): { readonly name: string; readonly servers: readonly string[] } | undefined {
@@ -31,11 +32,11 @@ export function serversVariable(): { readonly name: string; readonly servers: re
 export function secretFileVariable(servers: readonly string[] | undefined): string | undefined {
   // Parse without validation, because a malformed variable must not fail a command that does not need it.
   const listed = (name: string): string[] =>
-    optional(process.env, name)
+    optionalVariable(process.env, name)
       ?.split(/[\s,"']+/)
       .filter(Boolean) ?? [];
   const application = DRIVER_SERVER_VARIABLES.flatMap(listed);
   const known = [...application, ...listed('DQLITE_SERVERS')];
   const isOther = application.length > 0 && servers?.some(server => known.includes(server)) === false;
-  return isOther ? undefined : optional(process.env, 'DQLITE_SECRET_FILE');
+  return isOther ? undefined : optionalVariable(process.env, 'DQLITE_SECRET_FILE');
 }

@@ -1,7 +1,7 @@
 /** Implements `dqlite-node run --replicate`: loads the hook into the application, imports its files, and keeps local copies. */
 
 import { nodeHost, within, type Logger } from '../base/host/index.ts';
-import { optional } from '../base/lib/environment.ts';
+import { optionalVariable } from '../base/lib/environment.ts';
 import { messageOf } from '../base/lib/errors.ts';
 import type { Cluster } from '../client/index.ts';
 import {
@@ -105,13 +105,13 @@ export class RunFiles {
     { reserved, ...launch }: LaunchOptions,
   ): Promise<RunFiles | undefined> {
     const { env } = process;
-    const lists = values.replicate ?? [optional(env, 'DQLITE_REPLICATE') ?? []].flat();
-    const globLists = values['replicate-files'] ?? [optional(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
+    const lists = values.replicate ?? [optionalVariable(env, 'DQLITE_REPLICATE') ?? []].flat();
+    const globLists = values['replicate-files'] ?? [optionalVariable(env, 'DQLITE_REPLICATE_FILES') ?? []].flat();
     if (lists.length + globLists.length === 0) return undefined;
     const text = values['file-age-seconds'];
     const age = text === 'off' ? text : durationOption('file-age-seconds', text, [1, WEEK_SECONDS])?.toString();
     const patterns = splitLists(lists);
-    const local = splitLists(values.local ?? [optional(env, 'DQLITE_LOCAL') ?? '']);
+    const local = splitLists(values.local ?? [optionalVariable(env, 'DQLITE_LOCAL') ?? '']);
     const globs = splitLists(globLists);
     if (lists.length > 0 && patterns.length === 0)
       throw new UsageError('--replicate requires the path of a database file');

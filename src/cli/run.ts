@@ -10,7 +10,7 @@ import {
   type Logger,
   type Protection,
 } from '../base/host/index.ts';
-import { addressList, decisive, optional } from '../base/lib/environment.ts';
+import { addressList, strictVariable, optionalVariable } from '../base/lib/environment.ts';
 import { DqliteError, messageOf } from '../base/lib/errors.ts';
 import { survey } from '../client/cluster/index.ts';
 import { LeaderAccess } from '../client/internal.ts';
@@ -147,12 +147,12 @@ function parse(args: string[]): { readonly values: RunValues; readonly command: 
   }
   const { env } = process;
   try {
-    const hasSecret = optional(env, 'DQLITE_SECRET') !== undefined;
+    const hasSecret = optionalVariable(env, 'DQLITE_SECRET') !== undefined;
     const filled = {
-      address: values.address ?? decisive(env, 'DQLITE_ADDRESS'),
+      address: values.address ?? strictVariable(env, 'DQLITE_ADDRESS'),
       join: values.join ?? addressList(env, 'DQLITE_JOIN'),
-      dir: values.dir ?? decisive(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
-      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : optional(env, 'DQLITE_SECRET_FILE')),
+      dir: values.dir ?? strictVariable(env, 'DQLITE_DIRECTORY') ?? 'dqlite-data',
+      'secret-file': values['secret-file'] ?? (hasSecret ? undefined : optionalVariable(env, 'DQLITE_SECRET_FILE')),
     };
     return { values: { ...values, ...filled }, command };
   } catch (error) {

@@ -1,7 +1,14 @@
 /** `dqlite-node secret`: generates a cluster secret or client credentials. */
 
 import { fchmodSync, fstatSync } from 'node:fs';
-import { fileText, clientFile, createSecret, ownClientFile, readSecret, type SecretKeys } from '../base/host/index.ts';
+import {
+  fileText,
+  clientFile,
+  createSecret,
+  individualClientFile,
+  readSecret,
+  type SecretKeys,
+} from '../base/host/index.ts';
 import { flag, text, optionsHelp, parseArguments } from './options.ts';
 import { UsageError } from './usage.ts';
 
@@ -45,7 +52,7 @@ export async function run(args: string[]): Promise<number> {
     return 0;
   }
   if (!NAME.test(name)) throw new UsageError('--name must be 1 to 60 letters, digits, ".", "_" or "-"');
-  const { text, client } = ownClientFile(keys, name, former === undefined ? undefined : readFile(former));
+  const { text, client } = individualClientFile(keys, name, former === undefined ? undefined : readFile(former));
   print(text);
   console.error(`${name} is ${client}`);
   return 0;

@@ -2,7 +2,7 @@
 
 import { Client, type ChangeEvent, type ChangesOptions } from '../client/index.ts';
 import { checkDatabaseExists, AS_STORED } from '../client/internal.ts';
-import { feedOptionsDefect } from '../protocol/feed-position.ts';
+import { feedOptionsError } from '../protocol/feed-position.ts';
 import { CONNECTION_OPTIONS, connectionOf } from './connection-options.ts';
 import { flag, repeated, text, optionsHelp, parseArguments } from './options.ts';
 import { writeLine } from './printed.ts';
@@ -27,7 +27,7 @@ export async function run(args: string[]): Promise<number> {
   const [database] = positionalArguments(positionals, ['database']);
   const { table: tables, after, initial } = values;
   if (tables?.includes('') === true) throw new UsageError('--table requires a name');
-  const defect = feedOptionsDefect({ tables, after });
+  const defect = feedOptionsError({ tables, after });
   if (defect !== undefined) throw new UsageError(defect.replace('"after"', '--after'));
   const { servers, host } = connectionOf(values);
   const db = await Client.connect({ servers, database }, host);

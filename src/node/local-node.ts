@@ -11,7 +11,7 @@ import {
   type Timer,
 } from '../base/host/index.ts';
 import { bytesKey, nameError, SqlError, type Engine } from '../core/engine/index.ts';
-import { mailTo, type MessagePort } from '../base/host/mailbox.ts';
+import { mailboxSender, type MessagePort } from '../base/host/mailbox.ts';
 import type { AppliedIndex } from '../base/lib/applied-index.ts';
 import type { ReplicaPosition } from '../protocol/read-token.ts';
 import { encodeUtf8 } from '../base/lib/bytes.ts';
@@ -181,7 +181,7 @@ export class LocalNode implements RunningNode {
       if (error instanceof SqlError) return port.close();
       throw error;
     }
-    const end = mailTo(port, () => readers.remove(end));
+    const end = mailboxSender(port, () => readers.remove(end));
     readers.add(end);
   }
 

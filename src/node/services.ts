@@ -135,7 +135,7 @@ export async function makeServices(parts: NodeParts, failed: (error: unknown) =>
 
 export function appliedIndexOf(replica: Replica): AppliedIndex {
   const applied = new AppliedIndex(replica.clock, () => replica.appliedIndex);
-  replica.whenApplied(() => applied.advanced());
+  replica.whenApplied(() => applied.notifyAdvanced());
   return applied;
 }
 

@@ -61,7 +61,7 @@ export interface FeedOptions {
 }
 
 /** Returns what is wrong with a listener's options, or undefined. */
-export function feedOptionsDefect({
+export function feedOptionsError({
   tables,
   after,
   initial,
@@ -97,8 +97,8 @@ export interface DatabaseChanges {
 }
 
 /** Returns an error message if the options of a database subscription are invalid, or undefined. */
-export function databaseWatchDefect({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
+export function databaseWatchError({ match, after, ...others }: DatabaseWatchOptions): string | undefined {
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) return `unknown option ${JSON.stringify(unknown.slice(0, 100))}`;
-  return patternError(match) ?? feedOptionsDefect({ after });
+  return patternError(match) ?? feedOptionsError({ after });
 }

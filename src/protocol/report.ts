@@ -205,12 +205,12 @@ export function readReport(json: string): NodeReport {
       key === 'id' ? BigInt(value as string) : value,
     ) as NodeReport;
     const { address, members, metrics, encryption } = report;
-    const isWhole =
+    const isComplete =
       typeof address === 'string' &&
       typeof metrics.term === 'number' &&
       typeof encryption.isOn === 'boolean' &&
       members.every(member => typeof member.address === 'string');
-    if (isWhole) return report;
+    if (isComplete) return report;
   } catch {
     // Fall through to the error below.
   }

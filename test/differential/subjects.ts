@@ -169,7 +169,7 @@ export function sqlite3Subject(db: sqlite3.Database): Subject {
       answer(error, () => counted(sql, this.changes, () => BigInt(this.lastID)));
     }
     const isEven = turn++ % 2 === 0;
-    if (scanSql(sql).statements[0]!.givesRows && !/^PRAGMA.*=/.test(sql)) {
+    if (scanSql(sql).statements[0]!.returnsRows && !/^PRAGMA.*=/.test(sql)) {
       if (isEven) db.each(sql, values, onRow, error => answer(error, () => objectsAnswer(rows)));
       else db.all<object>(sql, values, (error, all) => answer(error, () => objectsAnswer(all)));
     } else if (isEven) db.run(sql, values, ran);

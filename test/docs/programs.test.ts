@@ -7,7 +7,7 @@ import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import tls from 'node:tls';
 import { administer, connect, type Server } from '../../src/client/index.ts';
-import { selfSigned } from '../../src/base/host/tls/certificate.ts';
+import { createSelfSigned } from '../../src/base/host/tls/certificate.ts';
 import { createSecret } from '../../src/base/host/index.ts';
 import type { KeyPair } from '../../src/base/host/types.ts';
 import { Node } from '../../src/node/index.ts';
@@ -131,8 +131,8 @@ async function serveAsLxd(t: Scope, cluster: KeyPair, member: KeyPair, database:
 }
 
 test('the LXD example reads the database of a running LXD', async t => {
-  const cluster = selfSigned(new Uint8Array(32).fill(1), 'lxd-cluster');
-  const member = selfSigned(new Uint8Array(32).fill(2), 'lxd-member');
+  const cluster = createSelfSigned(new Uint8Array(32).fill(1), 'lxd-cluster');
+  const member = createSelfSigned(new Uint8Array(32).fill(2), 'lxd-member');
   const state = temporaryDirectory(t);
   writeFileSync(path.join(state, 'server.crt'), member.cert);
   writeFileSync(path.join(state, 'server.key'), member.key);

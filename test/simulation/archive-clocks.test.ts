@@ -56,7 +56,7 @@ for (const years of [1, -1]) {
     const world = newWorld(1, 3);
     await world.run(async () => {
       const [oldest] = await writeFor(world, 2);
-      world.nodes[0]!.clock.moveWall(years * YEAR_MS);
+      world.nodes[0]!.clock.stepWallClock(years * YEAR_MS);
       await writeFor(world, 0.75);
       await world.assertRestores(oldest!);
       assert.match(warnings(world), years > 0 ? /jumped forward by 8760 hours/ : /jumped back by 8760 hours/);
@@ -73,9 +73,9 @@ for (const years of [1, -1]) {
     const world = newWorld(1, 30);
     await world.run(async () => {
       const before = await writeFor(world, 0.75);
-      world.nodes[0]!.clock.moveWall(years * YEAR_MS);
+      world.nodes[0]!.clock.stepWallClock(years * YEAR_MS);
       await writeFor(world, 0.5);
-      world.nodes[0]!.clock.moveWall(-years * YEAR_MS);
+      world.nodes[0]!.clock.stepWallClock(-years * YEAR_MS);
       const after = await writeFor(world, 0.5);
       for (const point of [before[1]!, ...after]) await world.assertRestores(point, new Date(point.timeMs + 1000));
     });
@@ -119,7 +119,7 @@ test('starting from an old machine image with its old clock neither hides nor ex
     await world.assertRestores(real[0]!, new Date(real[0]!.timeMs + 1000));
     await world.assertRestores(real[2]!, new Date(real[2]!.timeMs));
     await assert.rejects(world.restore(new Date(world.clock.wallMs())), /is ambiguous, because a clock was wrong/);
-    world.nodes[0]!.clock.moveWall(-offsetMs);
+    world.nodes[0]!.clock.stepWallClock(-offsetMs);
     const [current] = await writeFor(world, 2);
     for (const point of [...real, current!]) await world.assertRestores(point, new Date(point.timeMs + 1000));
     await writeFor(world, 3);
@@ -148,7 +148,7 @@ test('a timeline that began while the clock was a year ahead is not confused wit
     const real = await writeFor(world, 1);
     await startImage(YEAR_MS);
     await assert.rejects(world.restore(new Date(world.clock.wallMs())), /is ambiguous/);
-    world.nodes[0]!.clock.moveWall(-YEAR_MS);
+    world.nodes[0]!.clock.stepWallClock(-YEAR_MS);
     const current = (await writeFor(world, 1)).at(-1)!;
     for (const point of [real[1]!, current]) await world.assertRestores(point, new Date(point.timeMs + 1000));
   });
@@ -204,7 +204,7 @@ for (const folder of ['state', 'merged']) {
       isDenied = true;
       await writeFor(world, 1);
       let reads = 0;
-      world.objects.served = ({ kind, names }) =>
+      world.objects.onServed = ({ kind, names }) =>
         void (kind === 'read' && new RegExp(`/${folder}/.*\\.(pages|log)$`).test(names[0]!) && reads++);
       await world.sleep(3 * HOUR_MS);
       assert.equal(reads, 0);

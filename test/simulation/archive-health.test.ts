@@ -13,7 +13,7 @@ const ACCIDENTS: Record<string, (world: ArchiveWorld) => void> = {
   'all objects are removed': ({ objects }) => objects.stored.clear(),
   'all log objects are truncated': world => {
     for (const path of [...world.paths('log'), ...world.paths('merged')])
-      world.objects.stored.set(path, { bytes: new Uint8Array(), listedMs: 0 });
+      world.objects.stored.set(path, { bytes: new Uint8Array(), listedAtMs: 0 });
   },
 };
 

@@ -24,7 +24,7 @@ test('after a month of archiving, a restore takes no longer than after a day, an
     assert.ok(afterMonthMs <= 2 * afterDayMs, `${afterMonthMs} ms against ${afterDayMs} ms`);
     await world.sleep(2 * MINUTE_MS);
     let requests = 0;
-    world.objects.served = ({ caller }) => void (caller !== world.leader!.name && requests++);
+    world.objects.onServed = ({ caller }) => void (caller !== world.leader!.name && requests++);
     await world.sleep(DAY_MS);
     t.diagnostic(`restores in ${afterDayMs} and ${afterMonthMs} ms; two followers send ${requests} requests a day`);
     assert.ok(requests <= DAY_MS / MINUTE_MS, `${requests} requests`);

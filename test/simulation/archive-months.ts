@@ -59,7 +59,7 @@ export class MonthsRun {
     this.#months = months;
     this.#startMs = world.scheduler.nowMs;
     world.objects.delayMs = () => LATENCY_MS;
-    world.objects.served = ({ kind, names, caller }) => {
+    world.objects.onServed = ({ kind, names, caller }) => {
       if (caller === 'restore') return;
       this.#tally.requests++;
       const chunk = kind === 'write' ? parseChunk(names[0]!.split('/')[2]!) : undefined;

@@ -188,7 +188,7 @@ test('restoring many small databases shares archive requests among them', async 
     for (const i of upTo(300)) write(world, `db${i}`, 4, [1, 4]);
     await world.sleep(10 * MINUTE_MS);
     let reads = 0;
-    world.objects.served = ({ kind, caller }) => void (reads += Number(kind === 'read' && caller === 'restore'));
+    world.objects.onServed = ({ kind, caller }) => void (reads += Number(kind === 'read' && caller === 'restore'));
     await world.assertRestores(world.checkpoint());
     assert.ok(reads <= 12, `${reads} reads`);
   });
@@ -211,7 +211,7 @@ test('a large database with scattered changes is read correctly from the archive
       const archive = await Archive.open(objects, SYNTHETIC_CLUSTER, [], world.clock);
       const pages = await PageReader.open(await archive.logsAt(undefined), spool);
       const counts = { reads: 0, bytes: 0 };
-      world.objects.served = (_request, size) =>
+      world.objects.onServed = (_request, size) =>
         Object.assign(counts, { reads: counts.reads + 1, bytes: counts.bytes + size });
       await work(pages).finally(() => pages.close());
       return counts;

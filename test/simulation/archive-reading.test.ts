@@ -17,7 +17,7 @@ import { ArchiveWorld, CLUSTER, SPOOL, type Checkpoint } from './archive-world.t
 /** Counts the requests of readers, and the bytes or names that they get. */
 function meter(world: ArchiveWorld): { requests: number; bytes: number; names: number } {
   const counts = { requests: 0, bytes: 0, names: 0 };
-  world.objects.served = ({ kind, caller }, size) => {
+  world.objects.onServed = ({ kind, caller }, size) => {
     if (caller !== 'restore') return;
     counts.requests++;
     counts[kind === 'list' ? 'names' : 'bytes'] += size;
@@ -142,7 +142,7 @@ test('a restore time selects the last commit before it, and a time that the cloc
       world.restore(new Date(0)),
       /no restore point at or before 1970-01-01T00:00:00.000Z: the archive begins at 2026-01-01/,
     );
-    world.nodes[0]!.clock.moveWall(checkpoints.at(-1)!.timeMs + 2000 - 3 * MINUTE_MS - world.clock.wallMs());
+    world.nodes[0]!.clock.stepWallClock(checkpoints.at(-1)!.timeMs + 2000 - 3 * MINUTE_MS - world.clock.wallMs());
     for (let i = 0; i < 20; i++) {
       world.commit();
       await world.sleep(20_000);
@@ -206,14 +206,14 @@ test('a gap in the archived log triggers a base snapshot, and restore points in 
     node.takeSnapshot(world.lastIndex + 1);
     const after = await commit(5);
     // The node that saw the gap dies before its snapshot is archived.
-    world.objects.served = ({ names: [path] }) =>
+    world.objects.onServed = ({ names: [path] }) =>
       void (path!.includes('/state/0') && world.objects.stored.delete(path!));
     for (const path of world.objects.stored.keys()) if (!stored.has(path)) world.objects.stored.delete(path);
     world.objects.faults = { failures: 0, listLagMs: 0 };
     await world.sleep(MINUTE_MS);
     node.kill();
     await assert.rejects(world.restore(undefined), /entries 6 to 15 are missing from restore/);
-    world.objects.served = () => {};
+    world.objects.onServed = () => {};
     await world.sleep(MINUTE_MS);
     node.start();
     world.elect(node);
@@ -340,7 +340,7 @@ test('a large database that rarely changes gets one base snapshot per retention 
     return [i + 1, i === 0 ? headerPage(1200) : image] as const;
   });
   const written: number[] = [];
-  world.objects.served = ({ kind, names: [path] }) => {
+  world.objects.onServed = ({ kind, names: [path] }) => {
     if (kind === 'write' && path!.endsWith('.index')) written.push(Math.floor(world.scheduler.nowMs / DAY_MS));
   };
   await world.run(async () => {
@@ -472,7 +472,7 @@ test("listing an archive location shows each cluster's times, size, addresses an
     const range = { first: i, last: i, previousTerm: 1, term: 1, fromMs: i, toMs: i, isLate: false };
     world.objects.stored.set(`${old}/log/${formatChunk({ kind: 'chunk', ...range, node: 1n })}`, {
       bytes: new Uint8Array(10),
-      listedMs: 0,
+      listedAtMs: 0,
     });
   }
   await world.run(async () => {

@@ -112,7 +112,7 @@ for (const seed of SEEDS) {
         random.chance(kind === 'remove' ? 0.5 : 0.01);
       return random.float() * (isStuck ? random.pick([MINUTE_MS, HOUR_MS, DAY_MS]) : 30);
     };
-    objects.served = request => {
+    objects.onServed = request => {
       const [path] = request.names as [string];
       // Readers fall back on the sources of a merged object. `restore` does the same for snapshots, but `replay` does not.
       if (request.kind === 'write' && path.includes('/merged/') && !isCalm && random.chance(0.05)) {
@@ -191,7 +191,7 @@ async function sleepAsIfRunning(world: ArchiveWorld, ms: number): Promise<void> 
 async function overdueWorld(): Promise<{ world: ArchiveWorld; checker: Checker }> {
   const world = new ArchiveWorld({ seed: 7, nodes: 2, days: 1, oddities: 0, hasInlineThreads: true });
   const checker = new Checker(world);
-  world.objects.served = request => checker.served(request);
+  world.objects.onServed = request => checker.served(request);
   await world.run(async () => {
     for (const pauseMs of [25 * HOUR_MS, 2 * HOUR_MS, 10 * MINUTE_MS, 23.5 * HOUR_MS]) {
       for (let i = 0; i < 4; i++) {
@@ -228,7 +228,7 @@ for (const fault of ['crashes after', 'is deposed and stalls for a day before'] 
       };
       const calmMs = world.clock.wallMs() + 50_000;
       if (fault === 'crashes after') {
-        world.objects.served = request => {
+        world.objects.onServed = request => {
           checker.served(request);
           strikes(request);
         };
@@ -353,7 +353,7 @@ test('a reader whose listings miss a merged object fails, and does not restore a
     await world.sleep(10 * MINUTE_MS);
     const newest = world.paths('merged').at(-1)!;
     world.objects.faults = { failures: 0, listLagMs: 1 };
-    world.objects.stored.set(newest, { ...world.objects.stored.get(newest)!, listedMs: Infinity });
+    world.objects.stored.set(newest, { ...world.objects.stored.get(newest)!, listedAtMs: Infinity });
     await assert.rejects(world.restore(undefined), /entries 5 to 6 are missing/);
   });
 });
@@ -361,7 +361,7 @@ test('a reader whose listings miss a merged object fails, and does not restore a
 test('retention keeps the history before a damaged base snapshot', async () => {
   const world = new ArchiveWorld({ seed: 1, nodes: 1, days: 2, oddities: 0 });
   const checker = new Checker(world);
-  world.objects.served = request => {
+  world.objects.onServed = request => {
     const [path] = request.names as [string];
     if (request.kind === 'write' && path.endsWith('.pages') && world.scheduler.nowMs < 2 * DAY_MS) {
       world.damage(path);
@@ -384,9 +384,9 @@ test('a base snapshot dated by a clock that was set back does not cause earlier 
   const { clock } = world.nodes[0]!;
   await world.run(async () => {
     const [oldest] = await commitEach(world, 3, HOUR_MS);
-    clock.moveWall(-365 * DAY_MS);
+    clock.stepWallClock(-365 * DAY_MS);
     await commitEach(world, 3, HOUR_MS);
-    clock.moveWall(365 * DAY_MS);
+    clock.stepWallClock(365 * DAY_MS);
     await commitEach(world, 3, HOUR_MS);
     assert.ok(
       world.paths('state').some(path => parseSnapshot(`${path.split('/')[2]}/`)!.timeMs < world.promisedFromMs),

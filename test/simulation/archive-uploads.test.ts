@@ -188,7 +188,7 @@ test('cleanup keeps base snapshots that are complete or that another node may st
   const plant = (node: bigint, ageMs: number, ...parts: string[]): string => {
     const folder = formatSnapshot({ index: ++index, term: 1, timeMs: nowMs - ageMs, node });
     for (const part of parts) {
-      const stored = { bytes: new Uint8Array(1), listedMs: part.startsWith('~') ? Infinity : 0 };
+      const stored = { bytes: new Uint8Array(1), listedAtMs: part.startsWith('~') ? Infinity : 0 };
       world.objects.stored.set(`${CLUSTER}/state/${folder}${part.replace('~', '')}`, stored);
     }
     world.commit();

@@ -23,7 +23,7 @@ test('daily verification reads a sample of a large snapshot, and successive samp
     return [i + 1, i === 0 ? headerPage(pageCount) : image] as const;
   });
   const read: string[] = [];
-  world.objects.served = ({ kind, caller, names: [path] }) => {
+  world.objects.onServed = ({ kind, caller, names: [path] }) => {
     if (kind === 'read' && caller === follower.name && path!.endsWith('.pages')) read.push(path!);
   };
   const partsReadIn = async (ms: number): Promise<string[]> => {

@@ -110,7 +110,7 @@ export class ModelNode implements ArchivedNode {
     const { hasInlineThreads = false } = world.options;
     const days = this.days ?? world.options.days ?? 30;
     const clock = (this.clock = world.newClock());
-    clock.moveWall(this.wallOffsetMs);
+    clock.stepWallClock(this.wallOffsetMs);
     const record = (fields: object, message: string): void => void world.logged.set(message, fields);
     const logger: Logger = { ...silentLogger, warn: record, error: record };
     const threads = hasInlineThreads ? inlineThreads() : new SimulatedThreads(clock, world.random, () => false);
@@ -264,7 +264,7 @@ export class ArchiveWorld {
   newClock(): SimulatedClock {
     const clock = new SimulatedClock(this.scheduler);
     const { startMs } = this.options;
-    if (startMs !== undefined) clock.moveWall(startMs + this.scheduler.nowMs - clock.wallMs());
+    if (startMs !== undefined) clock.stepWallClock(startMs + this.scheduler.nowMs - clock.wallMs());
     return clock;
   }
 

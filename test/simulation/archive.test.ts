@@ -179,7 +179,7 @@ test('the archiver detects a wrong page and a flipped bit, rewrites a missing ob
   const whole = await prove();
   assert.equal(whole.defect, undefined);
   const last = world.leader()!.node!.metrics().appliedIndex;
-  const newest = (): [string, { bytes: Uint8Array; listedMs: number }][] =>
+  const newest = (): [string, { bytes: Uint8Array; listedAtMs: number }][] =>
     [...objects.stored].filter(([name]) => {
       const chunk = parseChunk(name.slice(name.lastIndexOf('/') + 1));
       return chunk !== undefined && chunk.last === last;

@@ -42,7 +42,7 @@ export function rot(files: SimulatedFiles, random: SeededRandom): boolean {
   const file = files.disk.directory(DIRECTORY)!.get(PAGES)!;
   for (let flips = 0; flips < FLIPS; flips++) {
     const offset = random.pick(slots) * PAGE_SIZE + random.below(PAGE_SIZE);
-    file.synced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));
+    file.markSynced(file.write([Uint8Array.of(read(files, PAGES, offset, 1)[0]! ^ 1)], offset));
   }
   return true;
 }

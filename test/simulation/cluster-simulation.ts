@@ -687,7 +687,7 @@ class ClusterSimulation {
     const repair = async (): Promise<void> => {
       while (intactSlots(member.host.files) === undefined) {
         // The scrub follows the time of day.
-        member.host.clock.moveWall(3 * HOUR_MS);
+        member.host.clock.stepWallClock(3 * HOUR_MS);
         if (this.#random.chance(0.1)) await this.#random.pick([this.#transfer, this.#reset]).call(this);
         await world.sleep(100);
       }

@@ -118,7 +118,7 @@ class Process {
   }
 
   async #atLeader([sql, ...values]: SyncStatement): Promise<unknown> {
-    if (!scanSql(sql).statements[0]!.givesRows) return this.#call('run', sql, values);
+    if (!scanSql(sql).statements[0]!.returnsRows) return this.#call('run', sql, values);
     return (await this.#call('rows', sql, values, Infinity)).rows;
   }
 

@@ -145,7 +145,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
     'false',
     'of 400 pages on the main',
   ],
-  ['disk waits do not move a read to a runner', 'core/sqlite/vfs', 'this.hasWaited = true;', '', 'a slow disk'],
+  ['disk waits do not move a read to a runner', 'core/sqlite/vfs', 'this.hasWaitedForDisk = true;', '', 'a slow disk'],
   [
     'the watchdog terminates a maintenance statement',
     'core/engine/runners/runner-thread',

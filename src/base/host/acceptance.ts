@@ -1,17 +1,17 @@
 /** Distinguishes a process that is down from one that is only too busy to respond. */
 
 import net from 'node:net';
-import { isNumber, parseAddress } from './address.ts';
+import { hasNumericHost, parseAddress } from './address.ts';
 import { realClock } from './real-clock.ts';
 import { socketTarget } from './socket-address.ts';
 import { codeOf } from './system-text.ts';
 
 /** Error codes that mean nothing listens at the address or its machine is down. Other errors originate on this machine. */
-const GONE = ['ECONNREFUSED', 'EHOSTUNREACH', 'EHOSTDOWN', 'ETIMEDOUT'];
+const PEER_DOWN_CODES = ['ECONNREFUSED', 'EHOSTUNREACH', 'EHOSTDOWN', 'ETIMEDOUT'];
 
 /** Returns whether anything accepts connections at the address. See `Host.accepts`. */
 export function accepts(address: string, timeoutMs: number): Promise<boolean> {
-  if (isNumber(address)) return Promise.resolve(true);
+  if (hasNumericHost(address)) return Promise.resolve(true);
   const target = socketTarget(parseAddress(address), address);
   return new Promise(resolve => {
     const socket = net.connect(target);
@@ -23,9 +23,9 @@ export function accepts(address: string, timeoutMs: number): Promise<boolean> {
       resolve(accepted);
     };
     // After this process was paused, timers run before socket events, so let a completed connection be reported first.
-    const late = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
-    const timer = realClock.setTimer(timeoutMs, late, true);
+    const onTimeout = (): void => realClock.defer(() => realClock.defer(() => end(!isDialling)));
+    const timer = realClock.setTimer(timeoutMs, onTimeout, true);
     socket.once('connect', () => end(true));
-    socket.on('error', error => end(!GONE.includes(codeOf(error))));
+    socket.on('error', error => end(!PEER_DOWN_CODES.includes(codeOf(error))));
   });
 }

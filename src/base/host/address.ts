@@ -24,17 +24,17 @@ export function parseAddress(address: string): ParsedAddress {
  * Matches a host that is a bare number. Sockets interpret it as an IP address: 9001 means 0.0.35.41. Unclustered LXD uses the
  * placeholder address 1. `0:PORT` is excluded, because it is a common alias for this machine.
  */
-const NUMBER = /^(?!0+:)(?:\d+|0x[0-9a-f]+)(?::\d+)?$/i;
+const NUMERIC_HOST = /^(?!0+:)(?:\d+|0x[0-9a-f]+)(?::\d+)?$/i;
 
 /** Returns whether the host part is a bare number, so that connecting would reach an unintended machine. */
-export function isNumber(address: string): boolean {
-  return NUMBER.test(address);
+export function hasNumericHost(address: string): boolean {
+  return NUMERIC_HOST.test(address);
 }
 
 /** Like `parseAddress`, for a server to connect to. Rejects bare numbers, such as a port without its host. */
-export function parseServer(address: string): ParsedAddress {
+export function parseServerAddress(address: string): ParsedAddress {
   const parsed = parseAddress(address);
-  if (parsed.kind === 'abstract' || !(isNumber(address) || /\s/.test(address))) return parsed;
+  if (parsed.kind === 'abstract' || !(hasNumericHost(address) || /\s/.test(address))) return parsed;
   throw new DqliteError('CONFIGURATION', `invalid server address "${address}"`, {
     hint: 'use host:port, such as 127.0.0.1:9001',
   });
@@ -43,7 +43,7 @@ export function parseServer(address: string): ParsedAddress {
 /** Validates and trims user-supplied server addresses, one per string. Throws DqliteError CONFIGURATION. */
 export function serverAddresses(texts: readonly string[]): string[] {
   const addresses = texts.map(text => text.trim());
-  for (const address of addresses) parseServer(address);
+  for (const address of addresses) parseServerAddress(address);
   return addresses;
 }
 

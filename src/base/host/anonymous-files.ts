@@ -10,7 +10,7 @@ import { NodeTemporaryFile, temporaryDirectory } from './temporary-file.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from './types.ts';
 
 /** A reference-counted file. Its name and each open handle hold one reference, and the last release closes the file. */
-class Content {
+class RefCountedFile {
   readonly file: NodeTemporaryFile = new NodeTemporaryFile(temporaryDirectory());
   references = 1;
 
@@ -20,13 +20,13 @@ class Content {
 }
 
 export class AnonymousFiles implements Files {
-  readonly #names = new Map<string, Content>();
+  readonly #names = new Map<string, RefCountedFile>();
   readonly #handles = new Set<() => void>();
 
   async open(target: string, { mode }: OpenOptions): Promise<File> {
     if (mode === 'create') {
       if (this.#names.has(target)) throw new FileError('EEXIST', target, `${target}: file already exists`);
-      this.#names.set(target, new Content());
+      this.#names.set(target, new RefCountedFile());
     }
     const content = this.#contentOf(target);
     const { descriptor, path: directory } = content.file.handle;
@@ -95,7 +95,7 @@ export class AnonymousFiles implements Files {
     this.#names.clear();
   }
 
-  #contentOf(target: string): Content {
+  #contentOf(target: string): RefCountedFile {
     const content = this.#names.get(target);
     if (content === undefined) throw new FileError('ENOENT', target, `${target}: no such file`);
     return content;

@@ -3,7 +3,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import type { BlockingFile, FileHandle } from '../lib/blocking-file.ts';
-import { spaceSync } from './disk-space.ts';
+import { diskSpaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 
 export class NodeBlockingFile implements BlockingFile {
@@ -35,7 +35,7 @@ export class NodeBlockingFile implements BlockingFile {
 
   freeBytes(): number {
     // Query the directory, because the file itself may have been unlinked.
-    return this.call(() => spaceSync(path.dirname(this.handle.path))).freeBytes;
+    return this.call(() => diskSpaceSync(path.dirname(this.handle.path))).freeBytes;
   }
 
   /** Makes all further calls fail. Must be called before the descriptor is closed, because its number is reused. */

@@ -8,14 +8,14 @@ import { codeOf } from './system-text.ts';
 import { sleep } from './timers.ts';
 import type { Clock } from './types.ts';
 
-const BUSY: ReadonlySet<string> = new Set(['EPERM', 'EACCES', 'EBUSY']);
+const BUSY_CODES: ReadonlySet<string> = new Set(['EPERM', 'EACCES', 'EBUSY']);
 /** Retry delays, about 5 s in total. Retries are limited because the same error codes also report a missing permission. */
 const DELAYS_MS = [10, 20, 50, 100, 200, 400, 800, 1600, 1600];
 
 /** Returns how long to wait before the next attempt, or throws the error. */
-function delayAfter(error: unknown, attempt: number, platform: NodeJS.Platform): number {
+function retryDelayOrThrow(error: unknown, attempt: number, platform: NodeJS.Platform): number {
   const delayMs = DELAYS_MS[attempt];
-  if (platform !== 'win32' || !BUSY.has(codeOf(error)) || delayMs === undefined) throw error;
+  if (platform !== 'win32' || !BUSY_CODES.has(codeOf(error)) || delayMs === undefined) throw error;
   return delayMs;
 }
 
@@ -28,7 +28,7 @@ export async function retryWhileBusy(
     try {
       return await change();
     } catch (error) {
-      await sleep(clock, delayAfter(error, attempt, platform), true);
+      await sleep(clock, retryDelayOrThrow(error, attempt, platform), true);
     }
   }
 }
@@ -39,7 +39,7 @@ export function retryWhileBusySync(change: () => void): void {
     try {
       return change();
     } catch (error) {
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, delayAfter(error, attempt, process.platform));
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, retryDelayOrThrow(error, attempt, process.platform));
     }
   }
 }

@@ -11,11 +11,11 @@ import { promisify } from 'node:util';
 const OPEN_SEGMENT = /^open-\d+$/;
 const WRITABLE = 0o200;
 
-const statsOf = promisify(fstat);
+const fstatAsync = promisify(fstat);
 
 /** Returns the id of the process that took the `flock` of an open file; undefined if none is found. */
-export async function flockedBy(descriptor: number): Promise<number | undefined> {
-  const { ino } = await statsOf(descriptor, { bigint: true });
+export async function findFlockHolder(descriptor: number): Promise<number | undefined> {
+  const { ino } = await fstatAsync(descriptor, { bigint: true });
   for (const line of (await fs.readFile('/proc/locks', 'utf8').catch(() => '')).split('\n')) {
     // Example line: "1: FLOCK ADVISORY WRITE 1234 08:01:5678 0 EOF"
     const fields = line.trim().split(/\s+/);
@@ -25,7 +25,7 @@ export async function flockedBy(descriptor: number): Promise<number | undefined>
 }
 
 /** Returns the id of another process that writes to a directory's log. C dqlite before 1.16.5 takes no lock. */
-export async function writerOf(directory: string): Promise<number | undefined> {
+export async function findLogWriter(directory: string): Promise<number | undefined> {
   // A cleanly stopped node leaves no open segments.
   if (!(await fs.readdir(directory)).some(name => OPEN_SEGMENT.test(name))) return undefined;
   for (const pid of (await fs.readdir('/proc').catch(() => [])).map(Number)) {
@@ -33,13 +33,15 @@ export async function writerOf(directory: string): Promise<number | undefined> {
     const links = `/proc/${pid}/fd`;
     // The descriptors of other users' processes cannot be read.
     const descriptors = await fs.readdir(links).catch(() => []);
-    const found = await Promise.all(descriptors.map(name => isSegmentWritten(path.join(links, name), directory)));
+    const found = await Promise.all(
+      descriptors.map(name => isSegmentOpenForWriting(path.join(links, name), directory)),
+    );
     if (found.includes(true)) return pid;
   }
   return undefined;
 }
 
-async function isSegmentWritten(link: string, directory: string): Promise<boolean> {
+async function isSegmentOpenForWriting(link: string, directory: string): Promise<boolean> {
   const name = path.basename(await fs.readlink(link).catch(() => ''));
   if (!OPEN_SEGMENT.test(name)) return false;
   // Compare inodes, not paths: a process in another container can see different files at the same paths.

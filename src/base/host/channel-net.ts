@@ -81,7 +81,7 @@ export class ChannelNet implements Net {
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
-    const stream = await this.#dialled(address, timeoutMs);
+    const stream = await this.#dialWithTimeout(address, timeoutMs);
     prepareStream(stream);
     const connection = this.#connection(stream, address, 'member');
     return handlers => connection.start(handlers);
@@ -94,20 +94,20 @@ export class ChannelNet implements Net {
   #connection(stream: ByteStream, peer: string, kind: PeerKind): NodeConnection {
     const isSocket = stream instanceof net.Socket;
     const isTls = isSocket && 'encrypted' in stream;
-    return new NodeConnection(stream, { peer, kind, outbox: this.#outbox, copies: isTls, keeps: !isSocket });
+    return new NodeConnection(stream, { peer, kind, outbox: this.#outbox, copiesData: isTls, retainsData: !isSocket });
   }
 
-  #dialled(address: string, timeoutMs: number): Promise<ByteStream> {
+  #dialWithTimeout(address: string, timeoutMs: number): Promise<ByteStream> {
     const controller = new AbortController();
     const { signal } = controller;
     return new Promise((resolve, reject) => {
       const fail = (cause: unknown): void =>
         reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${systemText(cause)}`, { cause }));
-      const late = (): void => {
+      const onTimeout = (): void => {
         controller.abort();
         fail(new Error(`no response within ${timeoutMs} ms`));
       };
-      const timer = this.#clock.setTimer(timeoutMs, late, true);
+      const timer = this.#clock.setTimer(timeoutMs, onTimeout, true);
       const dial = async (): Promise<void> => {
         const stream = await this.#dial(address, signal);
         if (signal.aborted) stream.destroy();

@@ -11,7 +11,7 @@ import type { Connection, ConnectionHandlers, PeerKind } from './types.ts';
 const SLICE_MS = 2;
 
 /** Runs the deliveries of all pairs. They share one time slice, so that more connections do not block for longer. */
-class Deliveries {
+class DeliveryScheduler {
   #due: PairedConnection[] = [];
   #sliceEndMs = 0;
 
@@ -33,7 +33,7 @@ class Deliveries {
   };
 }
 
-const deliveries = new Deliveries();
+const deliveries = new DeliveryScheduler();
 
 export class PairedConnection implements Connection {
   readonly peer: string;
@@ -112,7 +112,7 @@ export class PairedConnection implements Connection {
     deliveries.add(this);
   }
 
-  /** Calls the handlers. Only `Deliveries` may call this. */
+  /** Calls the handlers. Only `DeliveryScheduler` may call this. */
   deliver(): void {
     this.#isScheduled = false;
     const handlers = this.#handlers;
@@ -127,8 +127,8 @@ export class PairedConnection implements Connection {
         handlers.received(next);
       }
     }
-    const isOver = this.#hasEnded && other.#hasEnded && this.#inbox.length === 0 && other.#inbox.length === 0;
-    if (this.#isDestroyed || other.#isDestroyed || isOver) {
+    const isFinished = this.#hasEnded && other.#hasEnded && this.#inbox.length === 0 && other.#inbox.length === 0;
+    if (this.#isDestroyed || other.#isDestroyed || isFinished) {
       this.#handlers = undefined;
       this.destroy();
       handlers.closed(undefined);

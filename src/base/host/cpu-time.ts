@@ -17,15 +17,15 @@ export function cpuTimeMs(thread: number): number {
   }
 }
 
-let ownThread: number | undefined;
+let cachedThreadId: number | undefined;
 
 /** Returns Linux's id of this thread; `NO_THREAD` on other systems, or if Linux does not provide CPU times. */
-export function ownNumber(): number {
-  ownThread ??= findOwnNumber();
-  return ownThread;
+export function currentOsThreadId(): number {
+  cachedThreadId ??= readOsThreadId();
+  return cachedThreadId;
 }
 
-function findOwnNumber(): number {
+function readOsThreadId(): number {
   if (process.platform !== 'linux') return NO_THREAD;
   try {
     // The link target has the form PID/task/TID.

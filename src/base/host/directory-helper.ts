@@ -1,7 +1,7 @@
 /** The helper process that accesses an archive directory for `isolated-directory.ts`. It uses stdin and stdout. */
 
 import { randomInt } from 'node:crypto';
-import { space } from './disk-space.ts';
+import { diskSpace } from './disk-space.ts';
 import { DirectoryObjects } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
 import { NodeFiles } from './node-files.ts';
@@ -14,7 +14,7 @@ export const HELPER_ARGUMENT = 'archive-helper';
 
 const HEARTBEAT_MS = 1000;
 /** Run the garbage collector after this many bytes. V8 would let 64 MiB of dead buffers pile up outside any memory budget. */
-const COLLECT_BYTES = 8 * 1024 ** 2;
+const GC_THRESHOLD_BYTES = 8 * 1024 ** 2;
 
 /** A response without `id` is a heartbeat: the helper has started, or a long request has made progress. */
 export interface HelperResponse {
@@ -26,7 +26,7 @@ export interface HelperResponse {
 }
 
 export function openDirectory(directory: string, progressed: () => void): DirectoryObjects {
-  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, space, directory, progressed);
+  return new DirectoryObjects(new NodeFiles(), { uint32: () => randomInt(2 ** 32) }, diskSpace, directory, progressed);
 }
 
 export function serveDirectory(directory: string): void {
@@ -47,7 +47,7 @@ export function serveDirectory(directory: string): void {
   let garbageBytes = 0;
   const discard = (bytes: number): void => {
     garbageBytes += bytes;
-    if (garbageBytes < COLLECT_BYTES) return;
+    if (garbageBytes < GC_THRESHOLD_BYTES) return;
     garbageBytes = 0;
     realClock.defer(() => globalThis.gc?.());
   };

@@ -18,12 +18,12 @@ import {
 } from './types.ts';
 
 const MIN_RESERVED_INODES = 1000;
-const TEMPORARY = '.part-';
+const TEMPORARY_MARKER = '.part-';
 /** A temporary file older than this is assumed to be left over from a crash. */
-const ABANDONED_MS = 86_400_000;
+const ABANDONED_AGE_MS = 86_400_000;
 const MAX_REMEMBERED_TEMPORARIES = 1000;
 const DIRECTORY_BUFFER_ENTRIES = 1024;
-const NO_HARD_LINKS = ['EPERM', 'ENOTSUP', 'ENOSYS'];
+const NO_HARD_LINK_CODES = ['EPERM', 'ENOTSUP', 'ENOSYS'];
 
 /** Returns the capacity of a directory's file system. `totalInodes` is 0 if it has no limit. Rejects if the directory is missing. */
 export type DiskSpace = (directory: string) => Promise<Space>;
@@ -33,7 +33,7 @@ export class DirectoryObjects implements Objects {
   readonly #files: Files;
   readonly #random: Pick<Random, 'uint32'>;
   readonly #space: DiskSpace;
-  readonly #progressed: () => void;
+  readonly #onProgress: () => void;
   /** Temporary files found by listings. Only `remove` deletes abandoned files, so that readers never modify the archive. */
   readonly #temporaries = new Set<string>();
 
@@ -49,7 +49,7 @@ export class DirectoryObjects implements Objects {
     this.#files = files;
     this.#random = random;
     this.#space = space;
-    this.#progressed = progressed;
+    this.#onProgress = progressed;
   }
 
   async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
@@ -57,7 +57,7 @@ export class DirectoryObjects implements Objects {
     for (const name of await this.#firstNames(directory, after, limit)) {
       const stats = name.endsWith('/') ? undefined : await stat(this.#path(directory + name)).catch(() => undefined);
       listed.push({ name, size: stats?.size ?? 0 });
-      this.#progressed();
+      this.#onProgress();
     }
     return listed;
   }
@@ -69,8 +69,8 @@ export class DirectoryObjects implements Objects {
     let bound: string | undefined;
     try {
       for await (const entry of await opendir(path, { bufferSize: DIRECTORY_BUFFER_ENTRIES })) {
-        this.#progressed();
-        if (entry.name.includes(TEMPORARY)) {
+        this.#onProgress();
+        if (entry.name.includes(TEMPORARY_MARKER)) {
           if (this.#temporaries.size < MAX_REMEMBERED_TEMPORARIES) this.#temporaries.add(directory + entry.name);
           continue;
         }
@@ -122,7 +122,7 @@ export class DirectoryObjects implements Objects {
     await this.#files.makeDirectory(this.#path(directoryOf(name)));
     let isCreated = true;
     await this.#publish(name, bytes, async (temporary, path) => {
-      isCreated = await linkNew(temporary, path);
+      isCreated = await linkIfAbsent(temporary, path);
       await this.#files.remove(temporary);
     });
     return isCreated;
@@ -135,7 +135,7 @@ export class DirectoryObjects implements Objects {
     move: (temporary: string, path: string) => Promise<void>,
   ): Promise<void> {
     const path = this.#path(name);
-    const temporary = `${path}${TEMPORARY}${this.#random.uint32().toString(16)}`;
+    const temporary = `${path}${TEMPORARY_MARKER}${this.#random.uint32().toString(16)}`;
     const file = await this.#files.open(temporary, { mode: 'create' });
     try {
       try {
@@ -179,7 +179,7 @@ export class DirectoryObjects implements Objects {
   async remove(names: readonly string[]): Promise<void> {
     const all = [...names, ...(await this.#abandonedTemporaries())];
     for (const name of all) {
-      this.#progressed();
+      this.#onProgress();
       try {
         await this.#files.remove(this.#path(name));
       } catch (error) {
@@ -197,7 +197,7 @@ export class DirectoryObjects implements Objects {
     const abandoned: string[] = [];
     for (const name of seen) {
       const stats = await stat(this.#path(name)).catch(() => undefined);
-      if (stats !== undefined && realClock.wallMs() - stats.mtimeMs > ABANDONED_MS) abandoned.push(name);
+      if (stats !== undefined && realClock.wallMs() - stats.mtimeMs > ABANDONED_AGE_MS) abandoned.push(name);
     }
     return abandoned;
   }
@@ -208,13 +208,13 @@ export class DirectoryObjects implements Objects {
 }
 
 /** Returns false if the name is taken. Unlike `Files.renameToNew`, this never falls back to a rename, which overwrites. */
-async function linkNew(from: string, to: string): Promise<boolean> {
+async function linkIfAbsent(from: string, to: string): Promise<boolean> {
   try {
     await link(from, to);
     return true;
   } catch (error) {
     if (codeOf(error) === 'EEXIST') return false;
-    if (!NO_HARD_LINKS.includes(codeOf(error))) throw fileError(error as NodeJS.ErrnoException, to);
+    if (!NO_HARD_LINK_CODES.includes(codeOf(error))) throw fileError(error as NodeJS.ErrnoException, to);
     throw new DqliteError('CONFIGURATION', `${to}: the file system does not support hard links`, {
       cause: error,
       hint: 'use a share that does, such as NFS, or an S3 bucket',

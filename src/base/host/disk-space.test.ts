@@ -3,7 +3,7 @@ import fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
-import { space, spaceSync } from './disk-space.ts';
+import { diskSpace, diskSpaceSync } from './disk-space.ts';
 
 const FUSE = 0x65735546;
 const ZFS = 0x2fc12fc1;
@@ -18,7 +18,7 @@ function blockOf(t: TestContext, statfs: object, stat?: string): number {
   const { mock } = t.mock.method(fs, 'statfsSync', () => ({ bavail: 1, blocks: 2, ...statfs }));
   process.env['PATH'] = directory;
   try {
-    const { freeBytes, totalBytes } = spaceSync(directory);
+    const { freeBytes, totalBytes } = diskSpaceSync(directory);
     assert.equal(totalBytes, 2 * freeBytes);
     return freeBytes;
   } finally {
@@ -45,6 +45,6 @@ test('without the stat command, corrects the reported block size only for virtio
 });
 
 test('reports the disk space of the real file system', async () => {
-  const { freeBytes, totalBytes } = await space(tmpdir());
+  const { freeBytes, totalBytes } = await diskSpace(tmpdir());
   assert.ok(freeBytes > 0 && freeBytes <= totalBytes);
 });

@@ -28,9 +28,9 @@ const MIN_RESERVED_BYTES = 1024 ** 3;
 
 export const reservedBytes = (totalBytes: number): number => Math.max(MIN_RESERVED_BYTES, RESERVED_SHARE * totalBytes);
 
-export const spaceSync = (path: string): Space => spaceOf(path, fs.statfsSync(path));
+export const diskSpaceSync = (path: string): Space => spaceOf(path, fs.statfsSync(path));
 
-export const space = async (path: string): Promise<Space> => spaceOf(path, await fs.promises.statfs(path));
+export const diskSpace = async (path: string): Promise<Space> => spaceOf(path, await fs.promises.statfs(path));
 
 function spaceOf(path: string, statfs: Statfs): Space {
   const { bavail, blocks, ffree, files } = statfs;
@@ -47,12 +47,12 @@ function blockSize(path: string, { type, bsize, frsize = 0 }: Statfs): number {
   if (process.platform !== 'linux' || bsize <= USUAL_BLOCK_BYTES) return bsize;
   const key = `${fs.statSync(path).dev} ${type} ${bsize}`;
   const guess = type === FUSE && bsize >= VIRTIOFS_TRANSFER_BYTES ? USUAL_BLOCK_BYTES : bsize;
-  if (!blockSizes.has(key)) blockSizes.set(key, askStat(path, bsize) ?? guess);
+  if (!blockSizes.has(key)) blockSizes.set(key, blockSizeFromStatCommand(path, bsize) ?? guess);
   return blockSizes.get(key)!;
 }
 
 /** Returns `frsize` according to the `stat` command of coreutils or BusyBox, or undefined if that fails. */
-function askStat(path: string, bsize: number): number | undefined {
+function blockSizeFromStatCommand(path: string, bsize: number): number | undefined {
   try {
     const output = execFileSync('stat', ['-f', '-c', '%s %S', '--', path], {
       encoding: 'utf8',

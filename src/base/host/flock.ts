@@ -26,20 +26,20 @@ interface LockingOpen {
   /** Flags of open(2) and of libuv, which `fs.constants` does not list. */
   readonly flags: number;
   /** The error code that open returns if another process holds the lock. */
-  readonly refusal: string;
+  readonly lockedCode: string;
   /** The number of attempts. Windows also denies access while a virus scanner reads the file. */
   readonly attempts: number;
 }
 
 const LOCKING_OPEN: Readonly<Partial<Record<NodeJS.Platform, LockingOpen>>> = {
   // O_EXLOCK, which is the same lock as that of flock(2).
-  darwin: { flags: 0x20 | constants.O_NONBLOCK, refusal: 'EAGAIN', attempts: 1 },
+  darwin: { flags: 0x20 | constants.O_NONBLOCK, lockedCode: 'EAGAIN', attempts: 1 },
   // UV_FS_O_EXLOCK: no other process can open the file.
-  win32: { flags: 0x1000_0000, refusal: 'EBUSY', attempts: 10 },
+  win32: { flags: 0x1000_0000, lockedCode: 'EBUSY', attempts: 10 },
 };
 /** Errors of file systems without locks. */
-const WITHOUT_LOCKS: ReadonlySet<string> = new Set(['ENOTSUP', 'EOPNOTSUPP', 'EINVAL']);
-const ATTEMPT_MS = 100;
+const NO_LOCK_SUPPORT_CODES: ReadonlySet<string> = new Set(['ENOTSUP', 'EOPNOTSUPP', 'EINVAL']);
+const RETRY_DELAY_MS = 100;
 const MODE = 0o600;
 
 // Use plain descriptors: Node closes a `FileHandle` that nothing refers to, which would release the lock.
@@ -70,16 +70,17 @@ export async function openLocked(
       return { descriptor: await opening(file, flags | locking.flags, MODE), result: 'taken' };
     } catch (error) {
       const code = codeOf(error);
-      if (WITHOUT_LOCKS.has(code)) return { descriptor: await opening(file, flags, MODE), result: 'unavailable' };
-      if (code !== locking.refusal) throw error;
+      if (NO_LOCK_SUPPORT_CODES.has(code))
+        return { descriptor: await opening(file, flags, MODE), result: 'unavailable' };
+      if (code !== locking.lockedCode) throw error;
       if (attempt === locking.attempts) return { descriptor: undefined, result: 'refused' };
-      await sleep(realClock, ATTEMPT_MS, true);
+      await sleep(realClock, RETRY_DELAY_MS, true);
     }
   }
 }
 
 /** Error codes that mean the `flock` program is missing or this process may not start it. */
-const WITHOUT_PROGRAM: ReadonlySet<string> = new Set(['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED']);
+const PROGRAM_UNAVAILABLE_CODES: ReadonlySet<string> = new Set(['ENOENT', 'EACCES', 'EPERM', 'ERR_ACCESS_DENIED']);
 
 /** The time limit for the `flock` program. It does not wait for the lock, so only a slow network file system can exceed this. */
 const TIMEOUT_MS = 10_000;
@@ -91,9 +92,9 @@ const TIMEOUT_MS = 10_000;
  */
 function flock(descriptor: number): FlockResult {
   if (process.platform !== 'linux') return 'unavailable';
-  const { status, stderr, error } = run(descriptor);
+  const { status, stderr, error } = spawnFlock(descriptor);
   if (error !== undefined) {
-    if (WITHOUT_PROGRAM.has(codeOf(error))) return 'unavailable';
+    if (PROGRAM_UNAVAILABLE_CODES.has(codeOf(error))) return 'unavailable';
     throw new DqliteError('IO', `cannot run flock: ${systemText(error)}`, { cause: error });
   }
   if (status === 0) return 'taken';
@@ -102,7 +103,7 @@ function flock(descriptor: number): FlockResult {
   return status === 1 && stderr === '' ? 'refused' : 'unavailable';
 }
 
-function run(descriptor: number): { status: number | null; stderr: string; error?: Error } {
+function spawnFlock(descriptor: number): { status: number | null; stderr: string; error?: Error } {
   try {
     // This blocks for 2 ms. An asynchronous spawn takes three times as much CPU time.
     return spawnSync('flock', ['-n', '3'], {

@@ -2,12 +2,12 @@
 
 import type { Writable } from 'node:stream';
 
-const SIZES_BYTES = 8;
-const NOTHING = new Uint8Array();
+const SIZE_PREFIX_BYTES = 8;
+const EMPTY_BODY = new Uint8Array();
 
-export function writeFrame(pipe: Writable, header: unknown, body: Uint8Array = NOTHING): void {
-  const start = Buffer.from(' '.repeat(SIZES_BYTES) + JSON.stringify(header));
-  start.writeUInt32LE(start.length - SIZES_BYTES, 0);
+export function writeFrame(pipe: Writable, header: unknown, body: Uint8Array = EMPTY_BODY): void {
+  const start = Buffer.from(' '.repeat(SIZE_PREFIX_BYTES) + JSON.stringify(header));
+  start.writeUInt32LE(start.length - SIZE_PREFIX_BYTES, 0);
   start.writeUInt32LE(body.length, 4);
   pipe.write(start);
   if (body.length > 0) pipe.write(body);
@@ -29,15 +29,15 @@ export function frameReader<Header>(received: (header: Header, body: Uint8Array)
 
 /** Yields the buffers to fill, in order. */
 function* parse<Header>(received: (header: Header, body: Uint8Array) => void): Generator<Uint8Array, never> {
-  const sizes = Buffer.alloc(SIZES_BYTES);
+  const sizes = Buffer.alloc(SIZE_PREFIX_BYTES);
   for (;;) {
     yield sizes;
-    yield* parseRest(sizes, received);
+    yield* parseHeaderAndBody(sizes, received);
   }
 }
 
 /** Parses a frame's header and body. This is a separate generator so that an idle pipe does not retain the last body. */
-function* parseRest<Header>(
+function* parseHeaderAndBody<Header>(
   sizes: Buffer,
   received: (header: Header, body: Uint8Array) => void,
 ): Generator<Uint8Array> {

@@ -22,7 +22,7 @@ export { nodeHost, sameBytes } from './node.ts';
 export { loadKeys, withoutKeySource } from './s3-credentials.ts';
 export { parseS3Url } from './s3-address.ts';
 export { keysFrom, s3LocationOf, type S3Options } from './s3-keys.ts';
-export { decrypted, encrypted, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
+export { decrypt, encrypt, freeBuffers, largeBuffers, pack, unpack } from './packing.ts';
 export { ChannelNet, prepareStream, streamPair } from './channel-net.ts';
 export { BorrowedStream, LentStream, type StreamMessage } from './shared-stream.ts';
 export { temporaryDirectory } from './temporary-file.ts';
@@ -39,7 +39,7 @@ export {
   clientFile,
   clientOfCertificate,
   createSecret,
-  ownClientFile,
+  individualClientFile,
   archiveSecrets,
   readSecret,
   secretName,

@@ -11,22 +11,22 @@ import { DqliteError } from '../lib/errors.ts';
 import { HELPER_ARGUMENT, openDirectory, type HelperResponse } from './directory-helper.ts';
 import type { DirectoryObjects } from './directory-objects.ts';
 import { frameReader, writeFrame } from './frames.ts';
-import { errorOf, perform, RequestedObjects, type ObjectStoreRequest, type Result } from './object-requests.ts';
-import { firstModule } from './threads.ts';
+import { errorOf, perform, RemoteObjects, type ObjectStoreRequest, type Result } from './object-requests.ts';
+import { entryModuleUrl } from './threads.ts';
 import { within } from './timers.ts';
 import type { Clock, Timer } from './types.ts';
 
 /** Requests fail if none makes progress for this long. */
-const SILENCE_MS = 60_000;
+const STALL_TIMEOUT_MS = 60_000;
 /** An idle helper exits after this time. A witness uses its helper every minute, so it is ready for a failover. */
-const IDLE_MS = 90_000;
+const IDLE_TIMEOUT_MS = 90_000;
 /** How long `close` waits for a killed helper. The kernel cannot interrupt every call. */
-const EXIT_MS = 500;
+const EXIT_TIMEOUT_MS = 500;
 const NODE_OPTIONS = ['--expose-gc', '--max-semi-space-size=1', '--v8-pool-size=1'];
 /** Makes glibc return the memory of large objects to the system when they are freed. */
 const ENVIRONMENT = { MALLOC_MMAP_THRESHOLD_: String(1024 ** 2) };
 /** Environment variables that Node.js may need to start. The helper inherits no secrets and no preloaded modules. */
-const INHERITED = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
+const INHERITED_VARIABLES = /^(?:PATH|SYSTEMROOT|TMPDIR|(?:LD|DYLD)_LIBRARY_PATH|NODE_\w*COMPILE_CACHE)$/i;
 
 interface Call {
   readonly owner: IsolatedDirectory;
@@ -39,7 +39,7 @@ interface Call {
 /** The stores of a thread share one helper for each directory. */
 const helpers = new Map<string, Helper>();
 
-export class IsolatedDirectory extends RequestedObjects {
+export class IsolatedDirectory extends RemoteObjects {
   readonly #clock: Clock;
   #isClosed = false;
 
@@ -50,19 +50,20 @@ export class IsolatedDirectory extends RequestedObjects {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    await helpers.get(this.name)?.release(this, closed(this.name));
+    await helpers.get(this.name)?.release(this, closedError(this.name));
   }
 
   #call(request: ObjectStoreRequest, body?: Uint8Array): Promise<Result> {
     return new Promise((resolve, reject) => {
-      if (this.#isClosed) return reject(closed(this.name));
+      if (this.#isClosed) return reject(closedError(this.name));
       if (!helpers.has(this.name)) helpers.set(this.name, new Helper(this.name, this.#clock));
       helpers.get(this.name)!.add({ owner: this, request, body, resolve, reject });
     });
   }
 }
 
-const closed = (directory: string): DqliteError => new DqliteError('CLOSED', `the archive ${directory} was closed`);
+const closedError = (directory: string): DqliteError =>
+  new DqliteError('CLOSED', `the archive ${directory} was closed`);
 
 /**
  * One run of a helper process. If the process cannot start, the calls run here instead, one at a time, so that they
@@ -75,7 +76,7 @@ class Helper {
   #child: Child | undefined;
   #state: 'starting' | 'running' | 'in-process' = 'starting';
   /** The error of a timeout. New calls are rejected with it until the hung calls have ended, so that calls do not pile up. */
-  #hung: DqliteError | undefined = undefined;
+  #timeoutError: DqliteError | undefined = undefined;
   /** Resolves when the process has exited, and all calls that run in this process have returned. */
   #ended: Promise<void> = Promise.resolve();
   #timer: Timer | undefined = undefined;
@@ -92,13 +93,13 @@ class Helper {
     }
     child.stdout.on(
       'data',
-      frameReader<HelperResponse>((response, body) => this.#received(response, body)),
+      frameReader<HelperResponse>((response, body) => this.#onResponse(response, body)),
     );
-    this.#ended = new Promise(resolve => child.once('exit', () => resolve(this.#exited())));
+    this.#ended = new Promise(resolve => child.once('exit', () => resolve(this.#onExit())));
   }
 
   add(call: Call): void {
-    if (this.#hung !== undefined) return call.reject(this.#hung);
+    if (this.#timeoutError !== undefined) return call.reject(this.#timeoutError);
     this.#calls.set(++this.#lastId, call);
     if (this.#calls.size === 1) this.#restartTimer();
     if (this.#state !== 'starting') this.#send(this.#lastId, call);
@@ -106,12 +107,12 @@ class Helper {
 
   /** Rejects the pending calls of `owner`, and stops the helper unless another store has pending calls. */
   async release(owner: IsolatedDirectory, error: Error): Promise<void> {
-    for (const [id, call] of this.#calls) if (call.owner === owner) this.#take(id)!.reject(error);
+    for (const [id, call] of this.#calls) if (call.owner === owner) this.#takeCall(id)!.reject(error);
     if (this.#calls.size > 0) return;
     this.#stop(error);
-    this.#forget();
+    this.#unregister();
     // Wait for the child, because it would become a zombie process if this thread ended first.
-    await within(this.#clock, EXIT_MS, this.#ended);
+    await within(this.#clock, EXIT_TIMEOUT_MS, this.#ended);
   }
 
   #send(id: number, { request, body }: Call): void {
@@ -120,17 +121,17 @@ class Helper {
     this.#ended = this.#ended.then(async () => {
       if (!this.#calls.has(id)) return;
       await perform(objects, request, body).then(
-        result => this.#take(id)?.resolve(result),
-        (error: unknown) => this.#take(id)?.reject(error),
+        result => this.#takeCall(id)?.resolve(result),
+        (error: unknown) => this.#takeCall(id)?.reject(error),
       );
     });
   }
 
-  #received({ id, listed, hasBytes, isCreated, failure }: HelperResponse, body: Uint8Array): void {
+  #onResponse({ id, listed, hasBytes, isCreated, failure }: HelperResponse, body: Uint8Array): void {
     if (this.#state === 'starting') this.#begin('running');
     if (id === undefined) this.#restartTimer();
-    else if (failure !== undefined) this.#take(id)?.reject(errorOf(failure));
-    else this.#take(id)?.resolve({ listed, isCreated, bytes: hasBytes === true ? body : undefined });
+    else if (failure !== undefined) this.#takeCall(id)?.reject(errorOf(failure));
+    else this.#takeCall(id)?.resolve({ listed, isCreated, bytes: hasBytes === true ? body : undefined });
   }
 
   #begin(state: 'running' | 'in-process'): void {
@@ -138,14 +139,14 @@ class Helper {
     for (const [id, call] of this.#calls) this.#send(id, call);
   }
 
-  #exited(): void {
+  #onExit(): void {
     this.#child = undefined;
     if (this.#state === 'starting' && this.#calls.size > 0) return this.#begin('in-process');
     this.#stop(new DqliteError('IO', `the helper process for ${this.#directory} was terminated`));
-    this.#forget();
+    this.#unregister();
   }
 
-  #take(id: number): Call | undefined {
+  #takeCall(id: number): Call | undefined {
     const call = this.#calls.get(id);
     if (this.#calls.delete(id)) this.#restartTimer();
     return call;
@@ -155,17 +156,21 @@ class Helper {
   #restartTimer(): void {
     this.#timer?.cancel();
     const isWaiting = this.#calls.size > 0;
-    this.#timer = this.#clock.setTimer(isWaiting ? SILENCE_MS : IDLE_MS, () => this.#timedOut(), isWaiting);
+    this.#timer = this.#clock.setTimer(
+      isWaiting ? STALL_TIMEOUT_MS : IDLE_TIMEOUT_MS,
+      () => this.#onTimeout(),
+      isWaiting,
+    );
   }
 
-  #timedOut(): void {
-    const error = new DqliteError('IO', `${this.#directory}: no response within ${SILENCE_MS / 1000} s`, {
+  #onTimeout(): void {
+    const error = new DqliteError('IO', `${this.#directory}: no response within ${STALL_TIMEOUT_MS / 1000} s`, {
       hint: 'check the mount and its file server',
     });
-    if (this.#calls.size === 0) this.#forget();
-    this.#hung = error;
+    if (this.#calls.size === 0) this.#unregister();
+    this.#timeoutError = error;
     this.#stop(error);
-    void this.#ended.then(() => this.#forget());
+    void this.#ended.then(() => this.#unregister());
   }
 
   #stop(error: Error): void {
@@ -178,7 +183,7 @@ class Helper {
     this.#child?.stdout.destroy();
   }
 
-  #forget(): void {
+  #unregister(): void {
     if (helpers.get(this.#directory) === this) helpers.delete(this.#directory);
   }
 }
@@ -189,10 +194,10 @@ type Child = ChildProcessByStdio<Socket, Socket, null>;
 function startChild(directory: string): Child | undefined {
   try {
     // In these cases, `execPath` is not Node.js, and may start the application again.
-    const isOther = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
-    if (isOther || process.getBuiltinModule('node:sea').isSea()) return undefined;
-    const script = fileURLToPath(firstModule());
-    const inherited = Object.entries(process.env).filter(([name]) => INHERITED.test(name));
+    const isOtherRuntime = ['electron', 'bun', 'deno', 'pkg'].some(name => name in process.versions);
+    if (isOtherRuntime || process.getBuiltinModule('node:sea').isSea()) return undefined;
+    const script = fileURLToPath(entryModuleUrl());
+    const inherited = Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name));
     const child = spawn(process.execPath, [...NODE_OPTIONS, script, HELPER_ARGUMENT, directory], {
       env: { ...Object.fromEntries(inherited), ...ENVIRONMENT },
       stdio: ['pipe', 'pipe', 'ignore'],

@@ -13,7 +13,6 @@ export interface MessagePort {
 export interface Mailbox {
   /** Returns the next pending message, or undefined if there is none. */
   take(): unknown;
-  /** Sends a message to the other end. */
   reply(message: unknown): void;
   close(): void;
 }
@@ -40,7 +39,7 @@ export function openMailbox(
 }
 
 /** Returns the other end of a mailbox. `closed` is called when the receiver stops accepting messages. */
-export function mailTo(port: MessagePort, closed: () => void): ThreadPort & { close(): void } {
+export function mailboxSender(port: MessagePort, closed: () => void): ThreadPort & { close(): void } {
   port.on('close', closed);
   return { post: message => port.postMessage(message), close: () => port.close() };
 }

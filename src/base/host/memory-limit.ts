@@ -33,7 +33,7 @@ function cgroupLimits(read: Read): number[] {
     if (!isV2 && !options.split(',').includes('memory')) continue;
     const group = (isV2 ? /^0::(.*)$/m : /^\d+:(?:[^:\n]*,)?memory(?:,[^:\n]*)?:(.*)$/m).exec(groups)?.[1];
     if (group === undefined) continue;
-    for (const directory of ancestors(unescaped(point!), unescaped(top!), group)) {
+    for (const directory of ancestors(unescapeMountPath(point!), unescapeMountPath(top!), group)) {
       const files = isV2 ? ['memory.max', 'memory.high'] : ['memory.limit_in_bytes'];
       limits.push(...files.map(file => numberIn(read(directory, file))));
       // hierarchical_memory_limit also covers ancestors that a container cannot see. cgroup v2 has no such value.
@@ -52,7 +52,7 @@ function ancestors(point: string, top: string, group: string): string[] {
 }
 
 /** Decodes the octal escapes that mountinfo uses for whitespace and backslashes. */
-const unescaped = (text: string): string =>
+const unescapeMountPath = (text: string): string =>
   text.replace(/\\([0-7]{3})/g, (_, code: string) => String.fromCharCode(parseInt(code, 8)));
 
 /** Returns the soft limits of `ulimit -d` and `ulimit -v`. */

@@ -1,23 +1,20 @@
-/**
- * A `Connection` over a socket or another stream. Messages of one turn of the event loop are sent together
- * (`outbox.ts`).
- */
+/** A `Connection` over a socket or another stream. Messages of one turn of the event loop are sent together (`outbox.ts`). */
 
 import type { Outbox, OutboxMember } from './outbox.ts';
 import type { DirectWrite } from './socket-writer.ts';
 import type { ByteStream, Connection, ConnectionHandlers, PeerKind } from './types.ts';
 
 /** While a socket holds at most this many unsent bytes, they are copied, so that the sender may continue at once. */
-const MAX_COPIED = 64 * 1024;
+const MAX_COPIED_BYTES = 64 * 1024;
 /** The largest write that may bypass the stream through `directWrite`. */
-const MAX_DIRECT = 64 * 1024;
+const MAX_DIRECT_WRITE_BYTES = 64 * 1024;
 
 export interface ConnectionOptions extends Pick<Connection, 'peer' | 'kind' | 'client' | 'defect'> {
   readonly outbox: Outbox;
   /** Whether the stream copies the data, as TLS does. It does not copy while an earlier write is pending. */
-  readonly copies?: boolean;
+  readonly copiesData?: boolean;
   /** Whether the stream may keep a reference to the data indefinitely, so that it must get a copy. */
-  readonly keeps?: boolean;
+  readonly retainsData?: boolean;
 }
 
 export class NodeConnection implements Connection, OutboxMember {
@@ -30,9 +27,9 @@ export class NodeConnection implements Connection, OutboxMember {
   /** Bytes that wait in the outbox. */
   #waitingBytes = 0;
   /** Whether the socket still references the sender's buffer. */
-  #isHeld = false;
-  readonly #copies: boolean;
-  readonly #keeps: boolean;
+  #isBufferInUse = false;
+  readonly #streamCopiesData: boolean;
+  readonly #streamRetainsData: boolean;
   #handlers: ConnectionHandlers | undefined = undefined;
   /** Writes directly to the socket's descriptor. Set only for a connected socket without TLS. */
   directWrite: DirectWrite | undefined = undefined;
@@ -41,22 +38,22 @@ export class NodeConnection implements Connection, OutboxMember {
    * calls this function for failed writes, before it destroys the socket. In that case `drained` must not be called: a
    * sender that reacts with another write would loop forever.
    */
-  readonly #written = (error?: Error | null): void => {
-    if (error || !this.#isHeld || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
-    this.#isHeld = false;
-    // If bytes are still in the outbox, `turnEnded` calls `drained` instead.
+  readonly #onWritten = (error?: Error | null): void => {
+    if (error || !this.#isBufferInUse || this.#socket.writableLength > 0 || this.#socket.destroyed) return;
+    this.#isBufferInUse = false;
+    // If bytes are still in the outbox, `onTurnEnd` calls `drained` instead.
     if (this.#waitingBytes === 0) this.#handlers?.drained();
   };
 
   constructor(socket: ByteStream, options: ConnectionOptions) {
-    const { peer, kind, client, defect, outbox, copies = false, keeps = false } = options;
+    const { peer, kind, client, defect, outbox, copiesData = false, retainsData = false } = options;
     this.#socket = socket;
     this.peer = peer;
     this.kind = kind;
     this.client = client;
     this.defect = defect;
-    this.#copies = copies || keeps;
-    this.#keeps = keeps;
+    this.#streamCopiesData = copiesData || retainsData;
+    this.#streamRetainsData = retainsData;
     this.#outbox = outbox;
   }
 
@@ -91,8 +88,8 @@ export class NodeConnection implements Connection, OutboxMember {
   send(bytes: Uint8Array, isAlone = false): boolean {
     if (this.#socket.destroyed) return true;
     // In-process streams always use the outbox, because a direct write could deliver the response during this call.
-    const mayWait = !isAlone || this.#keeps;
-    if (mayWait && !this.#isHeld && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
+    const mayWait = !isAlone || this.#streamRetainsData;
+    if (mayWait && !this.#isBufferInUse && this.#outbox.accepts(bytes.length, this.#waitingBytes > 0)) {
       this.#outbox.add(this, bytes); // must precede the increment, because `add` may flush waiting bytes
       this.#waitingBytes += bytes.length;
       return true;
@@ -108,7 +105,7 @@ export class NodeConnection implements Connection, OutboxMember {
 
   #write(bytes: Uint8Array): boolean {
     // Limit direct writes: the remainder of a partial write retains the whole buffer, which `pendingBytes` would miss.
-    const written = bytes.length <= MAX_DIRECT ? (this.directWrite?.(bytes) ?? 0) : 0;
+    const written = bytes.length <= MAX_DIRECT_WRITE_BYTES ? (this.directWrite?.(bytes) ?? 0) : 0;
     if (written === bytes.length) return true;
     return this.#writeToStream(written === 0 ? bytes : bytes.subarray(written));
   }
@@ -118,16 +115,16 @@ export class NodeConnection implements Connection, OutboxMember {
     // TLS copies data, except while an earlier write is unfinished. In that case, copy a small message here, which is
     // cheaper than making the caller allocate a new buffer.
     const waiting = this.#socket.writableLength;
-    const isCopied = this.#copies && bytes.length + waiting <= MAX_COPIED;
-    const needsCopy = this.#keeps || (isCopied && waiting > 0);
-    this.#socket.write(needsCopy ? Buffer.from(bytes) : bytes, this.#written);
+    const isCopied = this.#streamCopiesData && bytes.length + waiting <= MAX_COPIED_BYTES;
+    const needsCopy = this.#streamRetainsData || (isCopied && waiting > 0);
+    this.#socket.write(needsCopy ? Buffer.from(bytes) : bytes, this.#onWritten);
     // libuv writes to the kernel at once. If the kernel took everything, the memory is free again.
-    if (this.#socket.writableLength > 0) this.#isHeld = true;
-    return !this.#isHeld || isCopied;
+    if (this.#socket.writableLength > 0) this.#isBufferInUse = true;
+    return !this.#isBufferInUse || isCopied;
   }
 
-  turnEnded(): void {
-    if (!this.#isHeld && this.#waitingBytes === 0 && !this.#socket.destroyed) this.#handlers?.drained();
+  onTurnEnd(): void {
+    if (!this.#isBufferInUse && this.#waitingBytes === 0 && !this.#socket.destroyed) this.#handlers?.drained();
   }
 
   pause(): void {

@@ -5,14 +5,14 @@ import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
 import { retryWhileBusy } from './busy-files.ts';
-import { space } from './disk-space.ts';
+import { diskSpace } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { lockDirectory } from './node-lock.ts';
 import { realClock } from './real-clock.ts';
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp, type OpenOptions } from './types.ts';
 
 /** Limit of buffers in one vectored write. Operating systems accept 1024. */
-const MAX_PIECES = 512;
+const MAX_WRITEV_BUFFERS = 512;
 const FILE_MODE = 0o600;
 const DIRECTORY_MODE = 0o700;
 
@@ -30,7 +30,7 @@ function call<T = void>(
 }
 
 /** Runs a node:fs call that renames or removes a file, and retries it while the file is busy. */
-function change(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
+function callWithBusyRetry(target: string, start: (done: (error: Error | null) => void) => void): Promise<void> {
   const attempt = (): Promise<void> =>
     new Promise((resolve, reject) => start(error => (error ? reject(error) : resolve())));
   return retryWhileBusy(attempt).catch((error: Error) => Promise.reject(fileError(error, target)));
@@ -44,7 +44,7 @@ export function absolutePath(target: string): string {
 /** Larger writes never block this thread, because other requests would wait too long. */
 const MAX_BLOCKING_BYTES = 1024 * 1024;
 /** If a write blocks for longer than this, no further write blocks for `PAUSE_FACTOR` times as long. */
-const QUICK_MS = 5;
+const SLOW_WRITE_MS = 5;
 const PAUSE_FACTOR = 20;
 
 /**
@@ -57,11 +57,11 @@ class BlockingWrites {
   /** Returns the number of bytes written, which is 0 if the write must not block now. Throws the errors of node:fs. */
   write(descriptor: number, pieces: readonly Uint8Array[], size: number, offset: number): number {
     const startMs = realClock.monotonicMs();
-    if (startMs < this.#notBeforeMs || pieces.length > MAX_PIECES || size > MAX_BLOCKING_BYTES) return 0;
+    if (startMs < this.#notBeforeMs || pieces.length > MAX_WRITEV_BUFFERS || size > MAX_BLOCKING_BYTES) return 0;
     const written = fs.writevSync(descriptor, pieces, offset);
     const endMs = realClock.monotonicMs();
     const tookMs = endMs - startMs;
-    if (tookMs > QUICK_MS) this.#notBeforeMs = endMs + PAUSE_FACTOR * tookMs;
+    if (tookMs > SLOW_WRITE_MS) this.#notBeforeMs = endMs + PAUSE_FACTOR * tookMs;
     return written;
   }
 }
@@ -95,18 +95,20 @@ class NodeFile implements File {
     } catch (error) {
       return Promise.reject(fileError(error as NodeJS.ErrnoException, this.path));
     }
-    return written === size ? Promise.resolve() : this.#writeInPool(after(pieces, written), offset + written);
+    return written === size
+      ? Promise.resolve()
+      : this.#writeInPool(dropLeadingBytes(pieces, written), offset + written);
   }
 
   async #writeInPool(pieces: readonly Uint8Array[], offset: number): Promise<void> {
     let position = offset;
-    for (let start = 0; start < pieces.length; start += MAX_PIECES) {
-      let rest = pieces.slice(start, start + MAX_PIECES);
+    for (let start = 0; start < pieces.length; start += MAX_WRITEV_BUFFERS) {
+      let rest = pieces.slice(start, start + MAX_WRITEV_BUFFERS);
       while (rest.length > 0) {
         const vector = rest;
         const written = await call<number>(this.path, done => fs.writev(this.#descriptor, vector, position, done));
         position += written;
-        rest = after(rest, written);
+        rest = dropLeadingBytes(rest, written);
       }
     }
     if (this.#syncWrites) await this.sync();
@@ -148,7 +150,7 @@ class NodeFile implements File {
 }
 
 /** Returns the buffers without their first `size` bytes. */
-function after(pieces: readonly Uint8Array[], size: number): Uint8Array[] {
+function dropLeadingBytes(pieces: readonly Uint8Array[], size: number): Uint8Array[] {
   const rest: Uint8Array[] = [];
   let skipped = size;
   for (const piece of pieces) {
@@ -206,7 +208,7 @@ export class NodeFiles implements Files {
   }
 
   rename(from: string, to: string): Promise<void> {
-    return change(from, done => fs.rename(from, to, done));
+    return callWithBusyRetry(from, done => fs.rename(from, to, done));
   }
 
   async renameToNew(from: string, to: string): Promise<void> {
@@ -249,7 +251,7 @@ export class NodeFiles implements Files {
   }
 
   remove(target: string): Promise<void> {
-    return change(target, done => fs.unlink(target, done));
+    return callWithBusyRetry(target, done => fs.unlink(target, done));
   }
 
   async syncDirectory(directory: string): Promise<void> {
@@ -269,7 +271,7 @@ export class NodeFiles implements Files {
 
   async freeBytes(directory: string): Promise<number> {
     try {
-      return (await space(directory)).freeBytes;
+      return (await diskSpace(directory)).freeBytes;
     } catch (error) {
       throw fileError(error as Error, directory);
     }

@@ -20,7 +20,7 @@ import { promisify } from 'node:util';
 import { threadId } from 'node:worker_threads';
 import { DqliteError } from '../lib/errors.ts';
 import { retryWhileBusy } from './busy-files.ts';
-import { flockedBy, writerOf } from './c-node.ts';
+import { findFlockHolder, findLogWriter } from './c-node.ts';
 import { closeFile, openFile, openLocked, type FlockResult } from './flock.ts';
 import { realClock } from './real-clock.ts';
 import { codeOf } from './system-text.ts';
@@ -30,24 +30,24 @@ import type { DirectoryLock } from './types.ts';
 const LOCK_NAME = 'dqlite-node-lock';
 const C_LOCK_NAME = 'dqlite-lock';
 /** Error codes of file systems without hard links. */
-const WITHOUT_HARD_LINKS: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EINVAL']);
+const NO_HARD_LINK_CODES: ReadonlySet<string> = new Set(['EPERM', 'ENOTSUP', 'EOPNOTSUPP', 'ENOSYS', 'EINVAL']);
 /** The delay before rechecking a missing lock file. A starting process may rename it briefly while replacing a stale file. */
-const ASIDE_MS = 50;
+const RECHECK_DELAY_MS = 50;
 
 /** The start time that marks a process as exited. */
-const ENDED = -1;
+const EXITED_START_TICKS = -1;
 
 /**
  * The statfs(2) types of file systems that only one kernel can mount at a time: ext4, XFS, Btrfs, ZFS, F2FS, Bcachefs,
  * and the tmpfs and overlay file systems of containers.
  */
-const LOCAL_DISKS: ReadonlySet<number> = new Set([
+const LOCAL_FILE_SYSTEMS: ReadonlySet<number> = new Set([
   0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0xf2f5_2010, 0xca45_1a4e, 0x0102_1994, 0x794c_7630,
 ]);
 /** The clock may have been adjusted by this much since boot. */
-const CLOCK_STEP_MS = 60_000;
+const CLOCK_TOLERANCE_MS = 60_000;
 
-const statsOf = promisify(fstat);
+const fstatAsync = promisify(fstat);
 
 interface Owner {
   readonly pid: number;
@@ -67,23 +67,24 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   const { O_RDWR, O_CREAT } = constants;
   const { descriptor, result } = await openLocked(path.join(root, C_LOCK_NAME), O_RDWR | O_CREAT);
   if (descriptor === undefined) {
-    throw inUse(directory, await ownerOfFlock(root, undefined, await thisProcess(result)));
+    throw inUseError(directory, await describeFlockHolder(root, undefined, await thisProcess(result)));
   }
   try {
     const self = await thisProcess(result);
-    const isFlocked = result === 'refused' || (result === 'unavailable' && (await flockedBy(descriptor)) !== undefined);
-    if (isFlocked) throw inUse(directory, await ownerOfFlock(root, descriptor, self));
+    const isFlocked =
+      result === 'refused' || (result === 'unavailable' && (await findFlockHolder(descriptor)) !== undefined);
+    if (isFlocked) throw inUseError(directory, await describeFlockHolder(root, descriptor, self));
     const lockPath = path.join(root, LOCK_NAME);
     // C dqlite before 1.16.5 takes no lock, so search for a process that writes to the log. If that process owns the
     // lock file, `takeLockFile` checks it below.
-    const writer = await writerOf(root);
+    const writer = await findLogWriter(root);
     const isOwner = writer !== undefined && parseOwner((await readText(lockPath)) ?? '')?.pid === writer;
-    if (writer !== undefined && !isOwner) throw inUse(directory, cNode(writer));
+    if (writer !== undefined && !isOwner) throw inUseError(directory, describeCNode(writer));
     const text = JSON.stringify(self);
     await takeLockFile(directory, lockPath, text, self);
     // Keep the lock file open, so that no other file can get its inode.
     const lockFile = await openLockFile(lockPath);
-    const { ino } = await statsOf(lockFile, { bigint: true });
+    const { ino } = await fstatAsync(lockFile, { bigint: true });
     return new NodeLock(directory, { path: lockPath, text, inode: ino }, [lockFile, descriptor], result);
   } catch (error) {
     await closeFile(descriptor);
@@ -122,7 +123,7 @@ class NodeLock implements DirectoryLock {
 
   async check(): Promise<void> {
     if (await this.#isInPlace()) return;
-    await sleep(realClock, ASIDE_MS, true);
+    await sleep(realClock, RECHECK_DELAY_MS, true);
     if (await this.#isInPlace()) return;
     throw new DqliteError('IO', `${this.#directory} was deleted or replaced while the node was using it`, {
       hint: `stop the node before you move, restore or delete its directory, and before you remove ${LOCK_NAME}`,
@@ -159,7 +160,7 @@ export async function freeLock(directory: string, thread: number): Promise<void>
   const text = (await readText(lockPath)) ?? '';
   const owner = parseOwner(text);
   const isOwner = owner?.pid === process.pid && owner.thread === thread && owner.host === os.hostname();
-  if (isOwner && owner.boot === (await bootId())) await takeAway(lockPath, text);
+  if (isOwner && owner.boot === (await bootId())) await removeStaleLockFile(lockPath, text);
 }
 
 async function thisProcess(result: FlockResult): Promise<Owner> {
@@ -193,7 +194,7 @@ async function takeLockFile(directory: string, lockPath: string, text: string, s
       });
     }
     if (isDiskFull) return overwrite(lockPath, text);
-    await takeAway(lockPath, present);
+    await removeStaleLockFile(lockPath, present);
   }
 }
 
@@ -221,24 +222,22 @@ async function readLockFile(lockPath: string): Promise<string | undefined> {
   }
 }
 
-/**
- * Creates the file with its content in one step, because an incomplete file would look abandoned. Rejects with EEXIST.
- */
+/** Creates the file with its content in one step, because an incomplete file would look abandoned. Rejects with EEXIST. */
 async function create(lockPath: string, text: string): Promise<void> {
-  const whole = `${lockPath}.${randomUUID()}`;
+  const temporaryPath = `${lockPath}.${randomUUID()}`;
   try {
-    await fs.writeFile(whole, text, { flag: 'wx', mode: 0o600 });
-    await fs.link(whole, lockPath);
+    await fs.writeFile(temporaryPath, text, { flag: 'wx', mode: 0o600 });
+    await fs.link(temporaryPath, lockPath);
   } catch (error) {
-    if (!WITHOUT_HARD_LINKS.has(codeOf(error))) throw error;
+    if (!NO_HARD_LINK_CODES.has(codeOf(error))) throw error;
     await fs.writeFile(lockPath, text, { flag: 'wx', mode: 0o600 });
   } finally {
-    await retryWhileBusy(() => fs.rm(whole, { force: true }));
+    await retryWhileBusy(() => fs.rm(temporaryPath, { force: true }));
   }
 }
 
 /** Removes a stale lock file, unless another process has replaced it in the meantime. */
-async function takeAway(lockPath: string, stale: string): Promise<void> {
+async function removeStaleLockFile(lockPath: string, stale: string): Promise<void> {
   if ((await readText(lockPath)) !== stale) return;
   const aside = `${lockPath}.${randomUUID()}`;
   try {
@@ -278,14 +277,14 @@ async function isAlive(owner: Owner, self: Owner, lockPath: string): Promise<boo
     return codeOf(error) === 'EPERM';
   }
   const startTicks = await startTicksOf(owner.pid);
-  if (startTicks === ENDED) return false;
+  if (startTicks === EXITED_START_TICKS) return false;
   // The process id may have been reused.
   return startTicks === undefined || owner.startTicks === 0 || startTicks === owner.startTicks;
 }
 
 async function isOnLocalDisk(file: string): Promise<boolean> {
   try {
-    return LOCAL_DISKS.has((await fs.statfs(file)).type);
+    return LOCAL_FILE_SYSTEMS.has((await fs.statfs(file)).type);
   } catch {
     return false;
   }
@@ -295,7 +294,7 @@ async function isOnLocalDisk(file: string): Promise<boolean> {
 async function isOlderThanBoot(file: string): Promise<boolean> {
   const bootMs = realClock.wallMs() - os.uptime() * 1000;
   const { mtimeMs } = await fs.stat(file);
-  return mtimeMs < bootMs - CLOCK_STEP_MS;
+  return mtimeMs < bootMs - CLOCK_TOLERANCE_MS;
 }
 
 function parseOwner(text: string): Owner | undefined {
@@ -316,34 +315,34 @@ function parseOwner(text: string): Owner | undefined {
   }
 }
 
-function inUse(directory: string, who: string): DqliteError {
+function inUseError(directory: string, who: string): DqliteError {
   return new DqliteError('LOCKED', `${directory} is in use by ${who}`, { hint: 'stop that process first' });
 }
 
-function cNode(pid: number): string {
+function describeCNode(pid: number): string {
   return `a C dqlite node, process ${pid}`;
 }
 
 /** Describes the process that holds the `flock`, in as much detail as is available. */
-async function ownerOfFlock(root: string, descriptor: number | undefined, self: Owner): Promise<string> {
+async function describeFlockHolder(root: string, descriptor: number | undefined, self: Owner): Promise<string> {
   const owner = parseOwner((await readText(path.join(root, LOCK_NAME))) ?? '');
   if (owner?.flock === true && (await isAlive(owner, self, path.join(root, LOCK_NAME))))
     return `process ${owner.pid} on host ${owner.host}`;
-  const pid = descriptor && (await flockedBy(descriptor));
+  const pid = descriptor && (await findFlockHolder(descriptor));
   // dqlite-node locks through the `flock` program, which exits at once, so a live lock holder must be a C node.
-  if (pid !== undefined && (await startTicksOf(pid)) !== undefined) return cNode(pid);
+  if (pid !== undefined && (await startTicksOf(pid)) !== undefined) return describeCNode(pid);
   return 'another process, possibly in another container';
 }
 
 /**
- * Returns field 22 of /proc/<pid>/stat. Returns `ENDED` for a zombie process. Returns undefined if there is no such
+ * Returns field 22 of /proc/<pid>/stat. Returns `EXITED_START_TICKS` for a zombie process. Returns undefined if there is no such
  * process, or no /proc.
  */
 async function startTicksOf(pid: number): Promise<number | undefined> {
   const text = await readText(`/proc/${pid}/stat`);
   // The second field is the command in parentheses, which can contain anything.
   const fields = text?.slice(text.lastIndexOf(')') + 2).split(' ') ?? [];
-  if (fields[0] === 'Z' || fields[0] === 'X') return ENDED;
+  if (fields[0] === 'Z' || fields[0] === 'X') return EXITED_START_TICKS;
   const ticks = Number(fields[19]);
   return Number.isNaN(ticks) ? undefined : ticks;
 }

@@ -2,12 +2,12 @@
 
 import net from 'node:net';
 import { DqliteError } from '../lib/errors.ts';
-import { parseAddress, parseServer } from './address.ts';
+import { parseAddress, parseServerAddress } from './address.ts';
 import { NodeConnection } from './node-connection.ts';
 import { Outbox } from './outbox.ts';
 import { nextTurn } from './real-clock.ts';
 import { boundAddress, connectHint, listenError, peerOf, socketTarget } from './socket-address.ts';
-import { oneBufferReader, type SocketReader } from './socket-reader.ts';
+import { sharedBufferReader, type SocketReader } from './socket-reader.ts';
 import { directWriteTo } from './socket-writer.ts';
 import { systemText } from './system-text.ts';
 import type { Connection, ConnectionHandlers, Listener, Net } from './types.ts';
@@ -44,7 +44,7 @@ export class NodeNet implements Net {
   readonly #outbox = new Outbox();
   readonly #reader: SocketReader;
 
-  constructor(reader: SocketReader = oneBufferReader) {
+  constructor(reader: SocketReader = sharedBufferReader) {
     this.#reader = reader;
   }
 
@@ -61,7 +61,7 @@ export class NodeNet implements Net {
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
-    const target = socketTarget(parseServer(address), address);
+    const target = socketTarget(parseServerAddress(address), address);
     return new Promise((resolve, reject) => {
       const reading = this.#reader.forConnecting(bytes => connection.received(bytes));
       const socket = net.connect({ ...target, ...SOCKET_OPTIONS, ...reading } as net.NetConnectOpts);

@@ -6,7 +6,7 @@ import { NodeMemory } from './memory.ts';
 import { serversAt } from './names.ts';
 import { NodeFiles } from './node-files.ts';
 import { NodeNet } from './node-net.ts';
-import { ownNumber, cpuTimeMs } from './cpu-time.ts';
+import { currentOsThreadId, cpuTimeMs } from './cpu-time.ts';
 import { objectsAt } from './objects.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
 import { realClock } from './real-clock.ts';
@@ -44,6 +44,6 @@ export function nodeHost(): Host {
     net: new NodeNet(),
     threads: new NodeThreads(directory => objectsAt(own.clock, directory)),
     memory: new NodeMemory(),
-    computedMs: () => cpuTimeMs(ownNumber()),
+    computedMs: () => cpuTimeMs(currentOsThreadId()),
   };
 }

@@ -33,9 +33,9 @@ export type ObjectFailure =
 type Send = (request: ObjectStoreRequest, body?: Uint8Array) => Promise<Result>;
 
 /** Caps Infinity, which JSON cannot represent. */
-const finite = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
+const capInfinity = (number: number): number => Math.min(number, Number.MAX_SAFE_INTEGER);
 
-export class RequestedObjects implements Objects {
+export class RemoteObjects implements Objects {
   readonly name: string;
   readonly #send: Send;
 
@@ -45,11 +45,11 @@ export class RequestedObjects implements Objects {
   }
 
   async list(directory: string, { after = '', limit = Infinity }: ListOptions = {}): Promise<ListedObject[]> {
-    return (await this.#send({ kind: 'list', directory, options: { after, limit: finite(limit) } })).listed!;
+    return (await this.#send({ kind: 'list', directory, options: { after, limit: capInfinity(limit) } })).listed!;
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
-    const finiteRange = range && { offset: range.offset, size: finite(range.size) };
+    const finiteRange = range && { offset: range.offset, size: capInfinity(range.size) };
     return (await this.#send({ kind: 'read', name, range: finiteRange })).bytes;
   }
 

@@ -3,18 +3,19 @@
 import { absolutePath } from './node-files.ts';
 import type { Clock, Objects, ObjectsLocation } from './types.ts';
 
-let openBorrowed: ((directory: string) => Objects) | undefined;
+let openThroughParent: ((directory: string) => Objects) | undefined;
 
 /** Replaces how this thread opens directories: see `shared-directories.ts`. */
 export function openDirectoriesWith(open: (directory: string) => Objects): void {
-  openBorrowed = open;
+  openThroughParent = open;
 }
 
 export async function objectsAt(clock: Clock, location: ObjectsLocation): Promise<Objects> {
   if (typeof location === 'string') {
     const directory = absolutePath(location);
     return (
-      openBorrowed?.(directory) ?? new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
+      openThroughParent?.(directory) ??
+      new (await import('./isolated-directory.ts')).IsolatedDirectory(directory, clock)
     );
   }
   const { S3Objects } = await import('./s3-objects.ts');

@@ -19,7 +19,7 @@ class Member implements OutboxMember {
     return this.takes;
   }
 
-  turnEnded(): void {
+  onTurnEnd(): void {
     this.log.push(`${this.name} ended`);
   }
 }
@@ -93,7 +93,7 @@ test('messages queued during a write are also sent', async () => {
       log.push(`a ${Buffer.from(text).toString()}`);
       return true;
     },
-    turnEnded() {},
+    onTurnEnd() {},
   };
   outbox.add(b, bytes('1'));
   outbox.add(a, bytes('2'));
@@ -116,7 +116,7 @@ test('a flush during a write does not let later bytes overtake earlier ones', ()
       outbox.flush();
       return true;
     },
-    turnEnded() {},
+    onTurnEnd() {},
   };
   outbox.add(a, bytes('request'));
   outbox.add(b, bytes('1'));

@@ -13,7 +13,7 @@ export interface OutboxMember {
   /** Writes bytes that have waited in the outbox to the socket. Returns false if the socket still needs their memory. */
   writeNow(bytes: Uint8Array): boolean;
   /** Called at the end of each turn in which bytes of this connection were written. */
-  turnEnded(): void;
+  onTurnEnd(): void;
 }
 
 interface Range {
@@ -36,15 +36,15 @@ export class Outbox {
   readonly #writes = new Queue<{ readonly member: OutboxMember; readonly bytes: Uint8Array }>();
   /** The number of writes after which a socket still needed the memory. */
   #heldWrites = 0;
-  #served: OutboxMember[] = [];
+  #flushedMembers: OutboxMember[] = [];
   /** Whether `#endTurn` will be called. */
   #isScheduled = false;
   readonly #endTurn = (): void => {
     this.#isScheduled = false;
     this.flush();
-    const served = this.#served;
-    this.#served = [];
-    for (const member of served) member.turnEnded();
+    const served = this.#flushedMembers;
+    this.#flushedMembers = [];
+    for (const member of served) member.onTurnEnd();
   };
 
   /** Returns whether a message may be queued. `continues` means that the connection already has queued bytes. */
@@ -86,7 +86,7 @@ export class Outbox {
     const heldBefore = this.#heldWrites;
     for (let write = writes.shift(); write !== undefined; write = writes.shift()) {
       if (!write.member.writeNow(write.bytes)) this.#heldWrites++;
-      this.#served.push(write.member);
+      this.#flushedMembers.push(write.member);
     }
     // If a socket still refers to this memory, the next messages need new memory.
     if (this.#heldWrites === heldBefore) this.#memory ??= memory;

@@ -9,8 +9,8 @@ import { brotliCompressSync, brotliDecompressSync, constants } from 'node:zlib';
 import { DqliteError, messageOf } from '../lib/errors.ts';
 
 const MAGIC = Buffer.from('dqpack1\n');
-const SUM_BYTES = 16;
-const HEADER_BYTES = MAGIC.length + 8 + SUM_BYTES;
+const CHECKSUM_BYTES = 16;
+const HEADER_BYTES = MAGIC.length + 8 + CHECKSUM_BYTES;
 const CIPHER = 'aes-256-gcm';
 const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
@@ -30,11 +30,11 @@ export function pack(content: Uint8Array, quality: number, key?: Uint8Array): Ui
       [constants.BROTLI_PARAM_SIZE_HINT]: content.length,
     },
   });
-  const stored = key === undefined ? compressed : encrypted(compressed, key);
+  const stored = key === undefined ? compressed : encrypt(compressed, key);
   const header = Buffer.alloc(HEADER_BYTES);
   MAGIC.copy(header);
   header[MAGIC.length] = key === undefined ? 0 : 1;
-  sumOf(stored).copy(header, MAGIC.length + 8);
+  checksumOf(stored).copy(header, MAGIC.length + 8);
   const packed = Buffer.concat([header, stored]);
   freeBuffers(largeBuffers([compressed, stored]));
   return packed;
@@ -48,8 +48,8 @@ export function unpack(packed: Uint8Array, name: string, keys: readonly Uint8Arr
     throw damaged('it does not start with an archive object header');
   }
   const stored = bytes.subarray(HEADER_BYTES);
-  if (!sumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('checksum mismatch');
-  const compressed = bytes[MAGIC.length] === 0 ? stored : decrypted(stored, name, keys);
+  if (!checksumOf(stored).equals(bytes.subarray(MAGIC.length + 8, HEADER_BYTES))) throw damaged('checksum mismatch');
+  const compressed = bytes[MAGIC.length] === 0 ? stored : decrypt(stored, name, keys);
   try {
     const expected = Math.max(
       Math.min(MAX_CHUNK_BYTES, 8 * compressed.length),
@@ -90,11 +90,11 @@ export function freeBuffers(buffers: readonly ArrayBuffer[]): void {
   closedPort.postMessage(undefined, buffers);
 }
 
-function sumOf(bytes: Uint8Array): Buffer {
-  return createHash('sha256').update(bytes).digest().subarray(0, SUM_BYTES);
+function checksumOf(bytes: Uint8Array): Buffer {
+  return createHash('sha256').update(bytes).digest().subarray(0, CHECKSUM_BYTES);
 }
 
-export function encrypted(content: Uint8Array, key: Uint8Array): Uint8Array {
+export function encrypt(content: Uint8Array, key: Uint8Array): Uint8Array {
   const nonce = randomBytes(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce);
   const body = [cipher.update(content), cipher.final()];
@@ -104,7 +104,7 @@ export function encrypted(content: Uint8Array, key: Uint8Array): Uint8Array {
 }
 
 /** Throws DqliteError CONFIGURATION if none of the keys decrypts the content. */
-export function decrypted(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
+export function decrypt(content: Uint8Array, name: string, keys: readonly Uint8Array[]): Uint8Array {
   if (keys.length === 0) {
     throw new DqliteError('CONFIGURATION', `${name} is encrypted, and no secret was given`, {
       hint: 'pass the cluster secret with --secret-file or DQLITE_SECRET_FILE, or with the "secretFile" option in the API',

@@ -6,7 +6,7 @@ import { endianness } from 'node:os';
 import path from 'node:path';
 
 /** Returns undefined if `read` throws, as it does when the inspected process has just exited. */
-function attempt<T>(read: () => T): T | undefined {
+function tryRead<T>(read: () => T): T | undefined {
   try {
     return read();
   } catch {
@@ -14,8 +14,8 @@ function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-const textOf = (file: string): string => attempt(() => readFileSync(file, 'utf8')) ?? '';
-const namesIn = (directory: string): string[] => attempt(() => readdirSync(directory)) ?? [];
+const readTextOrEmpty = (file: string): string => tryRead(() => readFileSync(file, 'utf8')) ?? '';
+const namesIn = (directory: string): string[] => tryRead(() => readdirSync(directory)) ?? [];
 
 export const otherProcesses = (): number[] =>
   namesIn('/proc')
@@ -24,22 +24,24 @@ export const otherProcesses = (): number[] =>
 
 /** Returns the paths that a process has open. A socket appears as `socket:[inode]`. */
 export const openFilesOf = (pid: number): string[] =>
-  namesIn(`/proc/${pid}/fd`).flatMap(name => attempt(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
+  namesIn(`/proc/${pid}/fd`).flatMap(name => tryRead(() => readlinkSync(`/proc/${pid}/fd/${name}`)) ?? []);
 
 export function isNodeProcess(pid: number): boolean {
-  const program = attempt(() => readlinkSync(`/proc/${pid}/exe`))?.replace(/ \(deleted\)$/, '') ?? '';
+  const program = tryRead(() => readlinkSync(`/proc/${pid}/exe`))?.replace(/ \(deleted\)$/, '') ?? '';
   return program === process.execPath || /^node(?:js)?-?\d*$/.test(path.basename(program));
 }
 
 /** Returns the `NAME=value` entries that a process was started with. */
-export const environmentOf = (pid: number): string[] => textOf(`/proc/${pid}/environ`).split('\0');
+export const environmentOf = (pid: number): string[] => readTextOrEmpty(`/proc/${pid}/environ`).split('\0');
 
 /** Returns the processes that were started with this `NAME=value` in their environment, and their descendants. */
 export function processesWith(variable: string): number[] {
   const all = otherProcesses();
   const found = new Set(all.filter(pid => environmentOf(pid).includes(variable)));
   if (found.size === 0) return [];
-  const parents = all.map(pid => [pid, Number(/\) [^Z] (\d+) [^)]*$/.exec(textOf(`/proc/${pid}/stat`))?.[1])] as const);
+  const parents = all.map(
+    pid => [pid, Number(/\) [^Z] (\d+) [^)]*$/.exec(readTextOrEmpty(`/proc/${pid}/stat`))?.[1])] as const,
+  );
   // The loop also visits the processes that it adds.
   for (const ancestor of found) for (const [pid, parent] of parents) if (parent === ancestor) found.add(pid);
   return [...found];
@@ -54,8 +56,8 @@ export function findOpenFile(files: readonly string[]): { readonly file: string;
     if (file !== undefined) return { file, pid };
   }
   // /proc/locks also reveals processes of other users, and processes that opened the file by another path.
-  const byId = new Map(files.map(file => [attempt(() => lockIdOf(file)), file]));
-  for (const [, pid, id] of textOf('/proc/locks').matchAll(/ (\d+) (\w+:\w+:\d+) /g)) {
+  const byId = new Map(files.map(file => [tryRead(() => lockIdOf(file)), file]));
+  for (const [, pid, id] of readTextOrEmpty('/proc/locks').matchAll(/ (\d+) (\w+:\w+:\d+) /g)) {
     if (byId.has(id) && Number(pid) !== process.pid) return { file: byId.get(id)!, pid: Number(pid) };
   }
   return undefined;
@@ -78,7 +80,7 @@ export interface ListeningSocket {
 
 /** Returns the listening TCP sockets of this network namespace. */
 export const listeners = (): ListeningSocket[] =>
-  ['tcp', 'tcp6'].flatMap(name => attempt(() => listenersIn(name)) ?? []);
+  ['tcp', 'tcp6'].flatMap(name => tryRead(() => listenersIn(name)) ?? []);
 
 function listenersIn(table: string): ListeningSocket[] {
   const descriptor = openSync(`/proc/self/net/${table}`, 'r');

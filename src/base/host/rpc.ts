@@ -19,7 +19,7 @@ interface SyncChannel {
 /** Indexes into `flags`: the number of messages sent, and whether the sender has exited. */
 const SENT = 0;
 const EXITED = 1;
-const STEP_MS = 1000;
+const CHECK_INTERVAL_MS = 1000;
 
 interface Call {
   readonly kind: 'call';
@@ -56,7 +56,6 @@ export class Rpc<Remote = object> {
     this.#buffersIn = buffersIn;
   }
 
-  /** The number of calls that wait for their reply. */
   get pendingCount(): number {
     return this.#pending.size;
   }
@@ -84,7 +83,7 @@ export class Rpc<Remote = object> {
 
   /** Like `send`, for a thread that has used `callSync`. The method runs during its next `callSync` or `poll`. */
   sendToBlocked<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): void {
-    this.#wake({ kind: 'call', method, args, id: undefined });
+    this.#postToBlocked({ kind: 'call', method, args, id: undefined });
   }
 
   call<Name extends keyof Remote>(method: Name, ...args: Arguments<Remote[Name]>): Promise<Result<Remote[Name]>> {
@@ -114,7 +113,7 @@ export class Rpc<Remote = object> {
       if (reply !== undefined) return reply.value as Result<Remote[Name]>;
       check(waitedMs, hasExited);
       // Counts steps instead of reading a clock, so that the time during which the process is suspended does not count.
-      if (Atomics.wait(flags, SENT, sent, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+      if (Atomics.wait(flags, SENT, sent, CHECK_INTERVAL_MS) === 'timed-out') waitedMs += CHECK_INTERVAL_MS;
     }
   }
 
@@ -168,11 +167,11 @@ export class Rpc<Remote = object> {
   }
 
   #reply(reply: Reply): void {
-    if (reply.id < 0) this.#wake(reply);
+    if (reply.id < 0) this.#postToBlocked(reply);
     else this.#port.post(reply, this.#buffersIn?.(reply.value));
   }
 
-  #wake(message: RpcMessage): void {
+  #postToBlocked(message: RpcMessage): void {
     this.#outbox!.port.postMessage(message);
     signal(this.#outbox!, SENT);
   }

@@ -7,14 +7,11 @@ import { flushCompileCache } from './compile-cache.ts';
 import { useSharedDirectories } from './shared-directories.ts';
 import { nodeHost } from './node.ts';
 import { openDirectoriesWith } from './objects.ts';
-import { NO_THREAD, ownNumber } from './cpu-time.ts';
+import { NO_THREAD, currentOsThreadId } from './cpu-time.ts';
 import type { ThreadStart } from './threads.ts';
 import type { ThreadMain } from './types.ts';
 
-/**
- * Runs this thread's program. In a bundle, programs are not separate files, so `bundled` maps their original file names
- * to them.
- */
+/** Runs this thread's program. In a bundle, programs are not separate files, so `bundled` maps their original file names to them. */
 export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): Promise<void> {
   const port = parentPort;
   if (port === null) {
@@ -31,8 +28,8 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
   }
   const { module, isBackground, number, directories } = workerData as ThreadStart;
   if (directories !== undefined) openDirectoriesWith(useSharedDirectories(directories));
-  const thread = ownNumber();
-  if (isBackground && thread !== NO_THREAD) yieldCpu(thread);
+  const thread = currentOsThreadId();
+  if (isBackground && thread !== NO_THREAD) lowerPriority(thread);
   Atomics.store(number, 0, thread);
   const name = module.slice(module.lastIndexOf('/') + 1);
   const main = bundled[name] ?? ((await import(module)) as { readonly main: ThreadMain }).main;
@@ -45,7 +42,7 @@ export async function runThread(bundled: Readonly<Record<string, ThreadMain>>): 
  * Lowers a thread's scheduling weight to a tenth of the default. At the lowest priority it would starve on a busy
  * machine. Only Linux has per-thread priorities.
  */
-function yieldCpu(thread: number): void {
+function lowerPriority(thread: number): void {
   try {
     os.setPriority(thread, os.constants.priority.PRIORITY_BELOW_NORMAL);
   } catch {

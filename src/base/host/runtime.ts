@@ -2,11 +2,11 @@
 
 import { DqliteError } from '../lib/errors.ts';
 
-const OTHERS = { bun: 'Bun', deno: 'Deno' };
+const UNSUPPORTED_RUNTIMES = { bun: 'Bun', deno: 'Deno' };
 
 /** Throws DqliteError UNSUPPORTED on Bun and Deno, whose files and sockets do not behave like those of Node.js. */
 export function checkRuntime(): void {
-  for (const [key, name] of Object.entries(OTHERS)) {
+  for (const [key, name] of Object.entries(UNSUPPORTED_RUNTIMES)) {
     const version = process.versions[key];
     if (version === undefined) continue;
     throw new DqliteError('UNSUPPORTED', `a node requires Node.js, but this runtime is ${name} ${version}`, {

@@ -19,26 +19,27 @@ export interface S3Address {
   readonly region: string;
 }
 
-const invalid = (message: string, hint: string): DqliteError => new DqliteError('CONFIGURATION', message, { hint });
+const configurationError = (message: string, hint: string): DqliteError =>
+  new DqliteError('CONFIGURATION', message, { hint });
 
 /** Parses an s3:// URL. Like Amazon's tools, it does not percent-decode the path. Throws DqliteError CONFIGURATION. */
 export function parseS3Url(url: string): S3Url {
   if (/^s3:\/\/[^/]*:.*@|^s3:\/\/[^/]*@/.test(url)) {
-    throw invalid(
+    throw configurationError(
       'the s3:// URL contains credentials',
       'put the credentials in a file or in environment variables, because the URL appears in logs',
     );
   }
   const [, bucket, path = '', query] = /^s3:\/\/([^/?]+)(?:\/(.*?))?(?:\?([\w-]+=.*))?$/s.exec(url) ?? [];
-  if (bucket === undefined) throw invalid(`${url} does not specify a bucket`, 'use s3://bucket/path');
+  if (bucket === undefined) throw configurationError(`${url} does not specify a bucket`, 'use s3://bucket/path');
   if (/:\d+$|\.amazonaws\.com$/.test(bucket)) {
-    throw invalid(
+    throw configurationError(
       `${url} has a host name in place of the bucket name`,
       'use s3://bucket/path, and pass the host as the endpoint',
     );
   }
   if (bucket.endsWith('--x-s3')) {
-    throw invalid(
+    throw configurationError(
       `${bucket} is a directory bucket, which is not supported because its listings are unsorted`,
       'use a general purpose bucket',
     );
@@ -52,7 +53,7 @@ export function parseS3Url(url: string): S3Url {
       found.addressing = value === 'true' ? 'path' : 'virtual';
     else if (key === 'prefix' && path === '') found.prefix = value;
     else {
-      throw invalid(
+      throw configurationError(
         `the s3:// URL has the unsupported parameter "${name}"`,
         'the supported parameters are endpoint, region, addressing, forcePathStyle (true or false), and prefix (instead of a path)',
       );
@@ -66,10 +67,10 @@ export function parseS3Url(url: string): S3Url {
 export function endpointUrl(endpoint: string, service: string): URL {
   const url = URL.canParse(endpoint) ? new URL(endpoint) : undefined;
   if (endpoint.includes('@'))
-    throw invalid(`the ${service} endpoint contains credentials`, 'remove the credentials from the URL');
+    throw configurationError(`the ${service} endpoint contains credentials`, 'remove the credentials from the URL');
   if (url !== undefined && /^https?:$/.test(url.protocol) && url.search === '') return url;
   const example = amazonEndpoint(service.toLowerCase(), 'eu-central-1');
-  throw invalid(`invalid ${service} endpoint "${endpoint}"`, `include the protocol, as in ${example}`);
+  throw configurationError(`invalid ${service} endpoint "${endpoint}"`, `include the protocol, as in ${example}`);
 }
 
 export const amazonEndpoint = (service: string, region: string): string =>
@@ -82,19 +83,19 @@ export function addressOf(location: Settings & Pick<S3Location, 'url'>): S3Addre
   const { endpoint = parsed.endpoint, region = parsed.region ?? 'us-east-1' } = location;
   // The default endpoint has the region in its host name.
   if (!(endpoint === undefined ? /^[a-z0-9-]+$/i : /^[\w.:-]*$/).test(region)) {
-    throw invalid(`invalid S3 region "${region}"`, 'use a region code, such as eu-central-1');
+    throw configurationError(`invalid S3 region "${region}"`, 'use a region code, such as eu-central-1');
   }
   const url = endpointUrl(endpoint ?? amazonEndpoint('s3', region), 'S3');
   // Amazon's wildcard certificates do not cover bucket names with dots.
-  const suitsAmazon = endpoint === undefined && /^[a-z0-9][a-z0-9-]*[a-z0-9]$/.test(bucket);
-  const { addressing = parsed.addressing ?? (suitsAmazon ? 'virtual' : 'path') } = location;
+  const supportsVirtualHosting = endpoint === undefined && /^[a-z0-9][a-z0-9-]*[a-z0-9]$/.test(bucket);
+  const { addressing = parsed.addressing ?? (supportsVirtualHosting ? 'virtual' : 'path') } = location;
   const base = url.pathname.replace(/\/$/, '');
   if (addressing === 'path')
     return { bucket: new URL(`${url.origin}${base}/${encodeSegment(bucket)}`), prefix, region };
   if (addressing !== 'virtual')
-    throw invalid(`invalid S3 addressing "${String(addressing)}"`, 'use "path" or "virtual"');
+    throw configurationError(`invalid S3 addressing "${String(addressing)}"`, 'use "path" or "virtual"');
   if (isIP(url.hostname.replace(/^\[|\]$/g, '')) !== 0 || !/^[a-z0-9][a-z0-9.-]*$/.test(bucket)) {
-    throw invalid(`${bucket}.${url.hostname} is not a valid host name`, 'use path addressing');
+    throw configurationError(`${bucket}.${url.hostname} is not a valid host name`, 'use path addressing');
   }
   const host = url.host.startsWith(`${bucket}.`) && endpoint !== undefined ? url.host : `${bucket}.${url.host}`;
   return { bucket: new URL(`${url.protocol}//${host}${base}/`), prefix, region };

@@ -12,14 +12,14 @@ import { sleep } from './timers.ts';
 import type { Clock, S3Keys, S3Location } from './types.ts';
 
 /** Pauses between attempts. After the last one the error is reported. */
-const PAUSES_MS = [200, 500, 1000, 2000, 4000];
+const RETRY_DELAYS_MS = [200, 500, 1000, 2000, 4000];
 /** Bodies are hashed in slices of this size (about 1 ms each), so that the node can serve clients between slices. */
-const HASHED_BYTES = 256 * 1024;
+const HASH_SLICE_BYTES = 256 * 1024;
 
 /** Errors with a status below 500 that the API reference tells clients to retry, or that damage in transit causes. */
-const TRANSIENT =
+const TRANSIENT_CODES =
   /^(?:RequestTimeout|OperationAborted|ConditionalRequestConflict|SlowDown|IncompleteBody|BadDigest|XAmzContentSHA256Mismatch)$/;
-const EXPIRED = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
+const EXPIRED_TOKEN_CODES = /^(?:ExpiredToken|InvalidToken|TokenRefreshRequired)$/;
 
 const HINTS: Readonly<Record<string, string>> = {
   AccessDenied:
@@ -50,7 +50,7 @@ export interface S3Request {
 
 export interface S3Operation<T> extends S3Request {
   /** The past participle for the error message "could not be ...", such as "listed". */
-  readonly done: string;
+  readonly pastTense: string;
   /** Returns undefined for an error response. Throws an Error if the response is malformed, which is retried. */
   readonly parse: (response: HttpResponse) => T | undefined;
 }
@@ -89,9 +89,9 @@ export function signedRequest(
 async function digestsOf(body: Uint8Array | undefined, clock: Clock): Promise<Record<string, string>> {
   if (body === undefined) return {};
   const [md5, sha256] = [createHash('md5'), createHash('sha256')];
-  for (let offset = 0; offset < body.length; offset += HASHED_BYTES) {
+  for (let offset = 0; offset < body.length; offset += HASH_SLICE_BYTES) {
     if (offset > 0) await new Promise<void>(resolve => clock.defer(resolve));
-    for (const hash of [md5, sha256]) hash.update(body.subarray(offset, offset + HASHED_BYTES));
+    for (const hash of [md5, sha256]) hash.update(body.subarray(offset, offset + HASH_SLICE_BYTES));
   }
   return { 'Content-MD5': md5.digest('base64'), 'X-Amz-Content-Sha256': sha256.digest('hex') };
 }
@@ -119,7 +119,7 @@ export class S3Client {
 
   /** Sends a request with retries, which are safe because a name always has the same content. Rejects with DqliteError. */
   async run<T>(operation: S3Operation<T>): Promise<T> {
-    const { done, parse, body } = operation;
+    const { pastTense, parse, body } = operation;
     const digests = await digestsOf(body, this.#clock);
     const { signal } = this.#closing;
     let hasRenewed = false;
@@ -132,28 +132,28 @@ export class S3Client {
         response = await send(signedRequest(this.address, operation, digests, keys), signal);
         const result = parse(response);
         if (result !== undefined) return result;
-        failure = this.failure(done, errorText(response), hintFor(response, this.address.region));
+        failure = this.failure(pastTense, errorText(response), hintFor(response, this.address.region));
       } catch (error) {
         signal.throwIfAborted();
         response = undefined;
         const hint = /CERT|SIGNATURE/.test(codeOf(error))
           ? 'to trust a private CA, set NODE_EXTRA_CA_CERTS'
           : undefined;
-        failure = this.failure(done, systemText(error), hint, error);
+        failure = this.failure(pastTense, systemText(error), hint, error);
       }
       if (response !== undefined && !isTransient(response)) {
         if (hasRenewed || !rejectsKeys(response) || !(await this.#keys.replace(keys))) throw failure;
         hasRenewed = true;
         continue;
       }
-      const pauseMs = PAUSES_MS[attempt];
+      const pauseMs = RETRY_DELAYS_MS[attempt];
       if (pauseMs === undefined) throw failure;
       await sleep(this.#clock, pauseMs, true);
     }
   }
 
-  failure(done: string, reason: string, hint?: string, cause?: unknown): DqliteError {
-    const message = `${this.#name} could not be ${done} at ${this.address.bucket.host}: ${reason}`;
+  failure(pastTense: string, reason: string, hint?: string, cause?: unknown): DqliteError {
+    const message = `${this.#name} could not be ${pastTense} at ${this.address.bucket.host}: ${reason}`;
     return new DqliteError('IO', message, { cause, hint });
   }
 }
@@ -164,12 +164,12 @@ function isTransient(response: HttpResponse): boolean {
     (status >= 500 && status !== 501) ||
     status === 429 ||
     status === 408 ||
-    TRANSIENT.test(errorField(response, 'Code') ?? '')
+    TRANSIENT_CODES.test(errorField(response, 'Code') ?? '')
   );
 }
 
 const rejectsKeys = (response: HttpResponse): boolean =>
-  response.status === 401 || response.status === 403 || EXPIRED.test(errorField(response, 'Code') ?? '');
+  response.status === 401 || response.status === 403 || EXPIRED_TOKEN_CODES.test(errorField(response, 'Code') ?? '');
 
 function hintFor(response: HttpResponse, region: string): string | undefined {
   const actual = response.headers['x-amz-bucket-region'] ?? errorField(response, 'Region');

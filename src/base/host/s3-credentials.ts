@@ -5,15 +5,15 @@ import { within } from './timers.ts';
 import type { Clock, S3Keys, S3KeySource } from './types.ts';
 
 /** Credentials are renewed this long before they expire, or after half of their lifetime if that is later. */
-const MARGIN_MS = 5 * 60_000;
+const RENEWAL_MARGIN_MS = 5 * 60_000;
 /** How long credentials without an expiry are used, and how long to wait after a failed renewal. */
 const RECHECK_MS = 10_000;
 /** The minimum interval between renewals that rejected requests trigger. */
-const REJECTED_MS = 1000;
-const SOURCE_MS = 30_000;
+const MIN_RENEWAL_GAP_MS = 1000;
+const CALLBACK_TIMEOUT_MS = 30_000;
 
 /** Validates credentials, also under the AWS SDK's field names. Throws DqliteError CONFIGURATION, which never quotes a key. */
-export function checkedKeys(value: unknown, origin: string): S3Keys {
+export function validateKeys(value: unknown, origin: string): S3Keys {
   const fields = (value ?? {}) as Record<string, unknown>;
   const { id = fields['accessKeyId'], secret = fields['secretAccessKey'] } = fields;
   const session = (fields['session'] ?? fields['sessionToken']) || undefined;
@@ -58,7 +58,7 @@ export class KeyCache {
   async replace(rejected: S3Keys): Promise<boolean> {
     if (this.#source === undefined) return false;
     const nowMs = this.#clock.monotonicMs();
-    if (this.#keys === rejected && (this.#renewal !== undefined || nowMs - this.#replacedAtMs >= REJECTED_MS)) {
+    if (this.#keys === rejected && (this.#renewal !== undefined || nowMs - this.#replacedAtMs >= MIN_RENEWAL_GAP_MS)) {
       this.#replacedAtMs = nowMs;
       await this.#renew();
     }
@@ -74,12 +74,15 @@ export class KeyCache {
     const clock = this.#clock;
     let useMs = RECHECK_MS;
     try {
-      const keys = await within(clock, SOURCE_MS, loadKeys(this.#source!));
+      const keys = await within(clock, CALLBACK_TIMEOUT_MS, loadKeys(this.#source!));
       if (keys === undefined) {
-        throw new DqliteError('TIMEOUT', `the S3 credentials callback did not finish within ${SOURCE_MS / 1000} s`);
+        throw new DqliteError(
+          'TIMEOUT',
+          `the S3 credentials callback did not finish within ${CALLBACK_TIMEOUT_MS / 1000} s`,
+        );
       }
       const lifetimeMs = keys.expires === undefined ? 0 : keys.expires.getTime() - clock.wallMs();
-      useMs = Math.max(useMs, lifetimeMs / 2, lifetimeMs - MARGIN_MS);
+      useMs = Math.max(useMs, lifetimeMs / 2, lifetimeMs - RENEWAL_MARGIN_MS);
       return (this.#keys = keys);
     } finally {
       this.#renewAtMs = clock.monotonicMs() + useMs;
@@ -90,7 +93,7 @@ export class KeyCache {
 /** Runs a credentials callback and checks its result. Rejects with DqliteError. */
 export async function loadKeys(source: S3KeySource): Promise<S3Keys> {
   try {
-    return checkedKeys(await source(), 'the credentials callback');
+    return validateKeys(await source(), 'the credentials callback');
   } catch (error) {
     if (error instanceof DqliteError) throw error;
     throw new DqliteError('IO', `the S3 credentials callback failed: ${messageOf(error)}`, { cause: error });

@@ -6,7 +6,7 @@ import { request as httpsRequest } from 'node:https';
 import type { LookupFunction } from 'node:net';
 
 /** A request fails if no data is sent or received for this long. */
-const SILENCE_MS = 20_000;
+const IDLE_TIMEOUT_MS = 20_000;
 const MAX_ERROR_BYTES = 64 * 1024;
 const MAX_MESSAGE_CHARACTERS = 200;
 
@@ -25,9 +25,9 @@ export interface HttpResponse {
   readonly body: Buffer;
 }
 
-type Resolved = (error: NodeJS.ErrnoException | null, address: string | LookupAddress[], family?: number) => void;
+type LookupCallback = (error: NodeJS.ErrnoException | null, address: string | LookupAddress[], family?: number) => void;
 
-const lookups = new Map<string, Resolved[]>();
+const lookups = new Map<string, LookupCallback[]>();
 
 /**
  * Joins a lookup of the same name that is already running. A lookup cannot be canceled, and Node.js runs only two at a
@@ -52,7 +52,7 @@ export function send(
   const { protocol, hostname, port } = origin;
   const options = {
     ...{ method, path, headers, port, hostname: hostname.replace(/^\[|\]$/g, '') },
-    ...{ timeout: SILENCE_MS, lookup: sharedLookup, signal },
+    ...{ timeout: IDLE_TIMEOUT_MS, lookup: sharedLookup, signal },
   };
   return new Promise((resolve, reject) => {
     const read = async (response: IncomingMessage): Promise<HttpResponse> => {
@@ -62,14 +62,14 @@ export function send(
     const request = (protocol === 'https:' ? httpsRequest : httpRequest)(options, response => {
       read(response).then(resolve, reject);
     });
-    request.once('timeout', () => request.destroy(new Error(`no response within ${SILENCE_MS / 1000} s`)));
+    request.once('timeout', () => request.destroy(new Error(`no response within ${IDLE_TIMEOUT_MS / 1000} s`)));
     request.on('error', reject);
     request.end(body);
   });
 }
 
 /** Returns the text of the first element of this name. S3's responses are too regular to need a parser. */
-export function element(xml: string, name: string): string | undefined {
+export function xmlText(xml: string, name: string): string | undefined {
   const text = new RegExp(`<${name}(?:\\s[^>]*)?>([^<]*)</${name}>`).exec(xml)?.[1];
   const named: Readonly<Record<string, string>> = { amp: '&', lt: '<', gt: '>', quot: '"', apos: "'" };
   return text?.replaceAll(
@@ -81,11 +81,11 @@ export function element(xml: string, name: string): string | undefined {
   );
 }
 
-export const escaped = (text: string): string => text.replaceAll(/[&<>\r\n]/g, mark => `&#${mark.charCodeAt(0)};`);
+export const escapeXml = (text: string): string => text.replaceAll(/[&<>\r\n]/g, mark => `&#${mark.charCodeAt(0)};`);
 
 /** Returns an element of an error response. */
 export const errorField = ({ body }: HttpResponse, name: string): string | undefined =>
-  element(body.toString('utf8', 0, MAX_ERROR_BYTES), name)?.trim();
+  xmlText(body.toString('utf8', 0, MAX_ERROR_BYTES), name)?.trim();
 
 /** Returns the code, status and message of an error response, in one line. */
 export function errorText(response: HttpResponse): string {

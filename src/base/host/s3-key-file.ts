@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../lib/user-text.ts';
-import { checkedKeys } from './s3-credentials.ts';
+import { validateKeys } from './s3-credentials.ts';
 import { fileText } from './tls/secret-file.ts';
 import type { S3Keys } from './types.ts';
 
@@ -25,7 +25,7 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
   const lines = valueLines(text).map(line => line.text);
   const settings = text.trimStart().startsWith('{')
     ? jsonSettings(file, text)
-    : (csvSettings(lines) ?? sectionOf(file, lines, profile).map(settingOf));
+    : (csvSettings(lines) ?? profileLines(file, lines, profile).map(parseSetting));
   const found: Partial<Record<Field, string>> = {};
   for (const [name, value] of settings) {
     const field = fieldOf(name);
@@ -35,13 +35,13 @@ export function readKeyFile(file: string, profile: string | undefined): S3Keys {
       hint: 'keep one set of credentials in the file, or put each set in its own [profile]',
     });
   }
-  if (found.id !== undefined && found.secret !== undefined) return checkedKeys(found, file);
+  if (found.id !== undefined && found.secret !== undefined) return validateKeys(found, file);
   const [id = '', secret = ''] = lines.map(withoutQuotes);
   // A setting that is not understood must not be taken for an access key.
   const isBare =
     /^[^\s=,;[{`]+=*$/.test(id) && !id.endsWith(':') && !settings.some(([name]) => fieldOf(name) !== undefined);
   if (isBare && /^\S+$/.test(secret)) {
-    return checkedKeys({ id, secret }, file);
+    return validateKeys({ id, secret }, file);
   }
   const isIndirect = lines.some(line => /^(?:role_arn|credential_process|sso_\w+)\s*=/.test(line));
   throw new DqliteError('CONFIGURATION', `${file} contains no S3 credentials`, {
@@ -84,14 +84,14 @@ function csvSettings(lines: readonly string[]): Setting[] | undefined {
 }
 
 /** Parses one name and value in the syntax of INI, YAML, sh, cmd or PowerShell. */
-function settingOf(line: string): Setting {
+function parseSetting(line: string): Setting {
   const [, name = '', value = ''] =
     /^(?:(?:export|set|-)\s+|\$env:)?([\w -]+?)\s*[=:]\s*(.*?)(?:\s+;.*)?$/i.exec(withoutQuotes(line)) ?? [];
   return [name, withoutQuotes(value)];
 }
 
 /** Returns the lines of a profile. If `profile` is undefined, uses `default`, or else the first profile with an access key. */
-function sectionOf(file: string, lines: readonly string[], profile: string | undefined): readonly string[] {
+function profileLines(file: string, lines: readonly string[], profile: string | undefined): readonly string[] {
   const sections = new Map<string, string[]>();
   let current: string[] = [];
   for (const line of lines) {
@@ -100,7 +100,7 @@ function sectionOf(file: string, lines: readonly string[], profile: string | und
     else sections.set(withoutQuotes(name), (current = sections.get(withoutQuotes(name)) ?? []));
   }
   if (sections.size === 0) return lines;
-  const hasKey = (section: readonly string[]): boolean => section.some(line => fieldOf(settingOf(line)[0]) === 'id');
+  const hasKey = (section: readonly string[]): boolean => section.some(line => fieldOf(parseSetting(line)[0]) === 'id');
   const section = sections.get(profile ?? 'default');
   if (profile === undefined)
     return (section !== undefined && hasKey(section) ? section : [...sections.values()].find(hasKey)) ?? [];

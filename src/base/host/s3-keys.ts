@@ -8,7 +8,7 @@ import path from 'node:path';
 import { DqliteError } from '../lib/errors.ts';
 import { withoutQuotes } from '../lib/user-text.ts';
 import { addressOf, amazonEndpoint, endpointUrl, parseS3Url } from './s3-address.ts';
-import { checkedKeys } from './s3-credentials.ts';
+import { validateKeys } from './s3-credentials.ts';
 import { readKeyFile, readToken } from './s3-key-file.ts';
 import type { WebIdentity } from './s3-web-identity.ts';
 import type { Clock, S3Keys, S3KeySource, S3Location } from './types.ts';
@@ -108,7 +108,7 @@ export function keysFrom(
     keys() {
       if (chosen !== undefined) return readKeyFile(chosen, profile ?? variable('AWS_PROFILE'));
       if (profile === undefined && id !== undefined && secret !== undefined) {
-        return checkedKeys({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
+        return validateKeys({ id, secret, session }, 'AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY');
       }
       throw new DqliteError('CONFIGURATION', 'S3 credentials are missing', {
         hint: 'specify a credentials file or a web identity token, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Instance metadata is not used',

@@ -1,7 +1,7 @@
 /** An object store in a bucket of S3 or an S3-compatible server. */
 
 import { S3Client } from './s3-client.ts';
-import { element, errorField, escaped, type HttpResponse } from './s3-http.ts';
+import { xmlText, errorField, escapeXml, type HttpResponse } from './s3-http.ts';
 import type { ByteRange, Clock, ListedObject, ListOptions, Objects, S3Location } from './types.ts';
 
 /** S3's limit for one listing and for one bulk delete. */
@@ -46,7 +46,7 @@ export class S3Objects implements Objects {
       if (token !== undefined) query['continuation-token'] = token;
       // "0" sorts right after "/", so this skips the content of a subdirectory.
       else if (last !== '') query['start-after'] = prefix + last.replace(/\/$/, '0');
-      const page = await this.#client.run({ method: 'GET', query, done: 'listed', parse: pageOf });
+      const page = await this.#client.run({ method: 'GET', query, pastTense: 'listed', parse: parseListPage });
       const { size: before } = found;
       let isNested = false;
       for (const { name: key, size } of page.objects) {
@@ -83,7 +83,7 @@ export class S3Objects implements Objects {
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array | undefined> {
     const headers = range && { Range: `bytes=${range.offset}-${range.offset + range.size - 1}` };
-    const request = { method: 'GET', key: this.#prefix + name, headers, done: 'read' } as const;
+    const request = { method: 'GET', key: this.#prefix + name, headers, pastTense: 'read' } as const;
     const parse = (response: HttpResponse): Uint8Array | null | undefined => {
       const { status, body } = response;
       if (isMissing(response)) return null;
@@ -91,7 +91,7 @@ export class S3Objects implements Objects {
       if (status === 416) return new Uint8Array();
       // A server may ignore the range.
       if (status === 200) return body.subarray(range.offset, range.offset + range.size);
-      return status === 206 ? checkedRange(response, range) : undefined;
+      return status === 206 ? validateRange(response, range) : undefined;
     };
     const result = await this.#client.run({
       ...request,
@@ -105,39 +105,50 @@ export class S3Objects implements Objects {
 
   async #isUnlisted(key: string): Promise<boolean> {
     const query = { 'list-type': '2', prefix: key, 'max-keys': '1' };
-    const { objects, isTruncated } = await this.#client.run({ method: 'GET', query, done: 'listed', parse: pageOf });
+    const { objects, isTruncated } = await this.#client.run({
+      method: 'GET',
+      query,
+      pastTense: 'listed',
+      parse: parseListPage,
+    });
     return objects.length === 0 ? !isTruncated : objects.every(({ name }) => name !== key);
   }
 
   async write(name: string, body: Uint8Array): Promise<void> {
-    await this.#client.run({ method: 'PUT', key: this.#prefix + name, body, done: 'written', parse: acknowledged });
+    await this.#client.run({
+      method: 'PUT',
+      key: this.#prefix + name,
+      body,
+      pastTense: 'written',
+      parse: parseSuccess,
+    });
   }
 
   /** Uses a conditional PUT. A server may answer the loser of a race with 409 or 500; the client retries and then gets 412. */
   create(name: string, body: Uint8Array): Promise<boolean> {
     return this.#client.run({
-      ...{ method: 'PUT', key: this.#prefix + name, headers: { 'If-None-Match': '*' }, body, done: 'written' },
-      parse: response => (response.status === 412 ? false : acknowledged(response)),
+      ...{ method: 'PUT', key: this.#prefix + name, headers: { 'If-None-Match': '*' }, body, pastTense: 'written' },
+      parse: response => (response.status === 412 ? false : parseSuccess(response)),
     });
   }
 
   async remove(names: readonly string[]): Promise<void> {
-    const parse = (response: HttpResponse): true | undefined => isMissing(response) || acknowledged(response);
+    const parse = (response: HttpResponse): true | undefined => isMissing(response) || parseSuccess(response);
     for (let start = 0; start < names.length; start += PAGE_KEYS) {
       const keys = names.slice(start, start + PAGE_KEYS).map(name => this.#prefix + name);
       if (keys.length > 1 && (await this.#removeInBulk(keys))) continue;
       for (let i = 0; i < keys.length; i += PARALLEL_DELETES) {
         const some = keys.slice(i, i + PARALLEL_DELETES);
-        await Promise.all(some.map(key => this.#client.run({ method: 'DELETE', key, done: 'removed', parse })));
+        await Promise.all(some.map(key => this.#client.run({ method: 'DELETE', key, pastTense: 'removed', parse })));
       }
     }
   }
 
   /** Returns false if the server does not support DeleteObjects or reports an error for any key. */
   #removeInBulk(keys: readonly string[]): Promise<boolean> {
-    const objects = keys.map(key => `<Object><Key>${escaped(key)}</Key></Object>`);
+    const objects = keys.map(key => `<Object><Key>${escapeXml(key)}</Key></Object>`);
     return this.#client.run({
-      ...{ method: 'POST', query: { delete: '' }, headers: { 'Content-Type': 'text/xml' }, done: 'removed' },
+      ...{ method: 'POST', query: { delete: '' }, headers: { 'Content-Type': 'text/xml' }, pastTense: 'removed' },
       body: Buffer.from(`<Delete><Quiet>true</Quiet>${objects.join('')}</Delete>`),
       parse: ({ status, body }) => {
         if (status >= 300) return [400, 403, 404, 405, 501].includes(status) ? false : undefined;
@@ -155,10 +166,10 @@ const isDenied = (response: HttpResponse): boolean =>
   response.status === 403 && errorField(response, 'Code') === 'AccessDenied';
 
 /** Returns true if S3 reports success. Rejects HTML, because a login page at the endpoint answers 200 but stores nothing. */
-const acknowledged = ({ status, body }: HttpResponse): true | undefined =>
+const parseSuccess = ({ status, body }: HttpResponse): true | undefined =>
   (status < 300 && !/<(?:Error|html|!doctype html)/i.test(body.toString())) || undefined;
 
-function checkedRange({ headers, body }: HttpResponse, { offset, size }: ByteRange): Uint8Array {
+function validateRange({ headers, body }: HttpResponse, { offset, size }: ByteRange): Uint8Array {
   const [, first, total] = /^bytes (\d+)-\d+\/(\d+|\*)$/.exec(headers['content-range'] ?? '') ?? [];
   const expected = total === '*' ? body.length : Math.min(size, Number(total) - offset);
   if (first === undefined || (Number(first) === offset && body.length === expected)) return body;
@@ -167,26 +178,26 @@ function checkedRange({ headers, body }: HttpResponse, { offset, size }: ByteRan
   );
 }
 
-function pageOf({ status, body }: HttpResponse): Page | undefined {
+function parseListPage({ status, body }: HttpResponse): Page | undefined {
   const xml = body.toString();
   if (status !== 200 || !xml.includes('<ListBucketResult')) return undefined;
   // The API reference warns that a response with status 200 can contain invalid XML.
   if (!/<\/ListBucketResult>|<ListBucketResult[^>]*\/>/.test(xml)) throw new Error('the listing is incomplete');
-  const isEncoded = element(xml, 'EncodingType') === 'url';
+  const isEncoded = xmlText(xml, 'EncodingType') === 'url';
   const objects = [...xml.matchAll(/<(Contents|CommonPrefixes)>(.*?)<\/\1>/gs)].flatMap(([, kind, item]) => {
     // Some servers put all prefixes into one element.
     const parts = kind === 'Contents' ? [item!] : item!.split(/(?=<Prefix>)/).filter(part => part.trim() !== '');
     return parts.map(part => {
-      const key = element(part, kind === 'Contents' ? 'Key' : 'Prefix');
+      const key = xmlText(part, kind === 'Contents' ? 'Key' : 'Prefix');
       if (key === undefined) throw new Error('the listing has an entry without a key');
       return {
         name: isEncoded ? decodeURIComponent(key.replaceAll('+', ' ')) : key,
-        size: Number(element(part, 'Size') ?? 0),
+        size: Number(xmlText(part, 'Size') ?? 0),
       };
     });
   });
-  const token = element(xml, 'NextContinuationToken') || undefined;
-  const flag = element(xml, 'IsTruncated')?.trim().toLowerCase();
+  const token = xmlText(xml, 'NextContinuationToken') || undefined;
+  const flag = xmlText(xml, 'IsTruncated')?.trim().toLowerCase();
   return {
     objects: objects.sort((a, b) => (a.name < b.name ? -1 : 1)),
     isTruncated: flag === undefined ? token !== undefined : flag !== 'false',

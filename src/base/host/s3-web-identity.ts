@@ -1,8 +1,8 @@
 /** Exchanges a web identity token, such as that of a Kubernetes service account, for temporary credentials. */
 
 import { DqliteError } from '../lib/errors.ts';
-import { checkedKeys } from './s3-credentials.ts';
-import { element, errorField, errorText, send, type HttpResponse } from './s3-http.ts';
+import { validateKeys } from './s3-credentials.ts';
+import { xmlText, errorField, errorText, send, type HttpResponse } from './s3-http.ts';
 import { readToken } from './s3-key-file.ts';
 import { systemText } from './system-text.ts';
 import { sleep } from './timers.ts';
@@ -17,8 +17,8 @@ export interface WebIdentity {
 }
 
 /** Pauses between attempts. The API reference calls for retries if STS cannot reach the identity provider. */
-const PAUSES_MS = [200, 1000];
-const TRANSIENT = /^(?:IDPCommunicationError|Throttling)/;
+const RETRY_DELAYS_MS = [200, 1000];
+const TRANSIENT_CODES = /^(?:IDPCommunicationError|Throttling)/;
 
 /** Calls AssumeRoleWithWebIdentity, which is not signed. Rejects with DqliteError. */
 export async function assumeRole(
@@ -37,13 +37,13 @@ export async function assumeRole(
     const outcome = await send({ origin: endpoint, method: 'POST', path: endpoint.pathname, headers, body }).catch(
       systemText,
     );
-    if (typeof outcome !== 'string' && outcome.status === 200) return keysIn(outcome, endpoint);
+    if (typeof outcome !== 'string' && outcome.status === 200) return parseStsCredentials(outcome, endpoint);
     const isTransient =
       typeof outcome === 'string' ||
       outcome.status >= 500 ||
       outcome.status === 429 ||
-      TRANSIENT.test(errorField(outcome, 'Code') ?? '');
-    const pauseMs = isTransient ? PAUSES_MS[attempt] : undefined;
+      TRANSIENT_CODES.test(errorField(outcome, 'Code') ?? '');
+    const pauseMs = isTransient ? RETRY_DELAYS_MS[attempt] : undefined;
     if (pauseMs === undefined) {
       // Redact the token, which a server may quote in its error message.
       const reason =
@@ -60,11 +60,11 @@ export async function assumeRole(
   }
 }
 
-function keysIn({ body }: HttpResponse, endpoint: URL): S3Keys {
+function parseStsCredentials({ body }: HttpResponse, endpoint: URL): S3Keys {
   const [id, secret, session, expires] = ['AccessKeyId', 'SecretAccessKey', 'SessionToken', 'Expiration'].map(name =>
-    element(body.toString(), name)?.trim(),
+    xmlText(body.toString(), name)?.trim(),
   );
-  return checkedKeys(
+  return validateKeys(
     { id, secret, session, expires: new Date(expires ?? Number.NaN) },
     `the STS response from ${endpoint.host}`,
   );

@@ -8,7 +8,7 @@ import {
   errorOf,
   failureOf,
   perform,
-  RequestedObjects,
+  RemoteObjects,
   type ObjectFailure,
   type ObjectStoreRequest,
   type Result,
@@ -16,7 +16,7 @@ import {
 import { Rpc } from './rpc.ts';
 import type { Objects } from './types.ts';
 
-interface Lender {
+interface DirectoryService {
   /** Returns the error as data, because an RPC would lose the class of a FileError. */
   perform(
     directory: string,
@@ -33,7 +33,7 @@ function bytesOfResult(value: unknown): ArrayBuffer[] {
 /** Serves a child thread's directory requests in the parent thread. Returns a function that cancels those requests. */
 export function shareDirectories(port: MessagePort, open: (directory: string) => Promise<Objects>): () => void {
   const stores = new Map<string, Promise<Objects>>();
-  const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<Lender>({
+  const receive = new Rpc({ post: port.postMessage.bind(port) }, bytesOfResult).serve<DirectoryService>({
     async perform(directory, request, body) {
       try {
         if (!stores.has(directory)) stores.set(directory, open(directory));
@@ -53,11 +53,11 @@ export function shareDirectories(port: MessagePort, open: (directory: string) =>
 
 /** Returns a function with which a child thread opens a directory through its parent thread. */
 export function useSharedDirectories(port: MessagePort): (directory: string) => Objects {
-  const lender = new Rpc<Lender>({ post: port.postMessage.bind(port) });
-  port.on('message', lender.receive);
+  const parent = new Rpc<DirectoryService>({ post: port.postMessage.bind(port) });
+  port.on('message', parent.receive);
   return directory =>
-    new RequestedObjects(directory, async (request, body) => {
-      const result = await lender.call('perform', directory, request, body);
+    new RemoteObjects(directory, async (request, body) => {
+      const result = await parent.call('perform', directory, request, body);
       if ('failure' in result) throw errorOf(result.failure);
       return result;
     });

@@ -13,9 +13,9 @@ import { nextTick } from './real-clock.ts';
 import type { ByteStream, ThreadPort } from './types.ts';
 
 /** The maximum number of unacknowledged bytes in each direction. The last message may exceed it. */
-const MAX_AHEAD_BYTES = 128 * 1024;
+const MAX_UNACKED_BYTES = 128 * 1024;
 /** An acknowledgment covers at least this many bytes, because each message wakes a thread. */
-const RECEIPT_BYTES = 32 * 1024;
+const MIN_ACK_BYTES = 32 * 1024;
 
 export type StreamMessage =
   | { readonly kind: 'bytes'; readonly stream: number; readonly bytes: Uint8Array }
@@ -33,7 +33,7 @@ function sendBytes(port: ThreadPort, stream: number, bytes: Uint8Array): void {
 }
 
 /** Acknowledges consumed bytes to the other side. */
-class Receipts {
+class Acknowledger {
   readonly #stream: number;
   readonly #port: ThreadPort;
   #size = 0;
@@ -45,7 +45,7 @@ class Receipts {
 
   add(size: number): void {
     this.#size += size;
-    if (this.#size < RECEIPT_BYTES) return;
+    if (this.#size < MIN_ACK_BYTES) return;
     this.#port.post({ kind: 'taken', stream: this.#stream, size: this.#size } satisfies StreamMessage);
     this.#size = 0;
   }
@@ -56,9 +56,9 @@ export class LentStream {
   readonly #id: number;
   readonly #stream: ByteStream;
   readonly #port: ThreadPort;
-  readonly #receipts: Receipts;
+  readonly #acknowledger: Acknowledger;
   /** Bytes that the borrower has not consumed yet. */
-  #ahead = 0;
+  #unackedBytes = 0;
   #isPaused = false;
 
   /** `closed` is called when the stream has closed and its id can be reused. */
@@ -66,7 +66,7 @@ export class LentStream {
     this.#id = id;
     this.#stream = stream;
     this.#port = port;
-    this.#receipts = new Receipts(id, port);
+    this.#acknowledger = new Acknowledger(id, port);
     // A socket never reuses the buffer of received bytes, but other streams may.
     const isSocket = stream instanceof net.Socket;
     let failure: Error | undefined;
@@ -86,9 +86,9 @@ export class LentStream {
   /** Sends bytes that were read from the stream. */
   forward(read: Uint8Array): void {
     if (read.length === 0) return;
-    this.#ahead += read.length;
+    this.#unackedBytes += read.length;
     sendBytes(this.#port, this.#id, read);
-    if (this.#ahead < MAX_AHEAD_BYTES || this.#isPaused) return;
+    if (this.#unackedBytes < MAX_UNACKED_BYTES || this.#isPaused) return;
     this.#isPaused = true;
     this.#stream.pause();
   }
@@ -103,14 +103,14 @@ export class LentStream {
       case 'bytes': {
         const { bytes } = message;
         const taken = (error?: Error | null): void => {
-          if (!error) this.#receipts.add(bytes.length);
+          if (!error) this.#acknowledger.add(bytes.length);
         };
         this.#stream.write(bytes, taken);
         return;
       }
       case 'taken':
-        this.#ahead -= message.size;
-        if (!this.#isPaused || this.#ahead > MAX_AHEAD_BYTES / 2) return;
+        this.#unackedBytes -= message.size;
+        if (!this.#isPaused || this.#unackedBytes > MAX_UNACKED_BYTES / 2) return;
         this.#isPaused = false;
         this.#stream.resume();
         return;
@@ -129,13 +129,13 @@ export class BorrowedStream implements ByteStream {
   readonly peer: string;
   readonly #id: number;
   readonly #port: ThreadPort;
-  readonly #receipts: Receipts;
+  readonly #acknowledger: Acknowledger;
   readonly #closed: () => void;
   readonly #emitter = new EventEmitter();
   /** Messages that have arrived but were not emitted yet. */
   readonly #waiting = new Queue<Exclude<StreamMessage, { kind: 'taken' }>>();
   /** Unacknowledged bytes. */
-  #ahead = 0;
+  #unackedBytes = 0;
   /** The callbacks of writes that have exceeded the limit. */
   #writes: (() => void)[] = [];
   #isFlowing = false;
@@ -147,16 +147,16 @@ export class BorrowedStream implements ByteStream {
     this.#id = id;
     this.peer = peer;
     this.#port = port;
-    this.#receipts = new Receipts(id, port);
+    this.#acknowledger = new Acknowledger(id, port);
     this.#closed = closed;
   }
 
   /**
-   * Excludes the first `MAX_AHEAD_BYTES`, which are in transit to the other thread, just as a socket excludes the bytes in the
+   * Excludes the first `MAX_UNACKED_BYTES`, which are in transit to the other thread, just as a socket excludes the bytes in the
    * kernel's buffer.
    */
   get writableLength(): number {
-    return Math.max(0, this.#ahead - MAX_AHEAD_BYTES);
+    return Math.max(0, this.#unackedBytes - MAX_UNACKED_BYTES);
   }
 
   on(event: string, listener: (...values: never[]) => void): void {
@@ -166,7 +166,7 @@ export class BorrowedStream implements ByteStream {
   received(message: StreamMessage): void {
     if (this.destroyed) return;
     if (message.kind === 'taken') {
-      this.#ahead -= message.size;
+      this.#unackedBytes -= message.size;
       if (this.writableLength > 0) return;
       for (const taken of this.#writes.splice(0)) taken();
       return;
@@ -181,7 +181,7 @@ export class BorrowedStream implements ByteStream {
   /** Sends bytes. The caller must not use their memory any more. */
   write(bytes: Uint8Array, taken: () => void): void {
     if (this.destroyed) return;
-    this.#ahead += bytes.length;
+    this.#unackedBytes += bytes.length;
     if (this.writableLength > 0) this.#writes.push(taken);
     else nextTick(taken);
     sendBytes(this.#port, this.#id, bytes);
@@ -219,7 +219,7 @@ export class BorrowedStream implements ByteStream {
       const message = this.#waiting.shift();
       if (message === undefined) return;
       if (message.kind === 'bytes') {
-        this.#receipts.add(message.bytes.length);
+        this.#acknowledger.add(message.bytes.length);
         this.#emitter.emit('data', message.bytes);
       } else if (message.kind === 'end') this.#emitter.emit('end');
       else this.#close(message.reason);

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import net from 'node:net';
 import { test } from 'node:test';
-import { oneBufferReader, streamReader, type SocketReader } from './socket-reader.ts';
+import { sharedBufferReader, streamReader, type SocketReader } from './socket-reader.ts';
 
 const TIMEOUT_MS = 20_000;
 
-const READERS: Readonly<Record<string, SocketReader>> = { 'one buffer': oneBufferReader, streams: streamReader };
+const READERS: Readonly<Record<string, SocketReader>> = { 'one buffer': sharedBufferReader, streams: streamReader };
 
 for (const [name, reader] of Object.entries(READERS)) {
   test(
@@ -52,7 +52,7 @@ test('a socket whose handle is not accessible is read as a stream', () => {
     },
   } as net.Socket;
   assert.equal(
-    oneBufferReader.accept(accepted, {}, () => {}),
+    sharedBufferReader.accept(accepted, {}, () => {}),
     accepted,
   );
   assert.ok(isResumed);

@@ -7,13 +7,13 @@
 import net from 'node:net';
 import { copyOf } from '../lib/small-bytes.ts';
 
-type Received = (bytes: Uint8Array) => void;
+type DataHandler = (bytes: Uint8Array) => void;
 
 export interface SocketReader {
   /** Returns the options for a socket that will connect. */
-  forConnecting(received: Received): { readonly onread?: net.OnReadOpts };
+  forConnecting(received: DataHandler): { readonly onread?: net.OnReadOpts };
   /** Returns the socket to use for a connection that a server has accepted and paused. Starts reading. */
-  accept(accepted: net.Socket, options: net.SocketConstructorOpts, received: Received): net.Socket;
+  accept(accepted: net.Socket, options: net.SocketConstructorOpts, received: DataHandler): net.Socket;
 }
 
 /** Reads through Node's stream layer, which emits the bytes as `data` events. */
@@ -25,7 +25,7 @@ export const streamReader: SocketReader = {
 /** The buffer that all sockets read into. */
 const readBuffer = new Uint8Array(64 * 1024);
 
-function intoOneBuffer(received: Received): net.OnReadOpts {
+function onreadOptions(received: DataHandler): net.OnReadOpts {
   const callback = (size: number): boolean => {
     received(copyOf(readBuffer.subarray(0, size)));
     return true;
@@ -38,14 +38,18 @@ function intoOneBuffer(received: Received): net.OnReadOpts {
  * sockets that it accepts, so this moves an accepted socket's private handle to a new socket with that option. If the handle
  * field is missing, it falls back to `streamReader`.
  */
-export const oneBufferReader: SocketReader = {
-  forConnecting: received => ({ onread: intoOneBuffer(received) }),
+export const sharedBufferReader: SocketReader = {
+  forConnecting: received => ({ onread: onreadOptions(received) }),
   accept(accepted, options, received) {
     const owner = accepted as unknown as { _handle?: object | null };
     const handle = owner._handle;
     if (typeof handle !== 'object' || handle === null) return streamReader.accept(accepted, options, received);
     owner._handle = null;
-    const socket = new net.Socket({ ...options, handle, onread: intoOneBuffer(received) } as net.SocketConstructorOpts);
+    const socket = new net.Socket({
+      ...options,
+      handle,
+      onread: onreadOptions(received),
+    } as net.SocketConstructorOpts);
     // The server counts the connection as open until the accepted socket is destroyed.
     return socket.once('close', () => accepted.destroy());
   },

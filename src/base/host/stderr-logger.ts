@@ -10,13 +10,13 @@ export type LogLevel = (typeof LOG_LEVELS)[number];
 
 /** `name` tags the lines when the node is embedded in an application. */
 export function stderrLogger(level: LogLevel, name?: string): Logger {
-  const least = LOG_LEVELS.indexOf(level);
+  const minLevel = LOG_LEVELS.indexOf(level);
   const method = (own: LogLevel): ((fields: object, message: string) => void) => {
-    if (LOG_LEVELS.indexOf(own) < least) return () => {};
+    if (LOG_LEVELS.indexOf(own) < minLevel) return () => {};
     return (fields, message) => {
-      let line = `time=${new Date().toISOString()} level=${own}${name === undefined ? '' : ` name=${name}`} msg=${quoted(message)}`;
+      let line = `time=${new Date().toISOString()} level=${own}${name === undefined ? '' : ` name=${name}`} msg=${quoteIfNeeded(message)}`;
       for (const [key, value] of Object.entries(fields)) {
-        if (value !== undefined) line += ` ${key}=${quoted(textOf(value))}`;
+        if (value !== undefined) line += ` ${key}=${quoteIfNeeded(textOf(value))}`;
       }
       writeLine(line);
     };
@@ -48,6 +48,6 @@ function textOf(value: unknown): string {
   return toJson(value) ?? '';
 }
 
-function quoted(text: string): string {
+function quoteIfNeeded(text: string): string {
   return /^[\w.:/@+-]+$/.test(text) ? text : JSON.stringify(text);
 }

@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { NodeBlockingFile } from './blocking-file.ts';
-import { reservedBytes, spaceSync } from './disk-space.ts';
+import { reservedBytes, diskSpaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
@@ -45,7 +45,7 @@ export class NodeTemporaryFile extends NodeBlockingFile implements TemporaryFile
 
   #checkSpace(): void {
     const directory = this.handle.path;
-    const { freeBytes, totalBytes } = this.call(() => spaceSync(directory));
+    const { freeBytes, totalBytes } = this.call(() => diskSpaceSync(directory));
     const reserved = Math.min(reservedBytes(totalBytes), MAX_RESERVED_BYTES);
     if (freeBytes >= reserved) return;
     const reason = `the last ${Math.ceil(reserved / MIB)} MiB of the disk are reserved for the log and snapshots`;

@@ -13,12 +13,12 @@ export interface NodeProcessOptions {
 }
 
 /** Options that load modules, or name a file that may do so. */
-const LOADS =
+const MODULE_LOADING_OPTIONS =
   /^(?:--(?:import|require|loader|experimental-loader|experimental-config-file|experimental-default-config-file)|-r)$/;
 /** An option that applies only to source code passed as a string. A worker thread starts from a file and rejects it. */
-const IS_TEXT = '--input-type';
+const INPUT_TYPE_OPTION = '--input-type';
 /** Matches the loaders of Yarn Plug'n'Play, which threads must keep in order to resolve packages. */
-const RESOLVES_PACKAGES = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
+const PNP_LOADER = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
 
 /**
  * Returns the process's options that load no modules, as NODE_OPTIONS words for a thread. Returns undefined if no
@@ -26,14 +26,16 @@ const RESOLVES_PACKAGES = /(?:^|[/\\])\.pnp\.(?:c?js|loader\.mjs)$/;
  * process-wide anyway.
  */
 export function threadOptions({ execArgv, env }: NodeProcessOptions): string[] | undefined {
-  const given = [...optionsIn(wordsOf(env['NODE_OPTIONS'] ?? '')), ...optionsIn(execArgv)];
-  const kept = given.filter(({ name, value }) => name !== IS_TEXT && (!LOADS.test(name) || findsPackages(value)));
+  const given = [...parseOptions(splitWords(env['NODE_OPTIONS'] ?? '')), ...parseOptions(execArgv)];
+  const kept = given.filter(
+    ({ name, value }) => name !== INPUT_TYPE_OPTION && (!MODULE_LOADING_OPTIONS.test(name) || isPnpLoader(value)),
+  );
   if (kept.length === given.length) return undefined;
-  return kept.filter(({ name }) => process.allowedNodeEnvironmentFlags.has(name)).map(quoted);
+  return kept.filter(({ name }) => process.allowedNodeEnvironmentFlags.has(name)).map(formatOption);
 }
 
 /** Removes the process-wide option that made a worker fail to start. Returns undefined if the error has another cause. */
-export function withoutRefused(options: readonly string[], refusal: unknown): string[] | undefined {
+export function withoutRejectedOption(options: readonly string[], refusal: unknown): string[] | undefined {
   if (codeOf(refusal) !== 'ERR_WORKER_INVALID_EXEC_ARGV') return undefined;
   const named = new Set(messageOf(refusal).match(/--?[\w-]+/g));
   const others = options.filter(option => !named.has(/^[\w-]+/.exec(option)![0]));
@@ -47,7 +49,7 @@ interface Option {
 }
 
 /** Groups words into options. A word that does not begin with `-` is the value of the preceding option. */
-function optionsIn(words: readonly string[]): Option[] {
+function parseOptions(words: readonly string[]): Option[] {
   const options: Option[] = [];
   for (const word of words) {
     const last = options.at(-1);
@@ -61,17 +63,17 @@ function optionsIn(words: readonly string[]): Option[] {
   return options;
 }
 
-const findsPackages = (value: string | undefined): boolean => value !== undefined && RESOLVES_PACKAGES.test(value);
+const isPnpLoader = (value: string | undefined): boolean => value !== undefined && PNP_LOADER.test(value);
 
 /** Splits NODE_OPTIONS at spaces outside double quotes. Inside them, a backslash escapes `"` and `\`. */
-function wordsOf(text: string): string[] {
+function splitWords(text: string): string[] {
   const words = text.match(/(?:[^ "]|"(?:[^"\\]|\\.)*"?)+/gs) ?? [];
   return words.map(word =>
     word.replaceAll(/"((?:[^"\\]|\\.)*)"?/gs, (_, inner: string) => inner.replaceAll(/\\(.)/gs, '$1')),
   );
 }
 
-function quoted({ name, value }: Option): string {
+function formatOption({ name, value }: Option): string {
   if (value === undefined) return name;
   // Only long options accept the `name=value` form.
   const text = `"${value.replaceAll(/["\\]/g, '\\$&')}"`;

@@ -13,7 +13,7 @@ import { DqliteError, messageOf } from '../lib/errors.ts';
 import { shareDirectories } from './shared-directories.ts';
 import { cpuTimeMs } from './cpu-time.ts';
 import { codeOf } from './system-text.ts';
-import { threadOptions, withoutRefused } from './thread-options.ts';
+import { threadOptions, withoutRejectedOption } from './thread-options.ts';
 import type { Objects, Thread, ThreadHandlers, ThreadProgram, Threads } from './types.ts';
 
 /** What a new worker needs to start. */
@@ -36,7 +36,7 @@ const CODE_RANGE_MIB = 64;
 const SMALL_HEAP = { maxYoungGenerationSizeMb: 6 };
 
 /** A bundler must put this file next to the bundle. */
-const FIRST_MODULE = './dqlite-node-thread.js';
+const ENTRY_MODULE = './dqlite-node-thread.js';
 
 export class NodeThreads implements Threads {
   readonly #openDirectory: ((directory: string) => Promise<Objects>) | undefined;
@@ -57,14 +57,14 @@ export class NodeThreads implements Threads {
       transferList: channel && [channel.port2],
       resourceLimits: { codeRangeSizeMb: CODE_RANGE_MIB, ...(hasSmallHeap && SMALL_HEAP) },
     });
-    const stopLending = open && shareDirectories(channel!.port1, open);
+    const stopSharing = open && shareDirectories(channel!.port1, open);
     let failure: Error | undefined;
     worker.on('message', (message: unknown) => handlers.received(message));
     worker.on('error', error => {
       failure = error instanceof Error ? error : new Error(String(error));
     });
     worker.on('exit', () => {
-      stopLending?.();
+      stopSharing?.();
       handlers.ended(failure);
     });
     // Adding a message listener calls `ref()` on the worker, so `unref()` must come last.
@@ -73,7 +73,7 @@ export class NodeThreads implements Threads {
       id: worker.threadId,
       post: (message, transferred) => worker.postMessage(message, transferred as readonly TransferListItem[]),
       stop: () => {
-        stopLending?.();
+        stopSharing?.();
         void worker.terminate();
       },
       computedMs: () => cpuTimeMs(Atomics.load(number, 0)),
@@ -82,8 +82,8 @@ export class NodeThreads implements Threads {
 }
 
 /** Returns the entry point of threads and helper processes. Throws DqliteError CONFIGURATION if it is missing. */
-export function firstModule(): URL {
-  const first = new URL(FIRST_MODULE, import.meta.url);
+export function entryModuleUrl(): URL {
+  const first = new URL(ENTRY_MODULE, import.meta.url);
   if (!existsSync(first)) {
     throw new DqliteError(
       'CONFIGURATION',
@@ -97,20 +97,20 @@ export function firstModule(): URL {
 }
 
 function newWorker(options: WorkerOptions): Worker {
-  const first = firstModule();
+  const first = entryModuleUrl();
   let inherited = threadOptions(process);
   for (;;) {
     try {
       const own = inherited && { execArgv: [], env: { ...process.env, NODE_OPTIONS: inherited.join(' ') } };
       return new Worker(first, { ...options, ...own });
     } catch (error) {
-      inherited = inherited && withoutRefused(inherited, error);
-      if (inherited === undefined) throw notStarted(error);
+      inherited = inherited && withoutRejectedOption(inherited, error);
+      if (inherited === undefined) throw workerStartError(error);
     }
   }
 }
 
-function notStarted(error: unknown): unknown {
+function workerStartError(error: unknown): unknown {
   if (codeOf(error) !== 'ERR_ACCESS_DENIED') return error;
   return new DqliteError('CONFIGURATION', `this process is not allowed to start worker threads: ${messageOf(error)}`, {
     cause: error,

@@ -18,13 +18,13 @@ const MONTHS = 'january february march april may june july august september octo
 const WEEKDAY = /^(?:mon|tue|wed|thu|fri|sat|sun)[a-z]*,? /i;
 /** Matches the output of `date`, such as Dec 24 09:30:00 UTC 2026. */
 const YEAR_LAST = /^([a-z]+ \d\d?) (\d.*) (\d{4})$/i;
-const DATES = [
+const DATE_PATTERNS = [
   /^(?<year>\d{4})[-/.](?<month>\d\d?)[-/.](?<day>\d\d?)(?!\d)/,
   /^(?<year>\d{4})(?<month>\d\d)(?<day>\d\d)(?=T)/i,
   /^(?<day>\d\d?)[ /-](?<month>[a-z]{3,})[ /-](?<year>\d{4})(?!\d)/i,
   /^(?<month>[a-z]{3,}) (?<day>\d\d?),? (?<year>\d{4})(?!\d)/i,
 ];
-const CLOCKS = [
+const TIME_PATTERNS = [
   /^(?:[T_:]|,? )?(?<hour>\d\d?):(?<minute>\d\d)(?::(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?(?: ?(?<half>[ap]m)\b)?/i,
   /^T(?<hour>\d\d)(?<minute>\d\d)(?:(?<second>\d\d)(?:[.,](?<fraction>\d+))?)?/i,
 ];
@@ -43,7 +43,7 @@ const localZone: Zone = ms => -new Date(ms).getTimezoneOffset() * MINUTE_MS;
  * far in the future a time may be, to allow for clock skew. Throws DqliteError USAGE.
  */
 export function parseRestorePoint(text: string, option: string, nowMs: number, skewMs = 0): Date | number {
-  const word = normalized(text);
+  const word = normalizeText(text);
   if (/^\d{1,15}$/.test(word)) return Number(word);
   const ms = relativeMs(word, nowMs) ?? absoluteMs(word, option, nowMs);
   if (ms === undefined || Number.isNaN(new Date(ms).getTime())) {
@@ -59,7 +59,7 @@ export function parseRestorePoint(text: string, option: string, nowMs: number, s
 
 /** Parses a time with a date, which may be in the future. Throws DqliteError USAGE. */
 export function parseTime(text: string, option: string): Date {
-  const time = new Date(absoluteMs(normalized(text), option, undefined) ?? Number.NaN);
+  const time = new Date(absoluteMs(normalizeText(text), option, undefined) ?? Number.NaN);
   if (!Number.isNaN(time.getTime())) return time;
   throw new DqliteError('USAGE', `${option} must be a time, such as ${TIME_FORMS}, not "${text}"`);
 }
@@ -73,7 +73,7 @@ export function timeText(time: Date): string {
 
 const offsetText = (ms: number): string => `${ms < 0 ? '-' : '+'}${new Date(Math.abs(ms)).toISOString().slice(11, 16)}`;
 
-const normalized = (text: string): string => text.trim().replaceAll(/\s+/g, ' ').replaceAll('\u2212', '-');
+const normalizeText = (text: string): string => text.trim().replaceAll(/\s+/g, ' ').replaceAll('\u2212', '-');
 
 function relativeMs(word: string, nowMs: number): number | undefined {
   if (word.toLowerCase() === 'now') return nowMs;
@@ -87,7 +87,10 @@ function relativeMs(word: string, nowMs: number): number | undefined {
 }
 
 /** Returns the fields of the first pattern that matches, and the text after them. */
-function take(patterns: readonly RegExp[], text: string): [Record<string, string | undefined> | undefined, string] {
+function matchFirst(
+  patterns: readonly RegExp[],
+  text: string,
+): [Record<string, string | undefined> | undefined, string] {
   const match = patterns.map(pattern => pattern.exec(text)).find(found => found !== null);
   return match === undefined ? [undefined, text] : [match.groups, text.slice(match[0].length)];
 }
@@ -98,8 +101,8 @@ function absoluteMs(word: string, option: string, nowMs: number | undefined): nu
   if (/^\d\d?[-/.]\d\d?[-/.]\d{2,4}\b/.test(word)) {
     throw new DqliteError('USAGE', `${option}: the order of day and month in "${word}" is ambiguous: use YYYY-MM-DD`);
   }
-  const [date, afterDate] = take(DATES, word.replace(WEEKDAY, '').replace(YEAR_LAST, '$1 $3 $2'));
-  const [clock, afterClock] = take(CLOCKS, afterDate);
+  const [date, afterDate] = matchFirst(DATE_PATTERNS, word.replace(WEEKDAY, '').replace(YEAR_LAST, '$1 $3 $2'));
+  const [clock, afterClock] = matchFirst(TIME_PATTERNS, afterDate);
   if (date === undefined && (clock === undefined || nowMs === undefined || WEEKDAY.test(word))) return undefined;
   // 2026-12-24-09 is more likely a mistyped time than a date with an offset.
   if (clock === undefined && /^-\d\d?$/.test(afterClock)) return undefined;

@@ -15,10 +15,10 @@ export function within<T>(
   keepsProcess = true,
 ): Promise<T | undefined> {
   let timer: Timer;
-  const late = new Promise<undefined>(
+  const timeout = new Promise<undefined>(
     resolve => (timer = clock.setTimer(limitMs, () => resolve(undefined), keepsProcess)),
   );
-  return Promise.race([work, late]).finally(() => timer.cancel());
+  return Promise.race([work, timeout]).finally(() => timer.cancel());
 }
 
 /** Calls back repeatedly until the timer is canceled. Keeps the process alive meanwhile. */

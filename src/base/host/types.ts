@@ -28,9 +28,7 @@ export interface Random {
   uint32(): number;
 }
 
-/**
- * The reasons for a failed file operation that callers distinguish. `EMFILE`: too many files and connections are open.
- */
+/** The reasons for a failed file operation that callers distinguish. `EMFILE`: too many files and connections are open. */
 export type FileErrorCode = 'ENOENT' | 'EEXIST' | 'ENOSPC' | 'EMFILE' | 'EIO' | 'EACCES' | 'OTHER';
 
 export class FileError extends Error {
@@ -71,10 +69,7 @@ export interface File {
   close(): Promise<void>;
 }
 
-/**
- * An anonymous file that is deleted when it is closed or its thread exits. Its methods are synchronous and throw
- * `FileError`.
- */
+/** An anonymous file that is deleted when it is closed or its thread exits. Its methods are synchronous and throw `FileError`. */
 export interface TemporaryFile extends Pick<BlockingFile, 'read' | 'write' | 'truncate'> {
   /** Must be called before the file grows. Throws ENOSPC well before the disk is full, to leave space for the log. */
   reserve(size: number): void;
@@ -342,9 +337,7 @@ export interface Credentials {
   readonly publicKey: Uint8Array;
   /** When that certificate expires, in milliseconds since 1970; undefined if it does not. */
   readonly expiresMs: number | undefined;
-  /**
-   * Returns options for `tls.createServer`. Throws DqliteError CONFIGURATION if these credentials are for clients only.
-   */
+  /** Returns options for `tls.createServer`. Throws DqliteError CONFIGURATION if these credentials are for clients only. */
   server(): object;
   /** Returns options for `tls.connect` to a host. */
   client(host: string): object;
@@ -357,7 +350,7 @@ export interface Credentials {
    * of the secret whose certificate the server presented, because the server accepts those. Returns undefined if they
    * are the current ones. Call this after `identify`.
    */
-  suiting(server: object): Credentials | undefined;
+  matchingServer(server: object): Credentials | undefined;
   /**
    * Returns whether the owner of other credentials is a member or a client; undefined if it would be rejected. Only the
    * simulator uses this.
@@ -374,10 +367,7 @@ export interface EncryptionOptions {
 }
 
 export interface EncryptedNet extends Net {
-  /**
-   * Uses other credentials for new connections. Open connections stay. If this side listens, it throws like
-   * `Credentials.server`.
-   */
+  /** Uses other credentials for new connections. Open connections stay. If this side listens, it throws like `Credentials.server`. */
   renew(credentials: Credentials): void;
 }
 

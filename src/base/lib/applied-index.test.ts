@@ -16,9 +16,9 @@ test('a wait for a log index ends exactly once: when the entry is applied, on ti
   wait(3, 10);
   wait(4, 0);
   for (const index of [5, 9, 7]) wait(index, 10 * index);
-  assert.equal(applied.wanted, 9);
+  assert.equal(applied.highestAwaited, 9);
   current = 6;
-  applied.advanced();
+  applied.notifyAdvanced();
   timers.get(90)!();
   applied.close();
   assert.deepEqual(ended, ['3 true', '4 false', '5 true', '9 false', '7 false']);

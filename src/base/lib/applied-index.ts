@@ -21,16 +21,13 @@ export class AppliedIndex {
   }
 
   /** The highest index that a caller is waiting for, or 0 if no caller is waiting. */
-  get wanted(): number {
+  get highestAwaited(): number {
     let highest = 0;
     for (const { index } of this.#waiters) highest = Math.max(highest, index);
     return highest;
   }
 
-  /**
-   * Calls `done` exactly once, possibly synchronously. Its argument is true if the entry was applied before the
-   * timeout.
-   */
+  /** Calls `done` exactly once, possibly synchronously. Its argument is true if the entry was applied before the timeout. */
   wait(index: number, timeoutMs: number, done: (isApplied: boolean) => void): void {
     if (this.#current() >= index || timeoutMs <= 0) return done(this.#current() >= index);
     const waiter: Waiter = {
@@ -46,7 +43,7 @@ export class AppliedIndex {
   }
 
   /** Must be called whenever the applied index advances. */
-  advanced(): void {
+  notifyAdvanced(): void {
     for (const { index, wake } of this.#waiters) if (index <= this.#current()) wake();
   }
 

@@ -35,12 +35,12 @@ export class ByteQueue {
     if (this.#size === 0 || chunk.length >= BLOCK_SIZE_BYTES) {
       this.#blocks.push({ bytes: chunk, end: chunk.length });
     } else {
-      this.#gather(chunk);
+      this.#appendToBlock(chunk);
     }
     this.#size += chunk.length;
   }
 
-  #gather(chunk: Uint8Array): void {
+  #appendToBlock(chunk: Uint8Array): void {
     let block = this.#blocks.peekLast();
     if (block === undefined || block.bytes.length - block.end < chunk.length) {
       block = { bytes: new Uint8Array(BLOCK_SIZE_BYTES), end: 0 };

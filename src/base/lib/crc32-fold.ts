@@ -19,8 +19,8 @@ const SCALE = 4;
 /** The exponents of the other terms of Q. */
 const TERMS = [84, 80, 70, 29, 8, 0];
 /** Blocks per loop iteration. At most 13, so that an iteration does not read what it writes. */
-const UNROLLED = 8;
-const STEP_SIZE = UNROLLED * BLOCK_SIZE;
+const BLOCKS_PER_STEP = 8;
+const STEP_SIZE = BLOCKS_PER_STEP * BLOCK_SIZE;
 /** The size of the remaining data after the first pass, and after the second. */
 const REST_SIZE = Math.ceil((DEGREE * SCALE) / STEP_SIZE) * STEP_SIZE;
 const FOLDED_SIZE = Math.ceil(DEGREE / BLOCK_SIZE) * BLOCK_SIZE;
@@ -109,43 +109,43 @@ const ALIGNMENT = 0;
 /** The numbers of the function's parameter and its locals, which start as zeros. Only `OFFSET` changes. */
 const [SIZE, OFFSET, ZERO, ZEROS] = [0, 1, 2, 3];
 
-const at = (offset: number): number[] => [ALIGNMENT, ...unsigned(offset)];
+const memoryOperand = (offset: number): number[] => [ALIGNMENT, ...leb128(offset)];
 const blocksIn = (size: number): number[] => Array.from({ length: size / BLOCK_SIZE }, (_, i) => i * BLOCK_SIZE);
 
 /** Emits code that XORs a block with the earlier blocks that fold into it. The block is at `from` plus the local `base`. */
-function sum(base: number, from: number, scale: number): number[] {
-  const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...at(offset)];
+function emitXorSum(base: number, from: number, scale: number): number[] {
+  const load = (offset: number): number[] => [LOCAL_GET, base, ...LOAD, ...memoryOperand(offset)];
   return [...load(from), ...TERMS.flatMap(term => [...load(from - scale * (DEGREE - term)), ...XOR])];
 }
 
-function remove(base: number, from: number, size: number, scale: number): number[] {
+function emitFold(base: number, from: number, size: number, scale: number): number[] {
   return blocksIn(size).flatMap(block => [
     LOCAL_GET,
     base,
-    ...sum(base, from + block, scale),
+    ...emitXorSum(base, from + block, scale),
     ...STORE,
-    ...at(from + block),
+    ...memoryOperand(from + block),
   ]);
 }
 
 /** Emits code that moves the remaining blocks to `to`, and zeroes the originals so that they do not fold into later blocks. */
-function keep(base: number, from: number, size: number, scale: number, to: number): number[] {
+function emitMove(base: number, from: number, size: number, scale: number, to: number): number[] {
   return blocksIn(size).flatMap(block => [
-    ...[LOCAL_GET, ZERO, ...sum(base, from + block, scale), ...STORE, ...at(to + block)],
-    ...[LOCAL_GET, base, LOCAL_GET, ZEROS, ...STORE, ...at(from + block)],
+    ...[LOCAL_GET, ZERO, ...emitXorSum(base, from + block, scale), ...STORE, ...memoryOperand(to + block)],
+    ...[LOCAL_GET, base, LOCAL_GET, ZEROS, ...STORE, ...memoryOperand(from + block)],
   ]);
 }
 
 function assemble(): Uint8Array {
   const body = [
     ...[2, 2, I32, 1, V128],
-    ...[LOOP, EMPTY, ...remove(OFFSET, DATA_AT, STEP_SIZE, SCALE)],
+    ...[LOOP, EMPTY, ...emitFold(OFFSET, DATA_AT, STEP_SIZE, SCALE)],
     // 128 has the same encoding as a signed and as an unsigned number.
-    ...[LOCAL_GET, OFFSET, CONST, ...unsigned(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
+    ...[LOCAL_GET, OFFSET, CONST, ...leb128(STEP_SIZE), ADD, LOCAL_SET, OFFSET],
     ...[LOCAL_GET, OFFSET, LOCAL_GET, SIZE, LESS, BRANCH_IF, 0, END],
-    ...keep(OFFSET, DATA_AT, REST_SIZE, SCALE, REST_AT),
-    ...remove(ZERO, REST_AT, REST_SIZE - FOLDED_SIZE, 1),
-    ...keep(ZERO, FOLDED_AT - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_AT),
+    ...emitMove(OFFSET, DATA_AT, REST_SIZE, SCALE, REST_AT),
+    ...emitFold(ZERO, REST_AT, REST_SIZE - FOLDED_SIZE, 1),
+    ...emitMove(ZERO, FOLDED_AT - FOLDED_SIZE, FOLDED_SIZE, 1, FOLDED_AT),
     END,
   ];
   return Uint8Array.from([
@@ -154,12 +154,12 @@ function assemble(): Uint8Array {
     ...section(3, [1, 0]),
     ...section(5, [1, 0, PAGES]),
     ...section(7, [2, ...name('memory'), 2, 0, ...name('fold'), 0, 0]),
-    ...section(10, [1, ...unsigned(body.length), ...body]),
+    ...section(10, [1, ...leb128(body.length), ...body]),
   ]);
 }
 
 function section(id: number, content: readonly number[]): number[] {
-  return [id, ...unsigned(content.length), ...content];
+  return [id, ...leb128(content.length), ...content];
 }
 
 function name(text: string): number[] {
@@ -167,7 +167,7 @@ function name(text: string): number[] {
 }
 
 /** Encodes an unsigned number as LEB128. */
-function unsigned(value: number): number[] {
+function leb128(value: number): number[] {
   const rest = value >>> 7;
-  return rest === 0 ? [value] : [(value & 0x7f) | 0x80, ...unsigned(rest)];
+  return rest === 0 ? [value] : [(value & 0x7f) | 0x80, ...leb128(rest)];
 }

@@ -1,28 +1,25 @@
-/**
- * Reads `DQLITE_*` variables. Unlike a shell, `docker --env-file` and systemd leave quotes, whitespace and carriage
- * returns in values.
- */
+/** Reads `DQLITE_*` variables. Unlike a shell, `docker --env-file` and systemd leave quotes, whitespace and carriage returns in values. */
 
 import { withoutQuotes } from './user-text.ts';
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 
 /** Matches a stray quote, a comment, or a `~` or `$VARIABLE` that a shell would have expanded. */
-const UNPROCESSED = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
+const SHELL_SYNTAX = /^["'~]|["']$|\s#|\$[{A-Za-z_]/;
 
 /** Returns the value of a variable. An empty one counts as unset. */
-export const optional = (env: Environment, name: string): string | undefined =>
+export const optionalVariable = (env: Environment, name: string): string | undefined =>
   withoutQuotes(env[name] ?? '') || undefined;
 
 /**
  * Reads a variable that determines which data the node uses. Throws TypeError if it is empty or malformed: an empty
  * value often comes from a failed substitution, and falling back to the default would start an empty cluster.
  */
-export function decisive(env: Environment, name: string): string | undefined {
+export function strictVariable(env: Environment, name: string): string | undefined {
   if (env[name] === undefined) return undefined;
   const value = withoutQuotes(env[name]);
   if (value === '') throw new TypeError(`${name} is empty: set a value, or remove the variable`);
-  if (UNPROCESSED.test(value)) {
+  if (SHELL_SYNTAX.test(value)) {
     throw new TypeError(
       `${name} is ${JSON.stringify(env[name])}: remove comments and stray quotes, and expand ~ and $VARIABLES`,
     );
@@ -36,5 +33,5 @@ export function addressList(env: Environment, name: string): string[] | undefine
   // The quotes can be around the list, or around each address.
   const texts = withoutQuotes(env[name]).split(',');
   const addresses = texts.filter(text => text.trim() !== '');
-  return (addresses.length > 0 ? addresses : ['']).map(text => decisive({ [name]: text }, name)!);
+  return (addresses.length > 0 ? addresses : ['']).map(text => strictVariable({ [name]: text }, name)!);
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import { decodeUtf8, Writer } from './bytes.ts';
-import { digits, real } from './json-text.ts';
+import { writeInteger, writeReal } from './json-text.ts';
 
 function written(write: (writer: Writer) => void): string {
   const writer = new Writer(1);
@@ -12,7 +12,7 @@ function written(write: (writer: Writer) => void): string {
 
 test('formats a REAL as the shortest JSON number that round-trips, and never as an integer', () => {
   const check = (value: number): void => {
-    const text = written(writer => real(writer, value));
+    const text = written(writer => writeReal(writer, value));
     assert.ok(Object.is(JSON.parse(text), value), `${value}: ${text}`);
     assert.match(text, /[.e]/);
     assert.equal(text.replace(/\.0$/, ''), Object.is(value, -0) ? '-0' : String(value));
@@ -23,11 +23,13 @@ test('formats a REAL as the shortest JSON number that round-trips, and never as 
   fc.assert(fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), check));
   fc.assert(fc.property(fc.integer(), fc.integer({ min: 0, max: 4 }), (value, places) => check(value / 10 ** places)));
   assert.equal(
-    written(writer => real(writer, -Infinity)),
+    written(writer => writeReal(writer, -Infinity)),
     '-1e999',
   );
 });
 
 test('formats a safe integer with the same digits as JavaScript', () => {
-  fc.assert(fc.property(fc.maxSafeInteger(), value => written(writer => digits(writer, value)) === String(value)));
+  fc.assert(
+    fc.property(fc.maxSafeInteger(), value => written(writer => writeInteger(writer, value)) === String(value)),
+  );
 });

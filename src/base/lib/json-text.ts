@@ -10,7 +10,7 @@ const ZERO = 0x30;
 const MAX_INT32 = 0x7fffffff;
 
 /** Appends an ASCII string. */
-export function ascii(writer: Writer, text: string): void {
+export function writeAscii(writer: Writer, text: string): void {
   writer.reserve(text.length);
   const { bytes, offset } = writer;
   for (let i = 0; i < text.length; i++) bytes[offset + i] = text.charCodeAt(i);
@@ -18,7 +18,7 @@ export function ascii(writer: Writer, text: string): void {
 }
 
 /** Appends a short byte array. At this size, a loop is faster than a native copy. */
-export function short(writer: Writer, piece: Uint8Array): void {
+export function writeShortBytes(writer: Writer, piece: Uint8Array): void {
   const { length } = piece;
   writer.reserve(length);
   const { bytes, offset } = writer;
@@ -27,12 +27,12 @@ export function short(writer: Writer, piece: Uint8Array): void {
 }
 
 /** Appends a value as `JSON.stringify` encodes it. */
-export function json(writer: Writer, value: unknown): void {
+export function writeJson(writer: Writer, value: unknown): void {
   writer.raw(encodeUtf8(JSON.stringify(value)));
 }
 
 /** Appends the UTF-8 text from `start` to `end` as a JSON string. Invalid UTF-8 becomes U+FFFD. */
-export function textLiteral(writer: Writer, source: Uint8Array, start: number, end: number): void {
+export function writeString(writer: Writer, source: Uint8Array, start: number, end: number): void {
   writer.reserve(end - start + 2);
   const { bytes } = writer;
   let { offset } = writer;
@@ -40,7 +40,7 @@ export function textLiteral(writer: Writer, source: Uint8Array, start: number, e
   for (let i = start; i < end; i++) {
     const byte = source[i]!;
     if (byte < 0x20 || byte > 0x7e || byte === QUOTE || byte === BACKSLASH) {
-      return json(writer, decodeUtf8(source.subarray(start, end)));
+      return writeJson(writer, decodeUtf8(source.subarray(start, end)));
     }
     bytes[offset++] = byte;
   }
@@ -49,7 +49,7 @@ export function textLiteral(writer: Writer, source: Uint8Array, start: number, e
 }
 
 /** Appends the digits of a safe integer. */
-export function digits(writer: Writer, value: number): void {
+export function writeInteger(writer: Writer, value: number): void {
   writer.reserve(20);
   const { bytes } = writer;
   let { offset } = writer;
@@ -63,28 +63,25 @@ export function digits(writer: Writer, value: number): void {
   for (let small = rest | 0; end > offset; small = (small / 10) | 0) bytes[--end] = ZERO + (small % 10);
 }
 
-/**
- * Appends a double as a JSON number that readers do not mistake for an integer. JSON has no infinity: readers convert
- * 1e999 to it.
- */
-export function real(writer: Writer, value: number): void {
+/** Appends a double as a JSON number that readers do not mistake for an integer. JSON has no infinity: readers convert 1e999 to it. */
+export function writeReal(writer: Writer, value: number): void {
   const hundredths = Math.round(value * 100);
   // This division rounds like a decimal parser, so parsing these digits returns exactly this value.
   if (hundredths / 100 === value && Number.isSafeInteger(hundredths) && !Object.is(value, -0)) {
-    return decimal(writer, hundredths);
+    return writeHundredths(writer, hundredths);
   }
-  if (!Number.isFinite(value)) return ascii(writer, value > 0 ? '1e999' : '-1e999');
-  if (!Number.isInteger(value) || Math.abs(value) >= 1e21) return ascii(writer, String(value));
-  return ascii(writer, Object.is(value, -0) ? '-0.0' : `${value}.0`);
+  if (!Number.isFinite(value)) return writeAscii(writer, value > 0 ? '1e999' : '-1e999');
+  if (!Number.isInteger(value) || Math.abs(value) >= 1e21) return writeAscii(writer, String(value));
+  return writeAscii(writer, Object.is(value, -0) ? '-0.0' : `${value}.0`);
 }
 
 /** Appends `hundredths / 100` with one or two decimals. This is much faster than formatting a string. */
-function decimal(writer: Writer, hundredths: number): void {
+function writeHundredths(writer: Writer, hundredths: number): void {
   const rest = Math.abs(hundredths) % 100;
   const whole = (Math.abs(hundredths) - rest) / 100;
   writer.reserve(24);
   if (hundredths < 0) writer.bytes[writer.offset++] = MINUS;
-  digits(writer, whole);
+  writeInteger(writer, whole);
   const { bytes } = writer;
   bytes[writer.offset++] = POINT;
   bytes[writer.offset++] = ZERO + ((rest / 10) | 0);

@@ -6,7 +6,7 @@ export function toJson(value: unknown, indent?: number): string {
 }
 
 /** A non-enumerable `toJSON` method that converts an object's bigint properties to strings. */
-const ALL_AS_TEXT: PropertyDescriptor = {
+const BIGINTS_AS_STRINGS: PropertyDescriptor = {
   value(this: object): object {
     const entries = Object.entries(this).map(([key, value]: [string, unknown]) => {
       return [key, typeof value === 'bigint' ? String(value) : value];
@@ -17,5 +17,5 @@ const ALL_AS_TEXT: PropertyDescriptor = {
 
 /** Makes the object's bigints serialize as JSON strings, because server ids have up to 64 bits. Returns the object. */
 export function withTextIds<T extends object>(value: T): T {
-  return Object.defineProperty(value, 'toJSON', ALL_AS_TEXT);
+  return Object.defineProperty(value, 'toJSON', BIGINTS_AS_STRINGS);
 }

@@ -31,4 +31,4 @@ function matches(pattern: readonly string[], name: readonly string[]): boolean {
 }
 
 /** Returns the error message for a database that does not exist. */
-export const missingText = (name: string): string => `the database ${JSON.stringify(name)} does not exist`;
+export const missingDatabaseText = (name: string): string => `the database ${JSON.stringify(name)} does not exist`;

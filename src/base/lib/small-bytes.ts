@@ -4,14 +4,14 @@ import { pad8 } from './bytes.ts';
 
 /** Buffers are small, because one live array keeps its whole buffer in memory. */
 const BUFFER_SIZE = 8 * 1024;
-const MAX_SHARED = BUFFER_SIZE / 2;
+const MAX_POOLED_BYTES = BUFFER_SIZE / 2;
 
 let buffer = new Uint8Array(BUFFER_SIZE);
 let used = 0;
 
 /** Returns `size` zero bytes. */
 export function smallBytes(size: number): Uint8Array {
-  if (size > MAX_SHARED) return new Uint8Array(size);
+  if (size > MAX_POOLED_BYTES) return new Uint8Array(size);
   if (used + size > BUFFER_SIZE) {
     buffer = new Uint8Array(BUFFER_SIZE);
     used = 0;
@@ -22,7 +22,7 @@ export function smallBytes(size: number): Uint8Array {
 }
 
 export function copyOf(bytes: Uint8Array): Uint8Array {
-  if (bytes.length > MAX_SHARED) return bytes.slice();
+  if (bytes.length > MAX_POOLED_BYTES) return bytes.slice();
   const copy = smallBytes(bytes.length);
   copy.set(bytes);
   return copy;

@@ -23,7 +23,7 @@ const lenientUtf8 = new TextDecoder('utf-8');
 const WINDOWS_1252 = '€\x81‚ƒ„…†‡ˆ‰Š‹Œ\x8dŽ\x8f\x90‘’“”•–—˜™š›œ\x9džŸ';
 
 /** The signatures of files that are often mistaken for text, each with a hint. */
-const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string])[] = [
+const BINARY_SIGNATURES: readonly (readonly [start: string, what: string, hint: string])[] = [
   ['\x1f\x8b', 'is compressed', 'decompress it with gunzip'],
   ['(\xb5/\xfd', 'is compressed', 'decompress it with unzstd'],
   ['\xfd7zXZ', 'is compressed', 'decompress it with unxz'],
@@ -33,19 +33,19 @@ const OTHER_FILES: readonly (readonly [start: string, what: string, hint: string
 ];
 
 /** Throws DqliteError USAGE if these are the first bytes of a binary file. */
-function refuseOthers(bytes: Uint8Array, name: string): void {
-  const other = OTHER_FILES.find(([start]) => String.fromCharCode(...bytes.subarray(0, start.length)) === start);
+function rejectBinaryFile(bytes: Uint8Array, name: string): void {
+  const other = BINARY_SIGNATURES.find(([start]) => String.fromCharCode(...bytes.subarray(0, start.length)) === start);
   if (other !== undefined) throw new DqliteError('USAGE', `${name} ${other[1]}`, { hint: other[2] });
 }
 
 /** Decodes a complete text. Throws DqliteError USAGE, which names the line, if the bytes are in another encoding. */
 export function decodeText(bytes: Uint8Array, options: TextOptions): string {
-  refuseOthers(bytes, options.name);
-  if (options.encoding === undefined && utf16Of(bytes) === undefined) {
+  rejectBinaryFile(bytes, options.name);
+  if (options.encoding === undefined && detectUtf16(bytes) === undefined) {
     try {
       return strictUtf8.decode(bytes);
     } catch {
-      throw notIn('utf-8', invalidLine(bytes), options);
+      throw encodingError('utf-8', invalidLine(bytes), options);
     }
   }
   const stream = new TextStream(options);
@@ -54,7 +54,7 @@ export function decodeText(bytes: Uint8Array, options: TextOptions): string {
 
 /** Decodes an ASCII format such as PEM. Invalid UTF-8 becomes U+FFFD, because it may appear in comments. */
 export function decodeAscii(bytes: Uint8Array): string {
-  const utf16 = utf16Of(bytes);
+  const utf16 = detectUtf16(bytes);
   return (utf16 === undefined ? lenientUtf8 : new TextDecoder(utf16)).decode(bytes);
 }
 
@@ -90,8 +90,8 @@ export class TextStream {
   #begin(): string {
     const start = this.#start;
     this.#start = new Uint8Array();
-    refuseOthers(start, this.#options.name);
-    const marked = start[0] === 0xef && start[1] === 0xbb ? 'utf-8' : utf16Of(start);
+    rejectBinaryFile(start, this.#options.name);
+    const marked = start[0] === 0xef && start[1] === 0xbb ? 'utf-8' : detectUtf16(start);
     this.#decoder = decoderOf(marked ?? this.#options.encoding ?? 'utf-8');
     return this.#decode(start);
   }
@@ -103,7 +103,7 @@ export class TextStream {
       text = decoder.decode(piece, { stream: piece !== undefined });
     } catch {
       const line = piece === undefined || decoder.encoding !== 'utf-8' ? 1 : invalidLine(piece);
-      throw notIn(decoder.encoding, this.#line + line - 1, this.#options);
+      throw encodingError(decoder.encoding, this.#line + line - 1, this.#options);
     }
     for (let end = text.indexOf('\n'); end !== -1; end = text.indexOf('\n', end + 1)) this.#line++;
     if (decoder.encoding !== 'windows-1252') return text;
@@ -125,7 +125,7 @@ function decoderOf(encoding: string): Decoder {
  * Detects UTF-16 and its byte order. Without a byte-order mark, it looks for a NUL in the first two bytes, which text
  * in other encodings never has.
  */
-function utf16Of([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
+function detectUtf16([first, second]: Uint8Array): 'utf-16le' | 'utf-16be' | undefined {
   if (second === undefined) return undefined;
   if ((first === 0xff && second === 0xfe) || (first !== 0 && second === 0)) return 'utf-16le';
   return (first === 0xfe && second === 0xff) || (first === 0 && second !== 0) ? 'utf-16be' : undefined;
@@ -148,7 +148,7 @@ function invalidLine(bytes: Uint8Array): number {
   return 1;
 }
 
-function notIn(encoding: string, line: number, { name, hint }: TextOptions): DqliteError {
+function encodingError(encoding: string, line: number, { name, hint }: TextOptions): DqliteError {
   const names = encoding.toUpperCase();
   return new DqliteError('USAGE', `${name}, line ${line}: invalid ${names}`, { hint: hint ?? 'save it as UTF-8' });
 }

@@ -42,7 +42,7 @@ export class SimulatedClock implements Clock {
   }
 
   /** Steps the wall clock forward or backward, as an administrator could. */
-  moveWall(byMs: number): void {
+  stepWallClock(byMs: number): void {
     this.#wallOffsetMs += byMs;
   }
 
@@ -53,11 +53,11 @@ export class SimulatedClock implements Clock {
 
   #schedule(phase: Phase, delayMs: number, callback: () => void): Timer {
     const dueMs = this.monotonicMs() + delayMs;
-    let isOver = false;
+    let isCanceled = false;
     const arm = (restMs: number): Timer =>
       this.#scheduler.schedule(restMs, () =>
         this.#cpu.run(phase, () => {
-          if (isOver || this.#stopped) return;
+          if (isCanceled || this.#stopped) return;
           // If the machine's clock was suspended, the timer is not due yet.
           const leftMs = dueMs - this.monotonicMs();
           if (leftMs > ROUNDING_MS) timer = arm(leftMs);
@@ -67,7 +67,7 @@ export class SimulatedClock implements Clock {
     let timer = arm(delayMs);
     return {
       cancel: () => {
-        isOver = true;
+        isCanceled = true;
         timer.cancel();
       },
     };

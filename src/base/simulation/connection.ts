@@ -31,10 +31,10 @@ export interface ConnectionOwner {
 }
 
 const STALL_CHANCE = 0.1;
-const CUT_CHANCE = 0.1;
+const SPLIT_CHANCE = 0.1;
 const JOIN_CHANCE = 0.5;
 
-interface Held {
+interface PendingWrite {
   readonly bytes: Uint8Array;
   /** A copy of the bytes as they were when they were sent. */
   readonly copy: Uint8Array;
@@ -46,15 +46,15 @@ export class SimulatedConnection implements Connection {
   readonly peer: string;
   kind: PeerKind | undefined = undefined;
   readonly #owner: ConnectionOwner;
-  readonly #connects: boolean;
+  readonly #isInitiator: boolean;
   /** The link to the other end. */
   readonly #wire: Wire;
   #other: SimulatedConnection | undefined = undefined;
   #handlers: ConnectionHandlers | undefined = undefined;
 
   /** Sent data that the system has not accepted yet. Copy it with a constructor, because `Buffer.slice` returns a view. */
-  readonly #held: Held[] = [];
-  #heldBytes = 0;
+  readonly #pendingWrites: PendingWrite[] = [];
+  #pendingWriteBytes = 0;
   /** The number of bytes that the system has accepted and the other end has not read. */
   #unreadBytes = 0;
   #drainScheduled = false;
@@ -67,14 +67,14 @@ export class SimulatedConnection implements Connection {
   #paused = false;
   #peerEnded = false;
 
-  #gone = false;
+  #isClosed = false;
   #closedWith: { readonly error: Error | undefined } | undefined = undefined;
 
   constructor(owner: ConnectionOwner, peer: string, wire: Wire, connects: boolean) {
     this.#owner = owner;
     this.peer = peer;
     this.#wire = wire;
-    this.#connects = connects;
+    this.#isInitiator = connects;
   }
 
   static pair(first: SimulatedConnection, second: SimulatedConnection): void {
@@ -90,20 +90,20 @@ export class SimulatedConnection implements Connection {
   }
 
   get pendingBytes(): number {
-    return this.#heldBytes;
+    return this.#pendingWriteBytes;
   }
 
   send(bytes: Uint8Array): boolean {
-    if (this.#gone) return true;
+    if (this.#isClosed) return true;
     assert(!this.#ending, 'bytes were sent after the end');
-    if (bytes.length === 0) return this.#held.length === 0;
+    if (bytes.length === 0) return this.#pendingWrites.length === 0;
     const fits = this.#unreadBytes + bytes.length <= this.#owner.windowBytes;
-    if (this.#held.length === 0 && fits && !this.#owner.random.chance(STALL_CHANCE)) {
-      this.#take(bytes);
+    if (this.#pendingWrites.length === 0 && fits && !this.#owner.random.chance(STALL_CHANCE)) {
+      this.#transmit(bytes);
       return true;
     }
-    this.#held.push({ bytes, copy: new Uint8Array(bytes), taken: 0 });
-    this.#heldBytes += bytes.length;
+    this.#pendingWrites.push({ bytes, copy: new Uint8Array(bytes), taken: 0 });
+    this.#pendingWriteBytes += bytes.length;
     this.#drainSoon();
     return false;
   }
@@ -118,55 +118,55 @@ export class SimulatedConnection implements Connection {
   }
 
   end(): void {
-    if (this.#ending || this.#gone) return;
+    if (this.#ending || this.#isClosed) return;
     this.#ending = true;
-    if (this.#held.length === 0) this.#sendEnd();
+    if (this.#pendingWrites.length === 0) this.#sendEnd();
   }
 
   destroy(): void {
-    if (this.#gone) return;
+    if (this.#isClosed) return;
     this.abandon();
     this.#close(undefined);
   }
 
   /** Closes this end without calling its handlers, as the system does when the process has ended. */
   abandon(): void {
-    if (this.#gone) return;
-    this.#gone = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     const unread = this.#arrived.some(piece => piece !== undefined);
-    if (unread) this.#toOther(other => other.#reset());
-    else if (!this.#endSent) this.#toOther(other => other.#arrive(undefined));
-    this.#forget();
+    if (unread) this.#sendToPeer(other => other.#reset());
+    else if (!this.#endSent) this.#sendToPeer(other => other.#arrive(undefined));
+    this.#clearBuffers();
   }
 
   /** Breaks the connection in the network. Both ends get `closed` with an error. */
   fail(): void {
-    if (this.#gone) return;
-    this.#toOther(other => other.#reset());
+    if (this.#isClosed) return;
+    this.#sendToPeer(other => other.#reset());
     this.#reset();
   }
 
   /** Closes this end without any message to the other one, as in a power failure. */
-  vanish(): void {
-    this.#gone = true;
-    this.#forget();
+  dropSilently(): void {
+    this.#isClosed = true;
+    this.#clearBuffers();
   }
 
-  /** Closes the other end with an error, as its TCP keepalive does some time after `vanish`. */
+  /** Closes the other end with an error, as its TCP keepalive does some time after `dropSilently`. */
   expirePeer(): void {
     this.#other!.#reset();
   }
 
-  #toOther(arrive: (other: SimulatedConnection) => void): void {
+  #sendToPeer(arrive: (other: SimulatedConnection) => void): void {
     const other = this.#other;
     assert(other !== undefined, 'a connection has two ends');
     this.#wire.send(() => arrive(other));
   }
 
-  #take(bytes: Uint8Array): void {
+  #transmit(bytes: Uint8Array): void {
     const copy = new Uint8Array(bytes);
     this.#unreadBytes += copy.length;
-    this.#toOther(other => other.#arrive(copy));
+    this.#sendToPeer(other => other.#arrive(copy));
   }
 
   #drainSoon(): void {
@@ -179,36 +179,36 @@ export class SimulatedConnection implements Connection {
   }
 
   #drain(): void {
-    if (this.#held.length === 0) return;
+    if (this.#pendingWrites.length === 0) return;
     for (;;) {
-      const next = this.#held[0];
+      const next = this.#pendingWrites[0];
       if (next === undefined) break;
       const { bytes, copy, taken } = next;
       const piece = bytes.subarray(taken, taken + this.#owner.windowBytes - this.#unreadBytes);
       if (piece.length === 0) return;
       const same = piece.every((byte, position) => byte === copy[taken + position]);
       assert(same, 'bytes were changed while the connection held them');
-      this.#take(piece);
+      this.#transmit(piece);
       next.taken += piece.length;
       if (next.taken < bytes.length) return;
-      this.#held.shift();
-      this.#heldBytes -= bytes.length;
+      this.#pendingWrites.shift();
+      this.#pendingWriteBytes -= bytes.length;
     }
     this.#handlers?.drained();
-    if (this.#ending && this.#held.length === 0) this.#sendEnd();
+    if (this.#ending && this.#pendingWrites.length === 0) this.#sendEnd();
   }
 
   #sendEnd(): void {
-    if (this.#endSent || this.#gone) return;
+    if (this.#endSent || this.#isClosed) return;
     this.#endSent = true;
-    this.#toOther(other => other.#arrive(undefined));
-    this.#closeIfOver();
+    this.#sendToPeer(other => other.#arrive(undefined));
+    this.#closeIfBothEnded();
   }
 
   /** Bytes or the end of the stream have arrived from the other end. */
   #arrive(piece: Uint8Array | undefined): void {
-    if (this.#gone) {
-      if (piece !== undefined && this.#owner.isUp()) this.#toOther(other => other.#reset());
+    if (this.#isClosed) {
+      if (piece !== undefined && this.#owner.isUp()) this.#sendToPeer(other => other.#reset());
       return;
     }
     this.#arrived.push(piece);
@@ -227,17 +227,17 @@ export class SimulatedConnection implements Connection {
   }
 
   #deliver(evenIfPaused: boolean): void {
-    if (this.#gone || this.#handlers === undefined || this.#arrived.length === 0) return;
+    if (this.#isClosed || this.#handlers === undefined || this.#arrived.length === 0) return;
     if (this.#paused && !(evenIfPaused && this.#arrived[0] !== undefined)) return;
     const piece = this.#nextPiece();
     if (piece === undefined) {
       this.#peerEnded = true;
       this.#handlers.ended();
-      if (this.#connects) this.end();
-      this.#closeIfOver();
+      if (this.#isInitiator) this.end();
+      this.#closeIfBothEnded();
       return;
     }
-    this.#toOther(other => other.#wasRead(piece.length));
+    this.#sendToPeer(other => other.#onPeerRead(piece.length));
     this.#handlers.received(piece);
     this.#deliverSoon();
   }
@@ -246,30 +246,31 @@ export class SimulatedConnection implements Connection {
     const { random } = this.#owner;
     let piece = this.#arrived.shift();
     if (piece === undefined) return undefined;
-    while (this.#arrived[0] !== undefined && random.chance(JOIN_CHANCE)) piece = joined(piece, this.#arrived.shift()!);
-    if (piece.length < 2 || !random.chance(CUT_CHANCE)) return piece;
+    while (this.#arrived[0] !== undefined && random.chance(JOIN_CHANCE))
+      piece = concatBytes(piece, this.#arrived.shift()!);
+    if (piece.length < 2 || !random.chance(SPLIT_CHANCE)) return piece;
     const size = 1 + random.below(piece.length - 1);
     this.#arrived.unshift(piece.subarray(size));
     return piece.slice(0, size);
   }
 
-  #wasRead(size: number): void {
-    if (this.#gone) return;
+  #onPeerRead(size: number): void {
+    if (this.#isClosed) return;
     this.#unreadBytes -= size;
-    if (this.#held.length > 0) this.#drainSoon();
+    if (this.#pendingWrites.length > 0) this.#drainSoon();
   }
 
   #reset(): void {
-    if (this.#gone) return;
-    this.#gone = true;
-    this.#forget();
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#clearBuffers();
     this.#close(new Error('read ECONNRESET (simulated)'));
   }
 
-  #closeIfOver(): void {
-    if (!this.#peerEnded || !this.#endSent || this.#gone) return;
-    this.#gone = true;
-    this.#forget();
+  #closeIfBothEnded(): void {
+    if (!this.#peerEnded || !this.#endSent || this.#isClosed) return;
+    this.#isClosed = true;
+    this.#clearBuffers();
     this.#close(undefined);
   }
 
@@ -284,14 +285,14 @@ export class SimulatedConnection implements Connection {
     this.#owner.soon(() => this.#handlers!.closed(error));
   }
 
-  #forget(): void {
-    this.#held.length = 0;
-    this.#heldBytes = 0;
+  #clearBuffers(): void {
+    this.#pendingWrites.length = 0;
+    this.#pendingWriteBytes = 0;
     this.#arrived.length = 0;
   }
 }
 
-function joined(first: Uint8Array, second: Uint8Array): Uint8Array {
+function concatBytes(first: Uint8Array, second: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(first.length + second.length);
   bytes.set(first);
   bytes.set(second, first.length);

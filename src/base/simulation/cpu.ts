@@ -16,12 +16,12 @@ export class SimulatedCpu {
   readonly #queues: Readonly<Record<Phase, (() => void)[]>> = { timer: [], io: [], deferred: [] };
   #phase = 0;
   /** How many callbacks of the current phase are left in this round. */
-  #left = 0;
-  #freeMs = 0;
+  #remainingInPhase = 0;
+  #busyUntilMs = 0;
   #isPaused = false;
   #isWaking = false;
   /** The total time for which the machine was suspended. */
-  #lostMs = 0;
+  #suspendedMs = 0;
 
   constructor(scheduler: Scheduler) {
     this.#scheduler = scheduler;
@@ -29,7 +29,7 @@ export class SimulatedCpu {
 
   /** The machine's monotonic clock. */
   get nowMs(): number {
-    return this.#scheduler.nowMs - this.#lostMs;
+    return this.#scheduler.nowMs - this.#suspendedMs;
   }
 
   get isPaused(): boolean {
@@ -38,8 +38,8 @@ export class SimulatedCpu {
 
   /** Runs a callback as soon as the processor is free. */
   run(phase: Phase, callback: () => void): void {
-    const isIdle = !this.#isPaused && !this.#isWaking && this.#scheduler.nowMs >= this.#freeMs;
-    if (isIdle) return this.#take(callback);
+    const isIdle = !this.#isPaused && !this.#isWaking && this.#scheduler.nowMs >= this.#busyUntilMs;
+    if (isIdle) return this.#execute(callback);
     this.#queues[phase].push(callback);
     this.#wake();
   }
@@ -59,32 +59,32 @@ export class SimulatedCpu {
     this.#isPaused = true;
     this.#scheduler.schedule(durationMs, () => {
       this.#isPaused = false;
-      this.#lostMs += lostMs;
+      this.#suspendedMs += lostMs;
       this.#wake();
     });
   }
 
-  #take(callback: () => void): void {
-    this.#freeMs = this.#scheduler.nowMs + this.costMs();
+  #execute(callback: () => void): void {
+    this.#busyUntilMs = this.#scheduler.nowMs + this.costMs();
     callback();
   }
 
   #wake(): void {
     if (this.#isWaking || this.#isPaused || PHASES.every(phase => this.#queues[phase].length === 0)) return;
     this.#isWaking = true;
-    this.#scheduler.scheduleAt(this.#freeMs, () => {
+    this.#scheduler.scheduleAt(this.#busyUntilMs, () => {
       this.#isWaking = false;
-      if (!this.#isPaused) this.#take(this.#next());
+      if (!this.#isPaused) this.#execute(this.#next());
       this.#wake();
     });
   }
 
   #next(): () => void {
-    while (this.#left === 0) {
+    while (this.#remainingInPhase === 0) {
       this.#phase = (this.#phase + 1) % PHASES.length;
-      this.#left = this.#queues[PHASES[this.#phase]!].length;
+      this.#remainingInPhase = this.#queues[PHASES[this.#phase]!].length;
     }
-    this.#left--;
+    this.#remainingInPhase--;
     return this.#queues[PHASES[this.#phase]!].shift()!;
   }
 }

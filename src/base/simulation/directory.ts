@@ -28,7 +28,7 @@ export class Directory {
     return [...this.#visible.keys()];
   }
 
-  /** The number of the last change, to be passed to `synced`. */
+  /** The number of the last change, to be passed to `markSynced`. */
   get lastChange(): number {
     return this.#changeCount;
   }
@@ -44,7 +44,7 @@ export class Directory {
   }
 
   /** Records a successful sync that was called after the change with this number. */
-  synced(lastChange: number): void {
+  markSynced(lastChange: number): void {
     const count = this.#changes.length - (this.#changeCount - lastChange);
     for (const change of this.#changes.splice(0, Math.max(0, count))) set(this.#durable, change);
   }

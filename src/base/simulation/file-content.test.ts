@@ -41,7 +41,7 @@ function outcomes(content: FileContent): Set<string> {
 function synced(): FileContent {
   const content = new FileContent();
   content.write([filled(512, 'a'), filled(512, 'b'), filled(512, 'c')], 0);
-  content.synced(content.lastChange);
+  content.markSynced(content.lastChange);
   return content;
 }
 
@@ -85,7 +85,7 @@ test('after a power failure, a truncation has happened completely or not at all'
   assert.deepEqual(sorted(outcomes(content)), ['a', 'a0', 'abc']);
   content.write([filled(512, 'x')], 512);
   assert.deepEqual(sorted(outcomes(content)), ['a', 'a0', 'abc', 'ax', 'axc']);
-  content.synced(content.lastChange);
+  content.markSynced(content.lastChange);
   assert.deepEqual(sorted(outcomes(content)), ['ax']);
 });
 
@@ -94,7 +94,7 @@ test('a sync persists the changes that were made before it was called', () => {
   content.write([filled(512, 'x')], 0);
   const called = content.lastChange;
   content.write([filled(512, 'y')], 512);
-  content.synced(called);
+  content.markSynced(called);
   assert.deepEqual(sorted(outcomes(content)), ['xbc', 'xyc']);
 });
 
@@ -102,10 +102,10 @@ test('a durable write persists its own bytes and the file size needed for them',
   const content = synced();
   content.write([filled(512, 'x')], 0);
   const sequence = content.write([filled(512, 'd')], 1536);
-  content.wroteDurably(sequence, 1536, 512);
+  content.markDurableWrite(sequence, 1536, 512);
   assert.deepEqual(sorted(outcomes(content)), ['abcd', 'xbcd']);
   content.truncate(512);
-  content.wroteDurably(content.write([filled(512, 'y')], 512), 512, 512);
+  content.markDurableWrite(content.write([filled(512, 'y')], 512), 512, 512);
   assert.deepEqual(sorted(outcomes(content)), ['ay', 'xy']);
 });
 
@@ -115,10 +115,10 @@ test('after a failed sync, data becomes durable only if it is written again, not
   content.write([filled(512, 'd')], 1536);
   content.syncFailed(content.lastChange);
   content.write([filled(512, 'y')], 512);
-  content.synced(content.lastChange);
+  content.markSynced(content.lastChange);
   assert.deepEqual(sorted(outcomes(content)), ['ayc0', 'aycd', 'xyc0', 'xycd']);
   content.write([filled(512, 'x')], 0);
-  content.synced(content.lastChange);
+  content.markSynced(content.lastChange);
   assert.deepEqual(sorted(outcomes(content)), ['xyc0', 'xycd']);
 });
 
@@ -134,7 +134,7 @@ test('reading a file or its copy returns what was written', () => {
       let expected = Buffer.alloc(0);
       let durable = true;
       for (const step of changes) {
-        if (step === 'sync') content.synced(content.lastChange);
+        if (step === 'sync') content.markSynced(content.lastChange);
         else if (step === 'fail') content.syncFailed(content.lastChange);
         else if (step === 'copy') content = content.clone();
         else if ('truncate' in step) {

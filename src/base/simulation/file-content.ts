@@ -1,5 +1,5 @@
 /**
- * The bytes of one simulated file, as the operating system shows them and as the platter has them.
+ * The bytes of one simulated file, as the operating system shows them and as the disk stores them.
  *
  * | operation                  | what a power failure can leave                                                        |
  * | -------------------------- | ------------------------------------------------------------------------------------- |
@@ -26,14 +26,14 @@ interface Version {
   readonly sequence: number;
   readonly bytes: Uint8Array;
   /** The change was a truncation. It becomes durable together with the file size. */
-  readonly cut: boolean;
+  readonly truncation: boolean;
   /** A sync of this change has failed. Later syncs skip it. */
-  forgotten: boolean;
+  syncFailed: boolean;
 }
 
 /** A sector whose newest bytes are not durable yet. */
 interface Sector {
-  platter: Uint8Array;
+  durableBytes: Uint8Array;
   /** The unsynced versions, oldest first. There is at least one, and reads return the last. */
   versions: Version[];
 }
@@ -64,7 +64,7 @@ export class FileContent {
     return this.#size;
   }
 
-  /** The number of the last change, to be passed to `synced`. */
+  /** The number of the last change, to be passed to `markSynced`. */
   get lastChange(): number {
     return this.#sequence;
   }
@@ -100,27 +100,28 @@ export class FileContent {
   }
 
   /** Records a successful sync that was called after change number `sequence`. */
-  synced(sequence: number): void {
-    this.#settleSize(sequence);
-    for (const [number, sector] of this.#sectors) this.#settleSector(number, sector, sequence);
+  markSynced(sequence: number): void {
+    this.#makeSizeDurable(sequence);
+    for (const [number, sector] of this.#sectors) this.#makeSectorDurable(number, sector, sequence);
   }
 
   /** Records a successful durable write. */
-  wroteDurably(sequence: number, offset: number, size: number): void {
+  markDurableWrite(sequence: number, offset: number, size: number): void {
     if (size === 0) return;
     const end = offset + size;
     const isShort = (change: SizeChange): boolean => change.sequence <= sequence && change.size < end;
-    if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#settleSize(sequence);
+    if (this.#durableSize < end || this.#sizeChanges.some(isShort)) this.#makeSizeDurable(sequence);
     for (let number = firstSector(offset); number < endSector(end); number++) {
       const sector = this.#sectors.get(number);
-      if (sector !== undefined) this.#settleSector(number, sector, sequence);
+      if (sector !== undefined) this.#makeSectorDurable(number, sector, sequence);
     }
   }
 
   /** Records a failed sync or durable write. Later syncs skip the changes up to `sequence`. */
   syncFailed(sequence: number): void {
     for (const { versions } of this.#sectors.values()) {
-      for (const version of versions) if (!version.cut && version.sequence <= sequence) version.forgotten = true;
+      for (const version of versions)
+        if (!version.truncation && version.sequence <= sequence) version.syncFailed = true;
     }
   }
 
@@ -131,8 +132,8 @@ export class FileContent {
     copy.#durableSize = this.#durableSize;
     copy.#sequence = this.#sequence;
     copy.#sizeChanges = [...this.#sizeChanges];
-    for (const [number, { platter, versions }] of this.#sectors) {
-      copy.#sectors.set(number, { platter, versions: versions.map(version => ({ ...version })) });
+    for (const [number, { durableBytes, versions }] of this.#sectors) {
+      copy.#sectors.set(number, { durableBytes, versions: versions.map(version => ({ ...version })) });
     }
     return copy;
   }
@@ -140,7 +141,7 @@ export class FileContent {
   /** Returns a file as a power failure could leave it. */
   afterPowerFailure(random: SeededRandom): FileContent {
     const survival = random.pick(SURVIVALS);
-    const kept = chosen(this.#sizeChanges.length, survival, random);
+    const kept = survivingCount(this.#sizeChanges.length, survival, random);
     const sizeChange = this.#sizeChanges[kept - 1];
     const after = new FileContent();
     after.#size = sizeChange?.size ?? this.#durableSize;
@@ -154,14 +155,14 @@ export class FileContent {
       if (offset >= after.#size) break;
       const sector = this.#sectors.get(number)!;
       const survivalHere = survival === 'prefix' ? (number < prefixEnd ? 'all' : 'none') : survival;
-      const bytes = survivor(sector, sizeChange?.sequence ?? 0, survivalHere, random);
+      const bytes = survivingBytes(sector, sizeChange?.sequence ?? 0, survivalHere, random);
       after.#bytes.set(bytes.subarray(0, after.#size - offset), offset);
     }
     return after;
   }
 
   /** Records the content of the sectors in a range before and after a change. */
-  #change(offset: number, end: number, cut: boolean, apply: () => void): void {
+  #change(offset: number, end: number, truncation: boolean, apply: () => void): void {
     this.#sequence++;
     const first = firstSector(offset);
     const last = endSector(end);
@@ -172,11 +173,11 @@ export class FileContent {
       const start = (number - first) * SECTOR_SIZE;
       let sector = this.#sectors.get(number);
       if (sector === undefined) {
-        sector = { platter: before.subarray(start, start + SECTOR_SIZE), versions: [] };
+        sector = { durableBytes: before.subarray(start, start + SECTOR_SIZE), versions: [] };
         this.#sectors.set(number, sector);
       }
       const bytes = after.subarray(start, start + SECTOR_SIZE);
-      sector.versions.push({ sequence: this.#sequence, bytes, cut, forgotten: false });
+      sector.versions.push({ sequence: this.#sequence, bytes, truncation, syncFailed: false });
     }
   }
 
@@ -186,26 +187,26 @@ export class FileContent {
   }
 
   /** Makes the newest size up to this change durable, along with the effect of truncations on the bytes. */
-  #settleSize(sequence: number): void {
+  #makeSizeDurable(sequence: number): void {
     const last = this.#sizeChanges.findLastIndex(change => change.sequence <= sequence);
     const change = this.#sizeChanges[last];
     if (change === undefined) return;
     this.#durableSize = change.size;
     this.#sizeChanges.splice(0, last + 1);
     for (const [number, sector] of this.#sectors) {
-      const cut = sector.versions.findLastIndex(version => version.cut && version.sequence <= change.sequence);
-      if (cut !== -1) this.#drop(number, sector, cut);
+      const cut = sector.versions.findLastIndex(version => version.truncation && version.sequence <= change.sequence);
+      if (cut !== -1) this.#makeVersionDurable(number, sector, cut);
     }
   }
 
-  #settleSector(number: number, sector: Sector, sequence: number): void {
-    const last = sector.versions.findLastIndex(version => version.sequence <= sequence && !version.forgotten);
-    if (last !== -1) this.#drop(number, sector, last);
+  #makeSectorDurable(number: number, sector: Sector, sequence: number): void {
+    const last = sector.versions.findLastIndex(version => version.sequence <= sequence && !version.syncFailed);
+    if (last !== -1) this.#makeVersionDurable(number, sector, last);
   }
 
   /** Makes the version at this position durable, and removes it and all older versions from the unsynced list. */
-  #drop(number: number, sector: Sector, position: number): void {
-    sector.platter = sector.versions[position]!.bytes;
+  #makeVersionDurable(number: number, sector: Sector, position: number): void {
+    sector.durableBytes = sector.versions[position]!.bytes;
     sector.versions = sector.versions.slice(position + 1);
     if (sector.versions.length === 0) this.#sectors.delete(number);
   }
@@ -229,17 +230,17 @@ function endSector(end: number): number {
 }
 
 /** Returns how many of `count` changes survive. The surviving changes are always the earliest. */
-function chosen(count: number, survival: Survival, random: SeededRandom): number {
+function survivingCount(count: number, survival: Survival, random: SeededRandom): number {
   if (survival === 'none') return 0;
   return survival === 'all' ? count : random.below(count + 1);
 }
 
 /** Returns the bytes of a sector after a power failure. `sizeSequence` is the last size change that survived. */
-function survivor(sector: Sector, sizeSequence: number, survival: Survival, random: SeededRandom): Uint8Array {
-  const { platter, versions } = sector;
-  const cut = versions.findLastIndex(version => version.cut && version.sequence <= sizeSequence);
-  const later = versions.slice(cut + 1).filter(version => !version.cut);
-  const oldest = versions[cut]?.bytes ?? platter;
-  const kept = chosen(later.length, survival, random);
+function survivingBytes(sector: Sector, sizeSequence: number, survival: Survival, random: SeededRandom): Uint8Array {
+  const { durableBytes, versions } = sector;
+  const cut = versions.findLastIndex(version => version.truncation && version.sequence <= sizeSequence);
+  const later = versions.slice(cut + 1).filter(version => !version.truncation);
+  const oldest = versions[cut]?.bytes ?? durableBytes;
+  const kept = survivingCount(later.length, survival, random);
   return later[kept - 1]?.bytes ?? oldest;
 }

@@ -6,11 +6,11 @@ import type { File } from '../host/types.ts';
 import { resolvePath, splitPath } from './disk.ts';
 import type { OperationKind } from './faults.ts';
 import { SECTOR_SIZE, type FileContent } from './file-content.ts';
-import { simulatedError, type DiskOperation, type Performer } from './operation.ts';
+import { simulatedError, type DiskOperation, type DiskOperationRunner } from './operation.ts';
 
 export class SimulatedFile implements File {
   readonly path: string;
-  readonly #process: Performer;
+  readonly #process: DiskOperationRunner;
   readonly #content: FileContent;
   readonly #writable: boolean;
   readonly #durable: boolean;
@@ -19,7 +19,7 @@ export class SimulatedFile implements File {
   #busy: string | undefined = undefined;
   #closed = false;
 
-  constructor(process: Performer, path: string, content: FileContent, writable: boolean, durable: boolean) {
+  constructor(process: DiskOperationRunner, path: string, content: FileContent, writable: boolean, durable: boolean) {
     this.#process = process;
     this.path = path;
     this.#content = content;
@@ -34,7 +34,7 @@ export class SimulatedFile implements File {
       return await this.#process.perform<number>({
         kind: 'read',
         path: this.path,
-        begin: place => place.content(this.#content).read(target, offset),
+        apply: place => place.content(this.#content).read(target, offset),
       });
     } finally {
       this.#reads--;
@@ -48,7 +48,7 @@ export class SimulatedFile implements File {
       kind: 'write',
       path: this.path,
       size,
-      begin: ({ disk, content: map }, allowed) => {
+      apply: ({ disk, content: map }, allowed) => {
         this.#checkWritable();
         const content = map(this.#content);
         const space = disk.capacity === Infinity ? Infinity : disk.capacity - disk.usedBytes + content.size - offset;
@@ -56,10 +56,10 @@ export class SimulatedFile implements File {
         sequence = content.write(firstBytes(pieces, fits === size ? size : wholeSectors(offset, fits)), offset);
         if (fits < allowed) throw simulatedError('ENOSPC', this.path);
       },
-      resolved: () => {
-        if (this.#durable) this.#content.wroteDurably(sequence, offset, size);
+      onSuccess: () => {
+        if (this.#durable) this.#content.markDurableWrite(sequence, offset, size);
       },
-      failed: () => {
+      onIoError: () => {
         if (this.#durable) this.#content.syncFailed(sequence);
       },
     });
@@ -69,9 +69,9 @@ export class SimulatedFile implements File {
     await this.#exclusively<number>({
       kind: 'sync',
       path: this.path,
-      begin: place => place.content(this.#content).lastChange,
-      resolved: sequence => this.#content.synced(sequence),
-      failed: () => this.#content.syncFailed(this.#content.lastChange),
+      apply: place => place.content(this.#content).lastChange,
+      onSuccess: sequence => this.#content.markSynced(sequence),
+      onIoError: () => this.#content.syncFailed(this.#content.lastChange),
     });
   }
 
@@ -79,7 +79,7 @@ export class SimulatedFile implements File {
     return this.#exclusively<void>({
       kind: 'truncate',
       path: this.path,
-      begin: ({ disk, content: map }) => {
+      apply: ({ disk, content: map }) => {
         this.#checkWritable();
         const content = map(this.#content);
         const growth = size - content.size;
@@ -93,7 +93,7 @@ export class SimulatedFile implements File {
     return this.#exclusively<number>({
       kind: 'size',
       path: this.path,
-      begin: place => place.content(this.#content).size,
+      apply: place => place.content(this.#content).size,
     });
   }
 
@@ -135,7 +135,7 @@ export class SimulatedFile implements File {
 
   async close(): Promise<void> {
     assert(this.#reads === 0, `${this.path}: close during a read`);
-    const closing = this.#exclusively<void>({ kind: 'close', path: this.path, begin: () => {} });
+    const closing = this.#exclusively<void>({ kind: 'close', path: this.path, apply: () => {} });
     this.#closed = true;
     await closing;
   }

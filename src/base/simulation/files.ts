@@ -31,7 +31,7 @@ import { FaultPlan, type DiskFault, type OperationKind } from './faults.ts';
 import { FileContent } from './file-content.ts';
 import { SimulatedFile } from './file.ts';
 import type { Directory } from './directory.ts';
-import { simulatedError, type DiskOperation, type Performer, type DiskTarget } from './operation.ts';
+import { simulatedError, type DiskOperation, type DiskOperationRunner, type DiskTarget } from './operation.ts';
 import type { SimulatedCpu } from './cpu.ts';
 import type { Scheduler } from './scheduler.ts';
 
@@ -50,15 +50,15 @@ type Outcome<Result> =
   | { readonly done: true; readonly result: Result }
   | { readonly done: false; readonly error: Error };
 
-export class SimulatedFiles implements Files, Performer {
+export class SimulatedFiles implements Files, DiskOperationRunner {
   readonly disk: Disk;
   /** Resolves when the process reaches the operation that `stopAt` selected. */
   readonly stopped: Promise<void>;
   readonly #options: SimulatedFilesOptions;
   readonly #random: SeededRandom;
   readonly #faults = new FaultPlan();
-  readonly #flips = new FaultPlan();
-  readonly #place: DiskTarget;
+  readonly #bitFlips = new FaultPlan();
+  readonly #target: DiskTarget;
   /** Operations that were called and have not taken effect yet. */
   readonly #waiting = new Set<DiskOperation<unknown>>();
   /** The files with blocking access, by descriptor. */
@@ -73,7 +73,7 @@ export class SimulatedFiles implements Files, Performer {
     this.#options = options;
     this.disk = options.disk ?? new Disk();
     this.#random = options.random ?? new SeededRandom(0);
-    this.#place = { disk: this.disk, content: content => content };
+    this.#target = { disk: this.disk, content: content => content };
     this.stopped = new Promise(resolve => (this.#resolveStopped = resolve));
   }
 
@@ -82,7 +82,6 @@ export class SimulatedFiles implements Files, Performer {
     return this.#operationCount;
   }
 
-  /** A description of the last operation. */
   get lastOperation(): string {
     return this.#lastOperation;
   }
@@ -97,7 +96,7 @@ export class SimulatedFiles implements Files, Performer {
   }
 
   afterRead(target: Uint8Array): void {
-    if (this.#flips.next('read') !== undefined)
+    if (this.#bitFlips.next('read') !== undefined)
       target[this.#random.below(target.length)]! ^= 1 << this.#random.below(8);
   }
 
@@ -118,13 +117,13 @@ export class SimulatedFiles implements Files, Performer {
 
   /** Makes blocking reads succeed with one wrong bit. The file stays intact. */
   flipBits(when: Pick<DiskFault, 'at' | 'repeat'>): void {
-    this.#flips.add({ ...when, code: 'EIO' });
+    this.#bitFlips.add({ ...when, code: 'EIO' });
   }
 
   /** Removes all faults and the limit of the capacity. */
   heal(): void {
     this.#faults.clear();
-    this.#flips.clear();
+    this.#bitFlips.clear();
     this.disk.capacity = Infinity;
   }
 
@@ -140,19 +139,19 @@ export class SimulatedFiles implements Files, Performer {
 
   /** Kills the process. Returns the files for the next process, which sees every write that the system had accepted. */
   kill(random: SeededRandom): SimulatedFiles {
-    return new SimulatedFiles({ ...this.#options, disk: this.#diskLeft(random) });
+    return new SimulatedFiles({ ...this.#options, disk: this.#diskAfterKill(random) });
   }
 
   /** Simulates a power failure and returns one possible state of the files. Call it again for other outcomes. */
   crash(random: SeededRandom): SimulatedFiles {
-    return new SimulatedFiles({ ...this.#options, disk: this.#diskLeft(random).afterPowerFailure(random) });
+    return new SimulatedFiles({ ...this.#options, disk: this.#diskAfterKill(random).afterPowerFailure(random) });
   }
 
   async open(path: string, { mode, durable = false }: OpenOptions): Promise<File> {
     const content = await this.perform<FileContent>({
       kind: mode === 'create' ? 'create' : 'open',
       path,
-      begin: place => {
+      apply: place => {
         const { directory, name } = this.#find(place, path);
         const present = directory.get(name);
         if (mode === 'create') {
@@ -178,7 +177,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.perform({
       kind: 'list',
       path,
-      begin: ({ disk }) => {
+      apply: ({ disk }) => {
         const resolved = resolvePath(path);
         const directory = disk.directory(resolved);
         if (directory === undefined) {
@@ -186,7 +185,7 @@ export class SimulatedFiles implements Files, Performer {
           const isFile = disk.directory(parent)?.get(name) !== undefined;
           throw isFile ? simulatedError('OTHER', path, 'is not a directory') : simulatedError('ENOENT', path);
         }
-        return this.#shuffled([
+        return this.#shuffle([
           ...directory.names,
           ...disk.subdirectories(resolved).map(other => splitPath(other).name),
         ]);
@@ -209,7 +208,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.perform<void>({
       kind: 'makeDirectory',
       path,
-      begin: ({ disk }) => {
+      apply: ({ disk }) => {
         let made = '';
         for (const part of resolvePath(path).split('/').slice(1)) {
           if (disk.directory(made === '' ? '/' : made)?.get(part) !== undefined) throw simulatedError('EEXIST', path);
@@ -224,7 +223,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.perform<void>({
       kind: 'rename',
       path: from,
-      begin: place => {
+      apply: place => {
         const source = this.#find(place, from);
         const target = this.#find(place, to);
         const content = source.directory.get(source.name);
@@ -241,7 +240,7 @@ export class SimulatedFiles implements Files, Performer {
     return this.perform<void>({
       kind: 'remove',
       path,
-      begin: place => {
+      apply: place => {
         const { directory, name } = this.#find(place, path);
         if (directory.get(name) === undefined) throw simulatedError('ENOENT', path);
         directory.change([[name, undefined]]);
@@ -253,12 +252,12 @@ export class SimulatedFiles implements Files, Performer {
     await this.perform<{ directory: Directory; lastChange: number }>({
       kind: 'syncDirectory',
       path,
-      begin: ({ disk }) => {
+      apply: ({ disk }) => {
         const directory = disk.directory(resolvePath(path));
         if (directory === undefined) throw simulatedError('ENOENT', path);
         return { directory, lastChange: directory.lastChange };
       },
-      resolved: ({ directory, lastChange }) => directory.synced(lastChange),
+      onSuccess: ({ directory, lastChange }) => directory.markSynced(lastChange),
     });
   }
 
@@ -307,15 +306,15 @@ export class SimulatedFiles implements Files, Performer {
       }
       const fault = this.#faults.next(kind, path);
       const latencyMs = this.#options.latencyMs?.(kind, size) ?? 0;
-      this.#after(latencyMs / 2, true, () => {
+      this.#runAfter(latencyMs / 2, true, () => {
         this.#waiting.delete(waiting);
         const outcome = this.#outcome(operation, fault);
-        this.#after(latencyMs / 2, false, () => {
+        this.#runAfter(latencyMs / 2, false, () => {
           if (!outcome.done) {
             reject(outcome.error);
             return;
           }
-          operation.resolved?.(outcome.result);
+          operation.onSuccess?.(outcome.result);
           resolve(outcome.result);
         });
       });
@@ -325,18 +324,18 @@ export class SimulatedFiles implements Files, Performer {
   #outcome<Result>(operation: DiskOperation<Result>, fault: DiskFault['code'] | undefined): Outcome<Result> {
     const { kind, path, size = 0 } = operation;
     try {
-      if (fault === undefined) return { done: true, result: operation.begin(this.#place, size) };
+      if (fault === undefined) return { done: true, result: operation.apply(this.#target, size) };
       const all = fault === 'EIO' && this.#random.chance(0.3);
-      if (kind === 'write') operation.begin(this.#place, all ? size : this.#random.below(size + 1));
-      if (kind === 'close') operation.begin(this.#place, size);
-      if (fault === 'EIO') operation.failed?.();
+      if (kind === 'write') operation.apply(this.#target, all ? size : this.#random.below(size + 1));
+      if (kind === 'close') operation.apply(this.#target, size);
+      if (fault === 'EIO') operation.onIoError?.();
       return { done: false, error: simulatedError(fault, path) };
     } catch (error) {
       return { done: false, error: error as Error };
     }
   }
 
-  #after(delayMs: number, atOnce: boolean, run: () => void): void {
+  #runAfter(delayMs: number, atOnce: boolean, run: () => void): void {
     const unlessHalted = (): void => {
       if (!this.#halted) run();
     };
@@ -350,14 +349,14 @@ export class SimulatedFiles implements Files, Performer {
   }
 
   /** Returns the disk as the next process finds it. */
-  #diskLeft(random: SeededRandom): Disk {
+  #diskAfterKill(random: SeededRandom): Disk {
     this.#halted = true;
     const { disk, map } = this.disk.clone();
     for (const operation of this.#waiting) {
       if (random.chance(0.4)) continue;
       const { size = 0 } = operation;
       try {
-        operation.begin({ disk, content: map }, random.chance(0.5) ? size : random.below(size + 1));
+        operation.apply({ disk, content: map }, random.chance(0.5) ? size : random.below(size + 1));
       } catch (error) {
         if (!(error instanceof FileError)) throw error;
       }
@@ -366,7 +365,7 @@ export class SimulatedFiles implements Files, Performer {
   }
 
   /** Shuffles names, because no caller may depend on their order. */
-  #shuffled(names: string[]): string[] {
+  #shuffle(names: string[]): string[] {
     for (let count = names.length; count > 1; count--) {
       const position = this.#random.below(count);
       [names[position], names[count - 1]] = [names[count - 1]!, names[position]!];

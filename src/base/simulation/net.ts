@@ -67,7 +67,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
     const bound = this.#bind(parseAddress(address));
     const key = this.#key(bound);
     const process: ListeningProcess = { net: this, accept };
-    await this.#turn();
+    await this.#nextTurn();
     if (!this.#network.listen(key, process)) {
       throw new DqliteError('IO', `cannot listen on ${address}: the address is in use`, {
         hint: 'choose another address, or stop the process that is using this one',
@@ -78,7 +78,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
       address: textOf(bound),
       close: async () => {
         this.#network.unlisten(key, process);
-        await this.#turn();
+        await this.#nextTurn();
       },
     };
   }
@@ -108,36 +108,36 @@ export class SimulatedNet implements Net, ConnectionOwner {
       latencyMs: (from, to) => network.latencyMs(from, to),
       isBlocked: (from, to) => network.isBlocked(from, to) || (from !== to && network.isIncomingBlocked(target)),
     };
-    const there = new Wire(routes, this.machine, target);
-    const back = new Wire(routes, target, this.machine);
+    const outbound = new Wire(routes, this.machine, target);
+    const inbound = new Wire(routes, target, this.machine);
     return new Promise((resolve, reject) => {
-      let over = false;
+      let isSettled = false;
       const fail = (why: string): void => {
-        if (!over) reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${why}`));
-        over = true;
+        if (!isSettled) reject(new DqliteError('CONNECTION', `cannot connect to ${address}: ${why}`));
+        isSettled = true;
       };
       const timer = network.scheduler.schedule(timeoutMs, () =>
         this.#run('timer', () => fail(`no response within ${timeoutMs} ms`)),
       );
       const refuse = (why: string): void =>
-        back.send(() => {
+        inbound.send(() => {
           timer.cancel();
           this.#run('io', () => fail(why));
         });
-      there.send(() => {
+      outbound.send(() => {
         if (!network.isUp(target)) return;
         const process = network.listener(key);
         if (process === undefined || process.net.machine !== target) return refuse('connection refused');
         const defect = this.#handshakeError(process.net);
         if (defect !== undefined) return refuse(defect);
-        const [mine, theirs] = this.#pair(address, process, there, back);
-        back.send(() => {
+        const [mine, theirs] = this.#pair(address, process, outbound, inbound);
+        inbound.send(() => {
           timer.cancel();
-          if (over || this.#stopped) {
+          if (isSettled || this.#stopped) {
             mine.abandon();
             return;
           }
-          over = true;
+          isSettled = true;
           this.#run('io', () =>
             resolve(handlers => {
               mine.attach(handlers);
@@ -156,11 +156,10 @@ export class SimulatedNet implements Net, ConnectionOwner {
     for (const end of this.#ends) end.abandon();
   }
 
-  /** Cuts the power of the machine. */
   powerOff(): void {
     this.#stop();
     this.#network.powerOff(this.machine);
-    for (const end of this.#ends) end.vanish();
+    for (const end of this.#ends) end.dropSilently();
     this.#network.scheduler.schedule(KEEP_ALIVE_TIMEOUT_MS, () => {
       for (const end of this.#ends) end.expirePeer();
     });
@@ -201,11 +200,11 @@ export class SimulatedNet implements Net, ConnectionOwner {
   #pair(
     address: string,
     process: ListeningProcess,
-    there: Wire,
-    back: Wire,
+    outbound: Wire,
+    inbound: Wire,
   ): [mine: SimulatedConnection, theirs: SimulatedConnection] {
-    const mine = new SimulatedConnection(this, address, there, true);
-    const theirs = new SimulatedConnection(process.net, `${this.machine}:${this.#network.freePort()}`, back, false);
+    const mine = new SimulatedConnection(this, address, outbound, true);
+    const theirs = new SimulatedConnection(process.net, `${this.machine}:${this.#network.freePort()}`, inbound, false);
     SimulatedConnection.pair(mine, theirs);
     const [own, other] = [this.#encryption?.credentials, process.net.#encryption?.credentials];
     if (own !== undefined && other !== undefined) {
@@ -222,7 +221,7 @@ export class SimulatedNet implements Net, ConnectionOwner {
     for (const [key, process] of this.#listening) this.#network.unlisten(key, process);
   }
 
-  #turn(): Promise<void> {
+  #nextTurn(): Promise<void> {
     return new Promise(resolve => this.soon(resolve));
   }
 

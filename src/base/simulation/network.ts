@@ -91,7 +91,6 @@ export class SimulatedNetwork implements Machines {
     return !this.#down.has(machine);
   }
 
-  /** Cuts the power of a machine. */
   powerOff(machine: string): void {
     this.#down.add(machine);
   }
@@ -100,7 +99,6 @@ export class SimulatedNetwork implements Machines {
     return this.#nextPort++;
   }
 
-  /** Registers a listener for the address `key`. Returns false if another process already listens there. */
   listen(key: string, process: ListeningProcess): boolean {
     if (this.#listeners.has(key)) return false;
     this.#listeners.set(key, process);
@@ -116,7 +114,6 @@ export class SimulatedNetwork implements Machines {
     return this.#listeners.get(key);
   }
 
-  /** Returns the machine that an address belongs to; undefined if no process has listened there yet. */
   machineOf(key: string): string | undefined {
     return this.#machines.get(key);
   }

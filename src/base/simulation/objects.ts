@@ -7,10 +7,10 @@ import type { Clock, ListedObject, ListOptions, Objects } from '../host/types.ts
 import { DqliteError } from '../lib/errors.ts';
 import type { SeededRandom } from '../lib/random.ts';
 
-interface Stored {
+interface StoredObject {
   readonly bytes: Uint8Array;
   /** Time at which the object first appears in listings. */
-  readonly listedMs: number;
+  readonly listedAtMs: number;
 }
 
 export interface ObjectFaults {
@@ -35,12 +35,12 @@ const REQUEST_MS = 30;
 const PAGE_KEYS = 1000;
 
 export class SimulatedObjects {
-  readonly stored: Map<string, Stored> = new Map();
+  readonly stored: Map<string, StoredObject> = new Map();
   faults: ObjectFaults = { failures: 0, listLagMs: 0 };
   /** Returns the time until a request takes effect. Called once for each request. */
   delayMs: (request: ObjectRequest) => number = () => this.#random.float() * REQUEST_MS;
   /** Called when a request has taken effect. `size` is the number of bytes read or names listed. */
-  served: (request: ObjectRequest, size: number) => void = () => {};
+  onServed: (request: ObjectRequest, size: number) => void = () => {};
   readonly #random: SeededRandom;
 
   constructor(random: SeededRandom) {
@@ -94,8 +94,8 @@ export class SimulatedObjects {
   }
 
   #store(name: string, bytes: Uint8Array, nowMs: number): Uint8Array {
-    const listedMs = this.stored.get(name)?.listedMs ?? nowMs + this.#random.float() * this.faults.listLagMs;
-    this.stored.set(name, { bytes, listedMs });
+    const listedAtMs = this.stored.get(name)?.listedAtMs ?? nowMs + this.#random.float() * this.faults.listLagMs;
+    this.stored.set(name, { bytes, listedAtMs: listedAtMs });
     return bytes;
   }
 
@@ -108,7 +108,7 @@ export class SimulatedObjects {
       clock.setTimer(this.delayMs(request), () => {
         const fails = this.#random.float() < this.faults.failures;
         const result = fails && this.#random.chance(0.5) ? undefined : { value: work(fails) };
-        if (result !== undefined) this.served(request, result.value?.length ?? 0);
+        if (result !== undefined) this.onServed(request, result.value?.length ?? 0);
         clock.setTimer(this.#random.float() * REQUEST_MS, () => {
           if (fails || result === undefined) reject(new DqliteError('IO', `${request.caller}: no answer`));
           else resolve(result.value);
@@ -119,8 +119,8 @@ export class SimulatedObjects {
 
   #list(directory: string, { after = '', limit }: ListOptions, nowMs: number): ListedObject[] {
     const sizes = new Map<string, number>();
-    for (const [key, { bytes, listedMs }] of this.stored) {
-      if (!key.startsWith(directory) || (this.faults.listLagMs > 0 && listedMs > nowMs)) continue;
+    for (const [key, { bytes, listedAtMs: listedAtMs }] of this.stored) {
+      if (!key.startsWith(directory) || (this.faults.listLagMs > 0 && listedAtMs > nowMs)) continue;
       const slash = key.indexOf('/', directory.length);
       const name = key.slice(directory.length, slash === -1 ? undefined : slash + 1);
       if (name > after) sizes.set(name, slash === -1 ? bytes.length : 0);

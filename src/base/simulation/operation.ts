@@ -18,11 +18,11 @@ export interface DiskOperation<Result> {
   /** The number of bytes to write. */
   readonly size?: number;
   /** Applies the operation to `place`. For a partial write, `size` is smaller than the full size. Throws FileError. */
-  readonly begin: (place: DiskTarget, size: number) => Result;
+  readonly apply: (place: DiskTarget, size: number) => Result;
   /** Called on success, to make the result durable if the operation promises that. */
-  readonly resolved?: (result: Result) => void;
+  readonly onSuccess?: (result: Result) => void;
   /** Called when the operation has failed with EIO, possibly after a partial write. */
-  readonly failed?: () => void;
+  readonly onIoError?: () => void;
 }
 
 const MESSAGES: Readonly<Record<FileErrorCode, string>> = {
@@ -40,7 +40,7 @@ export function simulatedError(code: FileErrorCode, path: string, what: string =
 }
 
 /** The process that an open file belongs to. It runs the operations. */
-export interface Performer {
+export interface DiskOperationRunner {
   readonly disk: Disk;
   perform<Result>(operation: DiskOperation<Result>): Promise<Result>;
   /** Counts a blocking operation. Returns an error code if it must fail. */

@@ -1,6 +1,4 @@
-/**
- * Random numbers for a simulation. Each purpose has its own stream, so that changes in one do not affect the others.
- */
+/** Random numbers for a simulation. Each purpose has its own stream, so that changes in one do not affect the others. */
 
 import { crc32 } from '../lib/crc32.ts';
 import { encodeUtf8 } from '../lib/bytes.ts';

@@ -49,7 +49,7 @@ test('simulated time advances only between events', async () => {
     ['ten', 10],
     ['ten again', 10],
   ]);
-  clock.moveWall(-3_600_000);
+  clock.stepWallClock(-3_600_000);
   assert.equal(clock.wallMs(), start + 10 - 3_600_000);
   assert.equal(scheduler.eventCount, 4);
 });

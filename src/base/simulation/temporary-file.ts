@@ -24,7 +24,7 @@ export function simulatedTemporaryFile(directory: string, nextFault: NextFault):
       // A failed write still stores the first half of the data.
       content.write([source.subarray(0, source.length >> 1)], offset);
       begin('write');
-      content.synced(content.write([source], offset));
+      content.markSynced(content.write([source], offset));
     },
     truncate(size) {
       begin('truncate');

@@ -13,11 +13,8 @@ const START_MS = 150;
 
 export class SimulatedThreads implements Threads {
   /** Returns the time that passes between two clock reads of a thread. */
-  lookMs: () => number = () => 0;
-  /**
-   * Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which
-   * initializes the thread.
-   */
+  clockReadMs: () => number = () => 0;
+  /** Returns whether a thread hangs on a message until it is stopped. Not called for the first message, which initializes the thread. */
   hangs: () => boolean = () => false;
   /** Decides which operations on temporary files fail. */
   nextFault: NextFault = () => undefined;
@@ -38,13 +35,13 @@ export class SimulatedThreads implements Threads {
   }
 
   start(program: ThreadProgram, handlers: ThreadHandlers): Thread {
-    const clock = new ThreadClock(this.#clock, START_MS, () => this.lookMs());
-    let isOver = false;
+    const clock = new ThreadClock(this.#clock, START_MS, () => this.clockReadMs());
+    let isStopped = false;
     let isHanging = false;
     let isPrepared = false;
     const deliver = (callback: () => void): void => {
       clock.after(() => {
-        if (!isOver) callback();
+        if (!isStopped) callback();
       });
     };
     const post = (message: unknown, transfer: readonly ArrayBuffer[] = []): void => {
@@ -76,8 +73,8 @@ export class SimulatedThreads implements Threads {
       },
       computedMs: () => this.#clock.monotonicMs(),
       stop: () => {
-        if (isOver) return;
-        isOver = true;
+        if (isStopped) return;
+        isStopped = true;
         this.stopped++;
         this.#clock.defer(() => handlers.ended(undefined));
       },
@@ -88,19 +85,19 @@ export class SimulatedThreads implements Threads {
 /** The clock of one thread, which is ahead of the others while the thread computes. */
 class ThreadClock implements Clock {
   readonly #clock: Clock;
-  readonly #pollIntervalMs: () => number;
+  readonly #clockReadMs: () => number;
   /** The time at which the thread finishes its queued work. */
-  #freeMs: number;
+  #busyUntilMs: number;
 
-  constructor(clock: Clock, startMs: number, lookMs: () => number) {
+  constructor(clock: Clock, startMs: number, clockReadMs: () => number) {
     this.#clock = clock;
-    this.#pollIntervalMs = lookMs;
-    this.#freeMs = clock.monotonicMs() + startMs;
+    this.#clockReadMs = clockReadMs;
+    this.#busyUntilMs = clock.monotonicMs() + startMs;
   }
 
   monotonicMs(): number {
-    this.#freeMs = Math.max(this.#freeMs, this.#clock.monotonicMs()) + this.#pollIntervalMs();
-    return this.#freeMs;
+    this.#busyUntilMs = Math.max(this.#busyUntilMs, this.#clock.monotonicMs()) + this.#clockReadMs();
+    return this.#busyUntilMs;
   }
 
   wallMs(): number {
@@ -117,7 +114,7 @@ class ThreadClock implements Clock {
 
   /** Calls back when the thread has finished its current work. */
   after(callback: () => void): void {
-    const restMs = this.#freeMs - this.#clock.monotonicMs();
+    const restMs = this.#busyUntilMs - this.#clock.monotonicMs();
     if (restMs > 0) this.#clock.setTimer(restMs, callback);
     else this.#clock.defer(callback);
   }

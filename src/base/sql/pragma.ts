@@ -20,7 +20,7 @@ const isName = (word: Word | undefined): word is Word =>
   word?.kind === 'word' || word?.kind === 'name' || word?.kind === 'string';
 
 /** Reads the PRAGMA that begins at `start`. `next` is the position after it. */
-function read(words: readonly Word[], start: number): { pragma: Pragma; next: number } | undefined {
+function parsePragma(words: readonly Word[], start: number): { pragma: Pragma; next: number } | undefined {
   if (words[start]?.keyword !== 'pragma') return undefined;
   const isQualified = words[start + 2]?.keyword === '.';
   let next = start + (isQualified ? 3 : 1);
@@ -41,7 +41,7 @@ function read(words: readonly Word[], start: number): { pragma: Pragma; next: nu
 /** Returns the parts of the first statement, or undefined if it is not a well-formed PRAGMA. */
 export function pragmaOf(statement: string): Pragma | undefined {
   const words = firstWords(statement, MAX_WORDS);
-  const found = read(words, 0);
+  const found = parsePragma(words, 0);
   return found?.next === words.length ? found.pragma : undefined;
 }
 
@@ -52,7 +52,7 @@ export function pragmaOf(statement: string): Pragma | undefined {
 export function appliedPragma(statement: string): Pragma | undefined {
   const words = firstWords(statement, MAX_WORDS);
   const isExplained = words[0]?.keyword === 'explain';
-  return read(words, isExplained ? (words[1]?.keyword === 'query' ? 3 : 1) : 0)?.pragma;
+  return parsePragma(words, isExplained ? (words[1]?.keyword === 'query' ? 3 : 1) : 0)?.pragma;
 }
 
 /**

@@ -14,7 +14,7 @@ export class SavepointStack {
   }
 
   /** Updates the stack. Must be called after each successful statement. */
-  ran(sql: string, { kind }: Pick<StatementText, 'kind'>): void {
+  record(sql: string, { kind }: Pick<StatementText, 'kind'>): void {
     if (kind === 'begin') this.#hasBegin = true;
     else if (kind === 'commit' || kind === 'rollback') this.clear();
     else if (kind === 'savepoint') this.#names.push(savepointName(sql));
@@ -25,7 +25,7 @@ export class SavepointStack {
   }
 
   /** Whether a statement commits: COMMIT, or RELEASE of the savepoint that began the transaction. */
-  isEnd(sql: string, { kind }: Pick<StatementText, 'kind'>): boolean {
+  commitsTransaction(sql: string, { kind }: Pick<StatementText, 'kind'>): boolean {
     if (kind !== 'release') return kind === 'commit';
     return !this.#hasBegin && this.#names.lastIndexOf(savepointName(sql)) === 0;
   }

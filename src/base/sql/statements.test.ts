@@ -49,7 +49,7 @@ for (const { sql: text, verbs, rows, read, parameters, end } of SCANNED) {
       statements.map(({ verb }) => verb),
       verbs,
     );
-    if (rows !== undefined) assert.equal(statements[0]!.givesRows, rows);
+    if (rows !== undefined) assert.equal(statements[0]!.returnsRows, rows);
     if (read !== undefined) assert.equal(statements[0]!.isRead, read);
     if (parameters !== undefined) assert.equal(statements[0]!.parameterCount, parameters);
     if (end !== undefined) assert.equal(found, end);
@@ -127,7 +127,7 @@ test("the scanner agrees with SQLite and with the engine's byte scanner on valid
         parts.map(({ kind }) => kind),
       );
       let offset = 0;
-      for (const { verb, kind, givesRows, isRead, parameterCount } of statements) {
+      for (const { verb, kind, returnsRows, isRead, parameterCount } of statements) {
         const byEngine = statementKind(bytes, offset);
         if (byEngine !== kind) assert.ok(byEngine === 'change' && verb === 'SELECT', `${byEngine} is ${kind}`);
         assert.ok(hasStatement(bytes, offset));
@@ -135,7 +135,7 @@ test("the scanner agrees with SQLite and with the engine's byte scanner on valid
         const found = compiled.statement!;
         offset = compiled.tail;
         assert.equal(found.parameterCount, parameterCount);
-        assert.equal(found.columnCount > 0, givesRows);
+        assert.equal(found.columnCount > 0, returnsRows);
         // SQLite reports on the explained statement, although EXPLAIN itself changes nothing.
         assert.ok(found.isReadOnly || !isRead || verb === 'EXPLAIN');
         found.finalize();

@@ -12,20 +12,20 @@ import { tokenAt, type Token } from './tokens.ts';
  * ends a statement, except in a trigger, whose body contains semicolons. A trigger ends with a semicolon, END and another
  * semicolon.
  */
-export type Stage = 'none' | 'explain' | 'create' | 'trigger' | 'trigger;' | 'trigger;end' | 'other';
+export type ScanState = 'none' | 'explain' | 'create' | 'trigger' | 'trigger;' | 'trigger;end' | 'other';
 
 /** Returns the state after a token that is not a space or comment, or `end` if the token is the statement's final semicolon. */
-export function stageAfter(stage: Stage, text: string, token: Token): Stage | 'end' {
+export function nextScanState(state: ScanState, text: string, token: Token): ScanState | 'end' {
   if (token.kind === 'semicolon') {
-    if (stage === 'none') return 'none';
-    return stage === 'trigger' || stage === 'trigger;' ? 'trigger;' : 'end';
+    if (state === 'none') return 'none';
+    return state === 'trigger' || state === 'trigger;' ? 'trigger;' : 'end';
   }
-  if (stage === 'other' || stage === 'trigger') return stage;
-  return afterWord(stage, token.kind === 'word' ? foldUpper(text.slice(token.start, token.end)) : '');
+  if (state === 'other' || state === 'trigger') return state;
+  return stateAfterWord(state, token.kind === 'word' ? foldUpper(text.slice(token.start, token.end)) : '');
 }
 
-function afterWord(stage: Exclude<Stage, 'other' | 'trigger'>, word: string): Stage {
-  switch (stage) {
+function stateAfterWord(state: Exclude<ScanState, 'other' | 'trigger'>, word: string): ScanState {
+  switch (state) {
     case 'none':
       if (word === 'EXPLAIN') return 'explain';
       return word === 'CREATE' ? 'create' : 'other';
@@ -95,7 +95,7 @@ export interface StatementText {
   readonly verb: string;
   readonly kind: StatementKind;
   /** Whether the statement returns rows, so that it must be sent as a query. */
-  readonly givesRows: boolean;
+  readonly returnsRows: boolean;
   /** Whether the statement certainly changes nothing. */
   readonly isRead: boolean;
   /** The highest index of a parameter, as SQLite numbers them. */
@@ -112,17 +112,17 @@ export interface ScannedSql {
   readonly end: number;
 }
 
-const READS: ReadonlySet<string> = new Set(['SELECT', 'VALUES', 'EXPLAIN']);
+const READ_VERBS: ReadonlySet<string> = new Set(['SELECT', 'VALUES', 'EXPLAIN']);
 
 /** Collects the properties of one statement. */
-class Scan {
+class StatementScanner {
   readonly #sql: string;
   #verb = '';
   #kind: StatementKind = 'other';
   #returning = false;
   #depth = 0;
   /** Whether the last token was a closing parenthesis. */
-  #isBehindClose = false;
+  #followsCloseParen = false;
   #parameters = 0;
   #names: Set<string> | undefined = undefined;
 
@@ -131,17 +131,17 @@ class Scan {
   }
 
   take({ kind, start, end }: Token): void {
-    const isBehindClose = this.#isBehindClose;
-    this.#isBehindClose = false;
+    const followsCloseParen = this.#followsCloseParen;
+    this.#followsCloseParen = false;
     if (this.#verb === '') this.#setVerb(foldUpper(this.#sql.slice(start, end)));
-    else if (kind === 'word' && this.#depth === 0) this.#word(start, end, isBehindClose);
+    else if (kind === 'word' && this.#depth === 0) this.#addWord(start, end, followsCloseParen);
     if (kind === 'variable') {
-      this.#parameter(this.#sql.slice(start, end));
+      this.#addParameter(this.#sql.slice(start, end));
     } else if (kind === 'other') {
       const mark = this.#sql.charCodeAt(start);
-      if (mark === OPEN) this.#depth++;
-      if (mark === CLOSE) this.#depth--;
-      this.#isBehindClose = mark === CLOSE;
+      if (mark === OPEN_PAREN) this.#depth++;
+      if (mark === CLOSE_PAREN) this.#depth--;
+      this.#followsCloseParen = mark === CLOSE_PAREN;
     }
   }
 
@@ -151,13 +151,13 @@ class Scan {
   }
 
   /** Handles the words outside parentheses that matter after the first word. */
-  #word(start: number, end: number, isBehindClose: boolean): void {
+  #addWord(start: number, end: number, followsCloseParen: boolean): void {
     if (this.#verb === 'WITH') {
       // The main statement begins after the closing parenthesis of the last common table expression. Other words that
       // can follow a parenthesis, such as AS, are ignored.
-      if (isBehindClose) {
+      if (followsCloseParen) {
         const word = foldUpper(this.#sql.slice(start, end));
-        if (READS.has(word) || kindOfVerb(word) === 'change') this.#setVerb(word);
+        if (READ_VERBS.has(word) || kindOfVerb(word) === 'change') this.#setVerb(word);
       }
     } else if (this.#kind === 'change') {
       this.#returning ||= end - start === 9 && foldUpper(this.#sql.slice(start, end)) === 'RETURNING';
@@ -166,7 +166,7 @@ class Scan {
     }
   }
 
-  #parameter(token: string): void {
+  #addParameter(token: string): void {
     if (token === '?') {
       this.#parameters++;
     } else if (token.startsWith('?')) {
@@ -179,11 +179,11 @@ class Scan {
   }
 
   result(): StatementText {
-    const isRead = READS.has(this.#verb);
+    const isRead = READ_VERBS.has(this.#verb);
     return {
       verb: this.#verb,
       kind: this.#kind,
-      givesRows: this.#returning || isRead || this.#kind === 'pragma',
+      returnsRows: this.#returning || isRead || this.#kind === 'pragma',
       isRead,
       parameterCount: this.#parameters,
       parameterNames: this.#names ?? NO_NAMES,
@@ -193,28 +193,28 @@ class Scan {
 }
 
 const NO_NAMES: ReadonlySet<string> = new Set();
-const OPEN = 0x28;
-const CLOSE = 0x29;
+const OPEN_PAREN = 0x28;
+const CLOSE_PAREN = 0x29;
 
 /** Describes the statements in an SQL string. */
 export function scanSql(sql: string): ScannedSql {
   const statements: StatementText[] = [];
   let end = 0;
-  let scan: Scan | undefined;
-  let stage: Stage = 'none';
+  let scan: StatementScanner | undefined;
+  let state: ScanState = 'none';
   for (let position = 0; position < sql.length;) {
     const token = tokenAt(sql, position);
     position = token.end;
     if (token.kind === 'space' || token.kind === 'comment') continue;
-    const next = stageAfter(stage, sql, token);
-    stage = next === 'end' ? 'none' : next;
+    const next = nextScanState(state, sql, token);
+    state = next === 'end' ? 'none' : next;
     if (next === 'none') continue;
     end = token.end;
     if (next === 'end') {
       statements.push(scan!.result());
       scan = undefined;
     } else {
-      scan ??= new Scan(sql);
+      scan ??= new StatementScanner(sql);
       scan.take(token);
     }
   }

@@ -6,10 +6,10 @@ import { tokensOf } from './tokens.ts';
 
 const OTHER_VERBS: ReadonlySet<string> = new Set(['CREATE', 'ALTER', 'DROP', 'ANALYZE', 'REINDEX']);
 /** Keywords that precede an object name, possibly with `MODIFIERS` in between. */
-const BEFORE_NAMES: ReadonlySet<string> = new Set([
+const NAME_INTRODUCERS: ReadonlySet<string> = new Set([
   ...['FROM', 'JOIN', 'INTO', 'UPDATE', 'TABLE', 'INDEX', 'VIEW', 'TRIGGER', 'PRAGMA'],
 ]);
-const BETWEEN = /^(?:OR|ROLLBACK|ABORT|REPLACE|FAIL|IGNORE|IF|NOT|EXISTS)$/;
+const MODIFIERS = /^(?:OR|ROLLBACK|ABORT|REPLACE|FAIL|IGNORE|IF|NOT|EXISTS)$/;
 /** OpenTelemetry's limit for summaries. */
 const MAX_LENGTH = 255;
 
@@ -28,10 +28,10 @@ export function summaryOf(sql: string): string {
   for (const { kind, start, end } of tokensOf(sql)) {
     const text = sql.slice(start, end);
     const word = kind === 'name' ? '' : foldUpper(text);
-    if (awaitsName && (BETWEEN.test(word) || sql[end] === '.' || word === '.')) continue;
+    if (awaitsName && (MODIFIERS.test(word) || sql[end] === '.' || word === '.')) continue;
     const verb = isVerb(word, previous);
     const isName: boolean = awaitsName && !verb && (kind === 'name' || kind === 'word');
-    awaitsName = !isName && BEFORE_NAMES.has(word) && (verb || word !== 'UPDATE') && previous !== 'DISTINCT';
+    awaitsName = !isName && NAME_INTRODUCERS.has(word) && (verb || word !== 'UPDATE') && previous !== 'DISTINCT';
     previous = word;
     if (!isName && !verb) continue;
     const longer = `${summary} ${isName ? text : word}`.trimStart();

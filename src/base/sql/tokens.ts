@@ -1,7 +1,4 @@
-/**
- * Splits SQL into tokens like SQLite's own tokenizer (tokenize.c). It never fails: rejecting invalid SQL is left to the
- * server.
- */
+/** Splits SQL into tokens like SQLite's own tokenizer (tokenize.c). It never fails: rejecting invalid SQL is left to the server. */
 
 export type TokenKind =
   | 'space'
@@ -32,7 +29,7 @@ const BYTE_ORDER_MARK = 0xfeff;
 const QUOTE = 0x27;
 
 /** For each ASCII character: 1 if a word can contain it, 2 if a word can also begin with it. */
-const IN_WORDS: Uint8Array = Uint8Array.from({ length: 128 }, (_, code) => {
+const WORD_CHARACTER_CLASS: Uint8Array = Uint8Array.from({ length: 128 }, (_, code) => {
   const character = String.fromCharCode(code);
   if (/[A-Za-z_]/.test(character)) return 2;
   return /[\d$]/.test(character) ? 1 : 0;
@@ -42,30 +39,27 @@ function endOfWord(text: string, from: number): number {
   let end = from;
   for (; end < text.length; end++) {
     const code = text.charCodeAt(end);
-    if (code < 128 && IN_WORDS[code] === 0) break;
+    if (code < 128 && WORD_CHARACTER_CLASS[code] === 0) break;
   }
   return end;
 }
 
-/**
- * Returns the offset after the closing quote of a token, or -1 if it is unterminated. A doubled quote is part of the
- * token.
- */
-export function endOfQuoted(text: string, from: number, mark: string): number {
+/** Returns the offset after the closing quote of a token, or -1 if it is unterminated. A doubled quote is part of the token. */
+export function endOfQuoted(text: string, from: number, delimiter: string): number {
   for (let position = from; ; position += 2) {
-    position = text.indexOf(mark, position);
+    position = text.indexOf(delimiter, position);
     if (position === -1) return -1;
-    if (mark === ']' || mark === '*/' || text[position + 1] !== mark) return position + mark.length;
+    if (delimiter === ']' || delimiter === '*/' || text[position + 1] !== delimiter) return position + delimiter.length;
   }
 }
 
-function quoted(kind: TokenKind, text: string, start: number, from: number, mark: string): Token {
-  const end = endOfQuoted(text, from, mark);
-  return { kind, start, end: end === -1 ? text.length : end, open: end === -1 ? mark : undefined };
+function quotedToken(kind: TokenKind, text: string, start: number, from: number, delimiter: string): Token {
+  const end = endOfQuoted(text, from, delimiter);
+  return { kind, start, end: end === -1 ? text.length : end, open: end === -1 ? delimiter : undefined };
 }
 
 /** Returns the token that `pattern` matches, or one unknown character. */
-function matched(kind: TokenKind, text: string, start: number, pattern: RegExp): Token {
+function matchToken(kind: TokenKind, text: string, start: number, pattern: RegExp): Token {
   pattern.lastIndex = start;
   if (pattern.test(text)) return { kind, start, end: pattern.lastIndex, open: undefined };
   return { kind: 'other', start, end: start + 1, open: undefined };
@@ -79,10 +73,10 @@ function lineComment(text: string, start: number): Token {
 /** Returns the token at `start`, which must be inside the text. */
 export function tokenAt(text: string, start: number): Token {
   const code = text.charCodeAt(start);
-  if (code >= 128 || IN_WORDS[code] === 2) {
+  if (code >= 128 || WORD_CHARACTER_CLASS[code] === 2) {
     if (code === BYTE_ORDER_MARK) return { kind: 'space', start, end: start + 1, open: undefined };
     if ((code === 0x78 || code === 0x58) && text.charCodeAt(start + 1) === QUOTE) {
-      return quoted('string', text, start, start + 2, "'");
+      return quotedToken('string', text, start, start + 2, "'");
     }
     return { kind: 'word', start, end: endOfWord(text, start + 1), open: undefined };
   }
@@ -93,40 +87,40 @@ export function tokenAt(text: string, start: number): Token {
     case '\v':
     case '\f':
     case '\r':
-      return matched('space', text, start, SPACE);
+      return matchToken('space', text, start, SPACE);
     case ';':
       return { kind: 'semicolon', start, end: start + 1, open: undefined };
     case "'":
-      return quoted('string', text, start, start + 1, "'");
+      return quotedToken('string', text, start, start + 1, "'");
     case '"':
-      return quoted('name', text, start, start + 1, '"');
+      return quotedToken('name', text, start, start + 1, '"');
     case '`':
-      return quoted('name', text, start, start + 1, '`');
+      return quotedToken('name', text, start, start + 1, '`');
     case '[':
-      return quoted('name', text, start, start + 1, ']');
+      return quotedToken('name', text, start, start + 1, ']');
     case '-':
-      return text[start + 1] === '-' ? lineComment(text, start) : matched('other', text, start, OPERATOR);
+      return text[start + 1] === '-' ? lineComment(text, start) : matchToken('other', text, start, OPERATOR);
     case '/':
       // At the very end of the input, SQLite reads these two characters as two operators, not as a comment.
       if (text[start + 1] !== '*' || start + 2 === text.length) break;
-      return quoted('comment', text, start, start + 2, '*/');
+      return quotedToken('comment', text, start, start + 2, '*/');
     case '?':
     case ':':
     case '@':
     case '$':
     case '#':
-      return matched('variable', text, start, VARIABLE);
+      return matchToken('variable', text, start, VARIABLE);
     case '|':
     case '<':
     case '>':
     case '=':
     case '!':
-      return matched('other', text, start, OPERATOR);
+      return matchToken('other', text, start, OPERATOR);
     case '.':
-      if (isDigit(text.charCodeAt(start + 1))) return matched('number', text, start, NUMBER);
+      if (isDigit(text.charCodeAt(start + 1))) return matchToken('number', text, start, NUMBER);
       break;
     default:
-      if (isDigit(code)) return matched('number', text, start, NUMBER);
+      if (isDigit(code)) return matchToken('number', text, start, NUMBER);
   }
   return { kind: 'other', start, end: start + 1, open: undefined };
 }

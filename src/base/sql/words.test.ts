@@ -10,7 +10,7 @@ import { foreignKeysSetting, pragmaOf } from './pragma.ts';
 import { fold, quoteName, quoteText } from './quote.ts';
 import { SavepointStack } from './savepoints.ts';
 import { scanSql } from './statements.ts';
-import { beginMode, calledCounter, splitStatements, statementWords } from './words.ts';
+import { beginMode, findCounterFunction, splitStatements, statementWords } from './words.ts';
 
 type Part = string | fc.Arbitrary<string>;
 
@@ -136,9 +136,9 @@ test('statements, their kinds and the savepoint stack agree with SQLite', t => {
       for (const { text } of pieces) {
         const statement = scanSql(text).statements[0]!;
         assert.equal(statementKind(encodeUtf8(text)), statement.kind, text);
-        const isEnd = stack.isEnd(text, statement);
+        const isEnd = stack.commitsTransaction(text, statement);
         if (!runs(text)) continue;
-        stack.ran(text, statement);
+        stack.record(text, statement);
         assert.equal(stack.isOpen, db.inTransaction, text);
         if (statement.kind !== 'rollback') assert.equal(isEnd, !db.inTransaction, text);
       }
@@ -150,7 +150,7 @@ test('statements, their kinds and the savepoint stack agree with SQLite', t => {
 test('comments, strings and identifiers are not mistaken for keywords or function calls', () => {
   assert.equal(beginMode('BEGIN /* CONCURRENT */ TRANSACTION "immediate"'), '');
   assert.equal(beginMode('begin/**/Concurrent'), 'concurrent');
-  assert.equal(calledCounter('SELECT "Changes" /**/ ( )'), 'changes');
-  assert.equal(calledCounter("INSERT INTO changes (a) VALUES ('changes()') -- changes()"), undefined);
+  assert.equal(findCounterFunction('SELECT "Changes" /**/ ( )'), 'changes');
+  assert.equal(findCounterFunction("INSERT INTO changes (a) VALUES ('changes()') -- changes()"), undefined);
   assert.equal(scanSql('INSERT INTO t SELECT 1 returnıng').statements[0]!.returning, false);
 });

@@ -4,7 +4,7 @@
  */
 
 import { fold, unquoted } from './quote.ts';
-import { stageAfter, type Stage } from './statements.ts';
+import { nextScanState, type ScanState } from './statements.ts';
 import { tokensOf, type Token } from './tokens.ts';
 
 /** A token that is neither a space nor a comment. */
@@ -45,15 +45,15 @@ export function firstWords(sql: string, count: number): Word[] {
  */
 export function* splitStatements(sql: string): Generator<{ readonly text: string; readonly start: number }> {
   let start = 0;
-  let stage: Stage = 'none';
+  let state: ScanState = 'none';
   for (const token of tokensOf(sql)) {
-    const next = stageAfter(stage, sql, token);
-    stage = next === 'end' ? 'none' : next;
+    const next = nextScanState(state, sql, token);
+    state = next === 'end' ? 'none' : next;
     if (next !== 'end') continue;
     yield { text: sql.slice(start, token.end), start };
     start = token.end;
   }
-  if (stage !== 'none') yield { text: sql.slice(start), start };
+  if (state !== 'none') yield { text: sql.slice(start), start };
 }
 
 /** Returns the words of a single statement, without the semicolons around it. */
@@ -69,12 +69,12 @@ export function beginMode(statement: string): string {
   return mode === 'transaction' ? '' : mode;
 }
 
-const COUNTERS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
+const COUNTER_FUNCTIONS: ReadonlySet<string> = new Set(['last_insert_rowid', 'changes', 'total_changes']);
 
 /** Returns the first function that the SQL calls whose result depends on the connection's earlier writes. */
-export function calledCounter(sql: string): string | undefined {
+export function findCounterFunction(sql: string): string | undefined {
   if (!/changes|last_insert_rowid/i.test(sql)) return undefined;
   const words = wordsOf(sql);
   const isCall = (i: number): boolean => words[i + 1]?.keyword === '(' && words[i + 2]?.keyword === ')';
-  return words.find(({ name }, i) => COUNTERS.has(name) && isCall(i))?.name;
+  return words.find(({ name }, i) => COUNTER_FUNCTIONS.has(name) && isCall(i))?.name;
 }

@@ -87,7 +87,7 @@ export class PostponedCheck {
     } else if (!isBegin || kind === 'savepoint') {
       await (isSilent ? shell.exec(sql) : shell.run(sql));
     }
-    script.ran(sql, { kind });
+    script.record(sql, { kind });
   }
 
   /** Commits if the violations are resolved. Returns true if it committed. */

@@ -2,7 +2,7 @@
 
 import { scanSql } from '../../base/sql/statements.ts';
 import { pragmaOf } from '../../base/sql/pragma.ts';
-import { calledCounter, firstWords } from '../../base/sql/words.ts';
+import { findCounterFunction, firstWords } from '../../base/sql/words.ts';
 import { splitIntoLines } from './io.ts';
 import { StatementSplitter, type SplitStatement } from './splitter.ts';
 import type { Shell } from './shell.ts';
@@ -25,7 +25,9 @@ function isBatchable(sql: string, inTransaction: boolean): boolean {
   const [verb, or, action] = firstWords(sql, 3).map(({ keyword }) => keyword);
   const verbs = inTransaction ? ['insert', 'replace', 'update', 'delete'] : ['insert', 'replace'];
   // Functions such as changes() depend on the previous statement, which would run twice if its batch failed.
-  return verbs.includes(verb ?? '') && !(or === 'or' && action === 'rollback') && calledCounter(sql) === undefined;
+  return (
+    verbs.includes(verb ?? '') && !(or === 'or' && action === 'rollback') && findCounterFunction(sql) === undefined
+  );
 }
 
 /** File settings that other programs put at the start of a dump. They are skipped, because the server controls them. */

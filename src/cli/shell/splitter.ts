@@ -3,7 +3,7 @@
  * once, even in very long statements.
  */
 
-import { stageAfter, type Stage } from '../../base/sql/statements.ts';
+import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
 import { endOfQuoted, tokenAt } from '../../base/sql/tokens.ts';
 
 export interface SplitStatement {
@@ -23,7 +23,7 @@ export class StatementSplitter {
   #lineEnd = Infinity;
   /** The offset where the statement begins in the current chunk. */
   #start = 0;
-  #stage: Stage = 'none';
+  #stage: ScanState = 'none';
   /** The closing delimiter of the string, name or comment that the previous chunk left open. */
   #openDelimiter: string | undefined = undefined;
   #line: number;
@@ -64,7 +64,7 @@ export class StatementSplitter {
       const token = tokenAt(this.#chunk, this.#position);
       this.#openDelimiter = token.open;
       if (token.kind !== 'space' && token.kind !== 'comment') {
-        const stage = stageAfter(this.#stage, this.#chunk, token);
+        const stage = nextScanState(this.#stage, this.#chunk, token);
         if (stage === 'end') {
           this.#moveTo(token.end);
           return this.#takeStatement();

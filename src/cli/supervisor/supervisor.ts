@@ -7,7 +7,7 @@ import type { ClientHost } from '../../client/internal.ts';
 import type { Logger, Timer } from '../../base/host/index.ts';
 import {
   epochText,
-  withinLimits,
+  truncateTexts,
   type Concern,
   type LeaseAnswer,
   type LeaseTimes,
@@ -216,7 +216,7 @@ export class Supervisor {
         stays: this.#prefersThisMachine,
         setup: this.#options.setup?.(),
       },
-      ...withinLimits({ failure, version, concerns: [...this.#concerns, ...this.#startupConcerns] }),
+      ...truncateTexts({ failure, version, concerns: [...this.#concerns, ...this.#startupConcerns] }),
     };
     const sentMs = this.#clock.monotonicMs();
     let lease: LeaseAnswer;

@@ -2,7 +2,7 @@
 
 import { encodeUtf8, uint32At, WORD_SIZE } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import { feedOptionsError } from '../../protocol/feed-position.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import {
   feature,
@@ -61,7 +61,7 @@ function optionsError(options: ChangesOptions): string | undefined {
     const choices = OPTION_CHOICES[name as keyof typeof OPTION_CHOICES];
     if (value !== undefined && choices?.includes(value) === false) return `"${name}" must be ${choices.join(' or ')}`;
   }
-  return feedOptionsDefect(options);
+  return feedOptionsError(options);
 }
 
 async function* streamEvents(

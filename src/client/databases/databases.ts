@@ -1,7 +1,7 @@
 /** The public API of a client for many databases. */
 
 import { DqliteError } from '../../base/lib/errors.ts';
-import { databaseWatchDefect, type DatabaseChanges } from '../../protocol/feed-position.ts';
+import { databaseWatchError, type DatabaseChanges } from '../../protocol/feed-position.ts';
 import { feature, type WireRequest } from '../../protocol/wire/index.ts';
 import { Cluster, type DatabaseSummary } from '../admin/cluster.ts';
 import { abortableGenerator } from '../changes/feed.ts';
@@ -196,7 +196,7 @@ function databaseChanges(
   { signal, ...options }: DatabaseChangesOptions,
   checkOpen: () => void,
 ): AsyncGenerator<DatabaseChanges, void> {
-  const problem = databaseWatchDefect(options);
+  const problem = databaseWatchError(options);
   if (problem !== undefined) throw new DqliteError('USAGE', `changes(): ${problem}`);
   const watchOptions = { ...options };
   const request = (): WireRequest => ({

@@ -2,7 +2,7 @@
 
 import { counted } from '../../base/lib/counted.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../base/lib/errors.ts';
-import { missingText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
+import { missingDatabaseText, nameMatcher, patternError } from '../../base/lib/name-pattern.ts';
 import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import type { Cluster, DatabaseSummary } from '../admin/cluster.ts';
 import { throwUsage } from '../options.ts';
@@ -76,7 +76,7 @@ export async function listMatching(cluster: Cluster, match: string, options?: Ca
 const wasDeleted = (database: string, error: unknown): boolean =>
   error instanceof DqliteError &&
   error.sqliteCode === SQLITE_CANTOPEN &&
-  error.message.includes(missingText(database)) &&
+  error.message.includes(missingDatabaseText(database)) &&
   !database.includes('\uFFFD');
 
 /** Resolves with the results in the order of `names`, skipping deleted databases. Rejects with DatabasesError or `onProgress`'s error. */

@@ -2,7 +2,7 @@
 
 import { foreignKeysSetting, pragmaOf, type Pragma } from '../../base/sql/pragma.ts';
 import { foldUpper } from '../../base/sql/quote.ts';
-import { stageAfter, type Stage } from '../../base/sql/statements.ts';
+import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
 import { tokenAt } from '../../base/sql/tokens.ts';
 import type { Rejection } from './migration.ts';
 
@@ -74,7 +74,7 @@ export function parseScript(sql: string): FileScript {
 
 function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; mayDelete: boolean } {
   const all: FileStatement[] = [];
-  let stage: Stage = 'none';
+  let stage: ScanState = 'none';
   let head: string[] = [];
   let start = 0;
   let end = 0;
@@ -97,7 +97,7 @@ function splitScript(sql: string): { all: FileStatement[]; isComplete: boolean; 
     } else if (token.kind !== 'space') {
       if (stage === 'none') start = token.start;
       end = token.end;
-      const next = stageAfter(stage, sql, token);
+      const next = nextScanState(stage, sql, token);
       stage = next === 'end' ? 'none' : next;
       if (next === 'end') finish(sql.slice(start, end));
       if (stage === 'none') continue;
@@ -119,7 +119,7 @@ function textRejection(sql: string, isComplete: boolean): Rejection | undefined 
     : { reason: 'ends inside a comment, a string or a trigger', hint: 'check whether the file is truncated' };
 }
 
-const isInTrigger = (stage: Stage): boolean => stage === 'trigger' || stage === 'trigger;';
+const isInTrigger = (stage: ScanState): boolean => stage === 'trigger' || stage === 'trigger;';
 
 /**
  * BEGIN and COMMIT must come in pairs. A file may also start with COMMIT and end with BEGIN, which sqlx migrations do

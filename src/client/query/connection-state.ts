@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import { appliedPragma, isOn } from '../../base/sql/pragma.ts';
 import { isTransactionControl, type StatementText } from '../../base/sql/statements.ts';
-import { calledCounter, splitStatements } from '../../base/sql/words.ts';
+import { findCounterFunction, splitStatements } from '../../base/sql/words.ts';
 import { objectUses, type ObjectName } from './object-use.ts';
 
 /** Why a SQL string would produce wrong results on a pooled connection. */
@@ -53,7 +53,7 @@ export function connectionUse(sql: string, statements: readonly StatementText[])
     if (isTransactionControl(statement)) continue;
     endsWithTemporaryObject = uses[i]!.created !== undefined;
     if (statement.verb === 'CREATE') continue; // in a trigger body, the counter functions do not depend on the connection's earlier writes
-    const counter = calledCounter(text);
+    const counter = findCounterFunction(text);
     if (counter !== undefined && !(counter === 'last_insert_rowid' ? hasInserted : hasChanged)) {
       const result = counter === 'last_insert_rowid' ? 'lastInsertId' : 'rowsAffected';
       const hint = `use the result's ${result}, RETURNING, transaction(), or ${RESERVE_HINT}`;

@@ -117,7 +117,7 @@ export abstract class Executor {
     checkCallOptions(options);
     this.checkPlan(plan);
     for (const statement of plan.statements) {
-      if (!statement.givesRows || statement.verb === 'PRAGMA') continue;
+      if (!statement.returnsRows || statement.verb === 'PRAGMA') continue;
       throw new DqliteError('USAGE', `${statement.verb}${statement.returning ? ' ... RETURNING' : ''} returns rows`, {
         hint: 'use query() or sql`...`',
         sql,

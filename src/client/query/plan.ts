@@ -75,7 +75,7 @@ export class Plan {
   /** Whether to send the SQL as a query. False for a multi-statement script that begins with a PRAGMA. */
   get returnsRows(): boolean {
     const { first, statements } = this;
-    return first.givesRows && (statements.length === 1 || first.kind !== 'pragma');
+    return first.returnsRows && (statements.length === 1 || first.kind !== 'pragma');
   }
 
   /** Returns the values in parameter index order. Throws DqliteError USAGE if they do not match the SQL. */

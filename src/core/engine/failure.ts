@@ -1,6 +1,6 @@
 /** Common errors that do not come from SQLite. The wire protocol sends them as FAILURE, with the codes of wire spec section 4.6. */
 
-import { missingText } from '../../base/lib/name-pattern.ts';
+import { missingDatabaseText } from '../../base/lib/name-pattern.ts';
 import {
   SQLITE_ABORT_ROLLBACK,
   SQLITE_BUSY,
@@ -39,7 +39,7 @@ export const statementTail = (): SqlError => new SqlError(SQLITE_ERROR, 'nonempt
 
 export const noDatabase = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no database opened');
 
-export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_CANTOPEN, missingText(name));
+export const missingDatabase = (name: string): SqlError => new SqlError(SQLITE_CANTOPEN, missingDatabaseText(name));
 
 export const noStatement = (): SqlError => new SqlError(SQLITE_NOTFOUND, 'no statement with the given id');
 

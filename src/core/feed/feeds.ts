@@ -2,7 +2,7 @@
 
 import { keyBytes, nameError, SqlError } from '../engine/index.ts';
 import type { Timer } from '../../base/host/types.ts';
-import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import { feedOptionsError } from '../../protocol/feed-position.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_CANTOPEN, SQLITE_IOERR_NOT_LEADER, SQLITE_MISUSE } from '../../base/lib/sqlite-codes.ts';
 import { PAGE_SIZE } from '../pages/index.ts';
@@ -95,7 +95,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   /** Throws SqlError if the request is invalid or not permitted, or if this node cannot serve it now. */
   subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
-    const defect = feedOptionsDefect(request);
+    const defect = feedOptionsError(request);
     if (defect !== undefined) throw new SqlError(SQLITE_MISUSE, defect);
     const refusal = this.refusal();
     if (refusal !== undefined) throw refusal;

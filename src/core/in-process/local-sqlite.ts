@@ -173,9 +173,9 @@ export class InProcessReplica {
 
   #attempt<T>(sqlite: Sqlite, work: (connection: SqlConnection) => T): T {
     const maxStepMs = this.#maxMs === Infinity ? 0 : this.#maxMs;
-    const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
+    const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
     return sqlite.run(() =>
-      sqlite.limited({ maxStepMs, refusal: 'pages' }, () => {
+      sqlite.withTimeLimits({ maxStepMs, refusal: 'pages' }, () => {
         try {
           return work(connection);
         } finally {
@@ -208,7 +208,7 @@ export class InProcessReplica {
     const { sqlite } = this.#owner;
     if (sqlite === undefined || !this.#pages.hold(held)) return false;
     try {
-      const connection = sqlite.run(() => sqlite.limited(NO_LIMIT, () => this.#connectionOf(sqlite)));
+      const connection = sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => this.#connectionOf(sqlite)));
       connection.file.hasWritePermit = true;
       return true;
     } catch (error) {
@@ -224,7 +224,7 @@ export class InProcessReplica {
     const { sqlite } = connection;
     const { active } = sqlite;
     try {
-      return sqlite.run(() => sqlite.limited(NO_LIMIT, () => work(connection)));
+      return sqlite.run(() => sqlite.withTimeLimits(NO_LIMIT, () => work(connection)));
     } catch (error) {
       const isLost = this.#pages.hasLostLock || error instanceof InstanceBroken;
       if (isLost) throw new SqlError(SQLITE_ABORT_ROLLBACK, `the transaction cannot continue: ${messageOf(error)}`);

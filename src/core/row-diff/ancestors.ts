@@ -2,12 +2,12 @@
 
 import { MAX_DEPTH, type BtreeFile, type TreePage } from './file.ts';
 import type { PageHints } from './hints.ts';
-import { compareKeys, isKnownOrder, readKey, type Field } from './record.ts';
+import { compareKeys, hasBuiltInCollation, readKey, type Field } from './record.ts';
 import type { DiffTable } from './schema.ts';
 import { MalformedPageError, type Pausable } from './view.ts';
 
 /** The maximum number of interior pages cached between searches. */
-const MAX_KEPT_PAGES = 1024;
+const MAX_CACHED_PAGES = 1024;
 
 export class Ancestors {
   /** The ancestors of all pages that `find` has located. */
@@ -15,13 +15,15 @@ export class Ancestors {
   readonly #file: BtreeFile;
   readonly #hints: PageHints;
   readonly #tables: ReadonlyMap<number, DiffTable>;
-  readonly #kept = new Map<number, TreePage>();
+  readonly #cachedPages = new Map<number, TreePage>();
   #lastRoot = 0;
 
   constructor(file: BtreeFile, tables: readonly DiffTable[], hints: PageHints) {
     this.#file = file;
     this.#hints = hints;
-    this.#tables = new Map(tables.filter(({ orders }) => orders.every(isKnownOrder)).map(table => [table.root, table]));
+    this.#tables = new Map(
+      tables.filter(({ orders }) => orders.every(hasBuiltInCollation)).map(table => [table.root, table]),
+    );
   }
 
   /** Returns whether a page belongs to one of the tables, and if so, adds its ancestors. */
@@ -51,19 +53,19 @@ export class Ancestors {
     const path: number[] = [];
     for (let number = table.root; number !== target;) {
       if (path.push(number) > MAX_DEPTH) throw new MalformedPageError(number, 'its B-tree is too deep');
-      const page = this.#kept.get(number) ?? (yield* this.#file.tree(number));
+      const page = this.#cachedPages.get(number) ?? (yield* this.#file.tree(number));
       if (page.isLeaf) return undefined;
       if (page.hasRowids === table.withoutRowid)
         throw new MalformedPageError(number, 'its type does not fit its table');
-      if (this.#kept.size === MAX_KEPT_PAGES) this.#kept.clear();
-      this.#kept.set(number, page);
-      number = page.child(yield* this.#position(page, table, key));
+      if (this.#cachedPages.size === MAX_CACHED_PAGES) this.#cachedPages.clear();
+      this.#cachedPages.set(number, page);
+      number = page.child(yield* this.#lowerBound(page, table, key));
     }
     return path;
   }
 
   /** Returns the first position whose key is not below `key`. */
-  *#position(page: TreePage, { orders }: DiffTable, key: bigint | Field[]): Pausable<number> {
+  *#lowerBound(page: TreePage, { orders }: DiffTable, key: bigint | Field[]): Pausable<number> {
     let [low, high] = [0, page.count];
     while (low < high) {
       const middle = (low + high) >>> 1;

@@ -12,7 +12,7 @@ import { MalformedPageError, readPage, type Pausable } from './view.ts';
 /** The B-tree page or the overflow page that points to an overflow page. */
 type Link = TreePage | number;
 
-export class Chains {
+export class OverflowChains {
   /** The first page of each chain that `find` has found. */
   readonly heads: Set<number> = new Set();
   /** The B-tree pages that contain the rows that own these chains. */
@@ -22,10 +22,10 @@ export class Chains {
   readonly #freelist: Freelist;
   readonly #ancestors: Ancestors;
   /** The pages of the chains that have been found. */
-  readonly #found = new PageSet();
-  readonly #scanned = new PageSet();
+  readonly #foundPages = new PageSet();
+  readonly #scannedPages = new PageSet();
   /** Maps each overflow page to the scanned page that points to it. Unlike the shared hints, other diffs cannot overwrite this. */
-  readonly #certain = new PageHints();
+  readonly #scannedLinks = new PageHints();
 
   constructor(file: BtreeFile, hints: PageHints, freelist: Freelist, ancestors: Ancestors) {
     this.#file = file;
@@ -35,7 +35,7 @@ export class Chains {
   }
 
   /** Records a hint for each overflow page that `page` points to, and returns those pages. */
-  *learn(page: number): Pausable<number[]> {
+  *recordHints(page: number): Pausable<number[]> {
     const targets = (yield* this.#pointers(page)).targets.filter(
       target => target > 0 && target <= this.#file.view.size,
     );
@@ -45,7 +45,7 @@ export class Chains {
 
   /** Unless the page is free, adds its chain to `heads`, and finds the ancestors of the chain's row. */
   *find(page: number): Pausable<void> {
-    if (this.#found.has(page) || (yield* this.#trace(page, false)) || (yield* this.#freelist.has(page))) return;
+    if (this.#foundPages.has(page) || (yield* this.#trace(page, false)) || (yield* this.#freelist.has(page))) return;
     if (!(yield* this.#trace(page, true))) throw new MalformedPageError(page, 'it is neither free nor part of a row');
   }
 
@@ -56,7 +56,7 @@ export class Chains {
   *#trace(page: number, mayScan: boolean): Pausable<boolean> {
     const chain = new Set([page]);
     for (let head = page; ;) {
-      const link = mayScan ? yield* this.#scanFor(head) : yield* this.#hinted(head);
+      const link = mayScan ? yield* this.#scanFor(head) : yield* this.#linkFromHint(head);
       if (link === undefined || chain.has(link as number)) return false;
       if (typeof link !== 'number') {
         if (!(yield* this.#isInTable(link, mayScan)) && !mayScan) return false;
@@ -64,10 +64,10 @@ export class Chains {
         this.owners.add(link.number);
         break;
       }
-      if (this.#found.has(link)) break;
+      if (this.#foundPages.has(link)) break;
       chain.add((head = link));
     }
-    for (const member of chain) this.#found.add(member);
+    for (const member of chain) this.#foundPages.add(member);
     return true;
   }
 
@@ -87,7 +87,7 @@ export class Chains {
     return { link: parsed?.tree ?? page, targets: parsed?.chains ?? [] };
   }
 
-  *#hinted(page: number): Pausable<Link | undefined> {
+  *#linkFromHint(page: number): Pausable<Link | undefined> {
     const hint = this.#hints.get(page);
     if (hint === 0 || hint > this.#file.view.size) return undefined;
     const { link, targets } = yield* this.#pointers(hint);
@@ -96,19 +96,19 @@ export class Chains {
 
   /** Finds the page that points to `page` by scanning outward, because SQLite tends to allocate a row's pages close together. */
   *#scanFor(page: number): Pausable<Link | undefined> {
-    const known = yield* this.#hinted(page);
+    const known = yield* this.#linkFromHint(page);
     if (known !== undefined && !(yield* this.#freelist.has(typeof known === 'number' ? known : known.number)))
       return known;
     const { size } = this.#file.view;
-    for (let distance = 1; this.#certain.get(page) === 0; distance++) {
+    for (let distance = 1; this.#scannedLinks.get(page) === 0; distance++) {
       if (distance >= page && page + distance > size) return undefined;
       for (const other of [page - distance, page + distance]) {
-        if (other < 1 || other > size || this.#scanned.has(other) || (yield* this.#freelist.has(other))) continue;
-        this.#scanned.add(other);
-        for (const target of yield* this.learn(other)) this.#certain.set(target, other);
+        if (other < 1 || other > size || this.#scannedPages.has(other) || (yield* this.#freelist.has(other))) continue;
+        this.#scannedPages.add(other);
+        for (const target of yield* this.recordHints(other)) this.#scannedLinks.set(target, other);
       }
     }
-    return (yield* this.#pointers(this.#certain.get(page))).link;
+    return (yield* this.#pointers(this.#scannedLinks.get(page))).link;
   }
 }
 
@@ -124,12 +124,12 @@ export class Freelist {
   }
 
   *has(page: number): Pausable<boolean> {
-    const { view, usable } = this.#file;
+    const { view, usableBytes } = this.#file;
     while (!this.#pages.has(page) && this.#nextTrunk !== 0) {
       const trunk = this.#nextTrunk;
       const bytes = yield* readPage(view, trunk);
       const end = 8 + 4 * readUint32(bytes, 4);
-      if (end > usable || this.#pages.has(trunk)) throw new MalformedPageError(trunk, 'the freelist is invalid');
+      if (end > usableBytes || this.#pages.has(trunk)) throw new MalformedPageError(trunk, 'the freelist is invalid');
       this.#pages.add(trunk);
       for (let offset = 8; offset < end; offset += 4) {
         if (readUint32(bytes, offset) <= view.size) this.#pages.add(readUint32(bytes, offset));

@@ -35,7 +35,7 @@ export class TreeCursor {
   /** Moves to the first item of the current subtree. */
   *enter(): Pausable<void> {
     const page = yield* this.file.tree(this.item as number);
-    this.#use(page, 1);
+    this.#countPages(page, 1);
     if (page.hasRowids !== this.#hasRowids)
       throw new MalformedPageError(page.number, 'its type does not fit its table');
     if (this.#frames.length === MAX_DEPTH) throw new MalformedPageError(page.number, 'its B-tree is too deep');
@@ -61,7 +61,7 @@ export class TreeCursor {
   /** Returns the record of the current row, and moves past it. */
   *take(): Pausable<Uint8Array> {
     const cell = this.item as Cell;
-    this.#use(cell.page, this.file.chainLength(cell));
+    this.#countPages(cell.page, this.file.chainLength(cell));
     const record = yield* readRecord(this.file, cell);
     this.skip();
     return record;
@@ -70,13 +70,13 @@ export class TreeCursor {
   /** Like `take`, but leaves large values in their overflow pages. */
   *takeSplit(stream: PageStream, key: readonly (number | undefined)[]): Pausable<SplitRecord> {
     const cell = this.item as Cell;
-    this.#use(cell.page, this.file.chainLength(cell));
+    this.#countPages(cell.page, this.file.chainLength(cell));
     const split = yield* splitRecord(this.file, stream, cell, key);
     this.skip();
     return split;
   }
 
-  #use(page: TreePage, count: number): void {
+  #countPages(page: TreePage, count: number): void {
     this.#pagesLeft -= count;
     if (this.#pagesLeft < 0) throw new MalformedPageError(page.number, 'its B-tree is larger than the database');
   }

@@ -25,7 +25,7 @@ function parseNumber(text: string): bigint | number {
   return integer !== undefined && BigInt.asIntN(64, integer) === integer ? integer : Number(text);
 }
 
-const exact = (value: bigint | number): bigint | number =>
+const bigintIfIntegral = (value: bigint | number): bigint | number =>
   typeof value === 'number' && Number.isInteger(value) && Math.abs(value) < 2 ** 63 ? BigInt(value) : value;
 
 function textOf(value: Exclude<FieldValue, null>): string {
@@ -36,14 +36,14 @@ function textOf(value: Exclude<FieldValue, null>): string {
 /** Converts a value to a number. Text that does not begin with a number counts as 0. */
 function numberOf(value: Exclude<FieldValue, null>): bigint | number {
   if (typeof value === 'bigint' || typeof value === 'number') return value;
-  return exact(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
+  return bigintIfIntegral(parseNumber(NUMBER.exec(textOf(value))?.[1] ?? '0'));
 }
 
 function withAffinity(value: FieldValue, affinity: Affinity): FieldValue {
   if (value === null || value instanceof Uint8Array || affinity === 'blob') return value;
   if (affinity === 'text') return textOf(value);
   if (typeof value === 'string' && NUMBER.exec(value)?.[0] !== value) return value;
-  return exact(numberOf(value));
+  return bigintIfIntegral(numberOf(value));
 }
 
 function cast(value: FieldValue, affinity: Affinity): FieldValue {
@@ -66,10 +66,10 @@ function numberLiteral(sign: '' | '-', token: string, affinity: Affinity): Field
 }
 
 /** Returns the number that follows a minus sign. SQLite's parser drops parentheses and plus signs between them. */
-function numberIn([first, ...rest]: readonly SqlTerm[]): string | undefined {
+function leadingNumberLiteral([first, ...rest]: readonly SqlTerm[]): string | undefined {
   if (first === undefined) return undefined;
-  if (Array.isArray(first)) return numberIn(first);
-  if (first.text === '+') return numberIn(rest);
+  if (Array.isArray(first)) return leadingNumberLiteral(first);
+  if (first.text === '+') return leadingNumberLiteral(rest);
   return first.kind === 'number' ? first.text : undefined;
 }
 
@@ -79,7 +79,7 @@ function evaluate([first, ...rest]: readonly SqlTerm[], affinity: Affinity): Fie
   const [next] = rest;
   if (first.text === '+') return evaluate(rest, affinity);
   if (first.text === '-') {
-    const literal = numberIn(rest);
+    const literal = leadingNumberLiteral(rest);
     if (literal !== undefined) return numberLiteral('-', literal, affinity);
     const value = evaluate(rest, affinity);
     return value === null ? null : withAffinity(-numberOf(value), affinity);

@@ -7,12 +7,12 @@ import { TreeCursor } from './cursor.ts';
 import { BtreeFile, isSameBytes, isSameCell, rowidOf, TreePage, type Cell } from './file.ts';
 import { PageHints } from './hints.ts';
 import { LARGE_ROW_BYTES } from './large-values.ts';
-import { compareKeys, isKnownOrder, readKey } from './record.ts';
+import { compareKeys, hasBuiltInCollation, readKey } from './record.ts';
 import { hasSameLargeValues, type DiffRow, type RowDelta } from './rows.ts';
 import type { DiffTable, Version } from './schema.ts';
 import { MalformedPageError, readPage, type PageNumbers, type Pausable } from './view.ts';
 import { Ancestors } from './ancestors.ts';
-import { Chains, Freelist } from './chains.ts';
+import { OverflowChains, Freelist } from './chains.ts';
 
 export interface DiffOptions {
   /** Selects the tables to compare. The default is all, including shadow tables and internal ones. */
@@ -72,7 +72,7 @@ function* compareRows(old: TableSide, now: TableSide): Pausable<number> {
   return compareKeys(yield* readKey(old.file, a, orders.length), yield* readKey(now.file, b, orders.length), orders);
 }
 
-function* merge(old: TableSide, now: TableSide, affected: Affected): Changes {
+function* merge(old: TableSide, now: TableSide, affected: AffectedPages): Changes {
   for (let [a, b] = [old.item, now.item]; a !== undefined && b !== undefined; a = old.item, b = now.item) {
     const isShared =
       typeof a === 'number' || typeof b === 'number'
@@ -108,7 +108,9 @@ function hasSameKey(old: DiffTable, now: DiffTable): boolean {
 
 /** Whether the rows of both versions can be paired. */
 function isComparable(old: DiffTable, now: DiffTable): boolean {
-  return (old === now || (orderOf(old) === orderOf(now) && hasSameKey(old, now))) && now.orders.every(isKnownOrder);
+  return (
+    (old === now || (orderOf(old) === orderOf(now) && hasSameKey(old, now))) && now.orders.every(hasBuiltInCollation)
+  );
 }
 
 /**
@@ -125,7 +127,7 @@ export function* diffRows(before: Version, after: Version, changed: PageNumbers,
       yield* remainingRows(new TableSide(oldFile!, old), 'before');
   }
   const tables = [...after.schema.tables.values()].filter(table => isWanted(table));
-  let affected: Affected | undefined;
+  let affected: AffectedPages | undefined;
   for (const now of tables) {
     const old = before.schema.tables.get(now.name);
     if (old !== undefined && isComparable(old, now)) {
@@ -143,7 +145,7 @@ export function* diffRows(before: Version, after: Version, changed: PageNumbers,
 }
 
 /** Reports whether a subtree or overflow chain may differ between the versions. A false positive costs only a comparison. */
-interface Affected {
+interface AffectedPages {
   subtree(root: number): boolean;
   chain(head: number): boolean;
 }
@@ -167,7 +169,7 @@ function* findAffected(
   changed: PageNumbers,
   tables: readonly DiffTable[],
   hints: PageHints,
-): Pausable<Affected> {
+): Pausable<AffectedPages> {
   if (isRewritten(after, changed)) return { subtree: () => true, chain: head => head !== 0 };
   const ancestors = new Ancestors(after, tables, hints);
   const freelist = new Freelist(after);
@@ -181,14 +183,14 @@ function* findAffected(
       continue;
     }
     try {
-      yield* ancestors.find(new TreePage(page, bytes, after.usable));
+      yield* ancestors.find(new TreePage(page, bytes, after.usableBytes));
     } catch (error) {
       // A free page can have any content.
       if (!(error instanceof MalformedPageError) || !(yield* freelist.has(page))) throw error;
     }
   }
-  const chains = new Chains(after, hints, freelist, ancestors);
-  if (overflows.length > 0) for (const page of changed) if (page <= after.view.size) yield* chains.learn(page);
+  const chains = new OverflowChains(after, hints, freelist, ancestors);
+  if (overflows.length > 0) for (const page of changed) if (page <= after.view.size) yield* chains.recordHints(page);
   for (const page of overflows) yield* chains.find(page);
   return {
     subtree: root => changed.has(root) || ancestors.pages.has(root) || chains.owners.has(root),

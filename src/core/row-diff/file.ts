@@ -125,11 +125,11 @@ export class TreePage {
 
   #localBytes(payloadBytes: number): number {
     const usable = this.#usable;
-    const most = this.hasRowids ? usable - 35 : Math.floor(((usable - 12) * 64) / 255) - 23;
-    if (payloadBytes <= most) return payloadBytes;
-    const least = Math.floor(((usable - 12) * 32) / 255) - 23;
-    const local = least + ((payloadBytes - least) % (usable - 4));
-    return local <= most ? local : least;
+    const maxLocal = this.hasRowids ? usable - 35 : Math.floor(((usable - 12) * 64) / 255) - 23;
+    if (payloadBytes <= maxLocal) return payloadBytes;
+    const minLocal = Math.floor(((usable - 12) * 32) / 255) - 23;
+    const local = minLocal + ((payloadBytes - minLocal) % (usable - 4));
+    return local <= maxLocal ? local : minLocal;
   }
 
   /** Returns the first page of each overflow chain that begins here. */
@@ -154,7 +154,7 @@ export class BtreeFile {
   readonly view: PageView;
   readonly header: Uint8Array;
   /** The size of a page without the reserved bytes at its end. */
-  readonly usable: number;
+  readonly usableBytes: number;
 
   static *open(view: PageView): Pausable<BtreeFile> {
     return new BtreeFile(view, yield* readPage(view, 1));
@@ -163,16 +163,16 @@ export class BtreeFile {
   private constructor(view: PageView, header: Uint8Array) {
     this.view = view;
     this.header = header;
-    this.usable = header.length - header[20]!;
+    this.usableBytes = header.length - header[20]!;
   }
 
   *tree(page: number): Pausable<TreePage> {
-    return new TreePage(page, yield* readPage(this.view, page), this.usable);
+    return new TreePage(page, yield* readPage(this.view, page), this.usableBytes);
   }
 
   /** Returns the number of overflow pages that a cell has. */
   chainLength({ payloadBytes, payloadStart, payloadEnd }: Cell): number {
-    return Math.ceil((payloadBytes - (payloadEnd - payloadStart)) / (this.usable - 4));
+    return Math.ceil((payloadBytes - (payloadEnd - payloadStart)) / (this.usableBytes - 4));
   }
 
   /** Returns a copy of a cell's whole payload. */
@@ -182,9 +182,13 @@ export class BtreeFile {
       throw new MalformedPageError(page.number, 'a row is larger than the database');
     const payload = new Uint8Array(payloadBytes);
     payload.set(page.bytes.subarray(payloadStart, payloadEnd));
-    for (let done = payloadEnd - payloadStart, next = cell.overflow; done < payloadBytes; done += this.usable - 4) {
+    for (
+      let done = payloadEnd - payloadStart, next = cell.overflow;
+      done < payloadBytes;
+      done += this.usableBytes - 4
+    ) {
       const bytes = yield* readPage(this.view, next);
-      payload.set(bytes.subarray(4, Math.min(this.usable, 4 + payloadBytes - done)), done);
+      payload.set(bytes.subarray(4, Math.min(this.usableBytes, 4 + payloadBytes - done)), done);
       next = readUint32(bytes, 0);
     }
     return payload;
@@ -193,7 +197,7 @@ export class BtreeFile {
   /** Returns whether the page is a pointer map. Only databases with `auto_vacuum` have them. */
   isPointerMap(page: number): boolean {
     if (page < 2 || readUint32(this.header, 52) === 0) return false;
-    const map = page - ((page - 2) % (Math.floor(this.usable / 5) + 1));
+    const map = page - ((page - 2) % (Math.floor(this.usableBytes / 5) + 1));
     return page === (map === LOCK_BYTE_PAGE ? map + 1 : map);
   }
 
@@ -210,7 +214,7 @@ export class BtreeFile {
   parse(page: number, bytes: Uint8Array): { tree: TreePage; chains: number[] } | undefined {
     if (!TreePage.hasTreeType(page, bytes) || this.isPointerMap(page)) return undefined;
     try {
-      const tree = new TreePage(page, bytes, this.usable);
+      const tree = new TreePage(page, bytes, this.usableBytes);
       if (!tree.isLeaf) for (let position = 0; position < tree.count; position++) tree.child(position);
       return { tree, chains: tree.overflowPages() };
     } catch (error) {

@@ -6,7 +6,7 @@
 import { Writer } from '../../base/lib/bytes.ts';
 import { readUint32 } from '../pages/index.ts';
 import { endOfVarint, isSameRange, varint, type Cell, type BtreeFile } from './file.ts';
-import { FIRST_BLOB, sizeOfField } from './record.ts';
+import { FIRST_BLOB_TYPE, sizeOfField } from './record.ts';
 import { MalformedPageError, type PageStream, type Pausable } from './view.ts';
 
 /** A row above this size keeps its values above `LARGE_VALUE_BYTES` in the pages. */
@@ -41,11 +41,11 @@ class PayloadReader {
   /** Returns up to `maxBytes` from one page. They are valid until the stream reads another page. */
   take(maxBytes: number): Uint8Array {
     const isNext = this.#at === this.#end;
-    const { view, usable } = this.#file;
+    const { view, usableBytes } = this.#file;
     if (isNext && (this.#next < 1 || this.#next > view.size))
       throw new MalformedPageError(this.#page, 'an overflow chain ends too early');
     const bytes = this.#stream.page(isNext ? this.#next : this.#page);
-    if (isNext) [this.#page, this.#at, this.#end, this.#next] = [this.#next, 4, usable, readUint32(bytes, 0)];
+    if (isNext) [this.#page, this.#at, this.#end, this.#next] = [this.#next, 4, usableBytes, readUint32(bytes, 0)];
     const start = this.#at;
     this.#at = Math.min(this.#end, start + maxBytes);
     return bytes.subarray(start, this.#at);
@@ -157,7 +157,7 @@ export function* splitRecord(
     const type = varint(record.bytes, at, end);
     const size = sizeOfField(type);
     if (size === undefined || size > rest || end > headerBytes) throw invalid();
-    if (type < FIRST_BLOB || size <= LARGE_VALUE_BYTES || key.includes(field)) yield* reader.scan(size, append);
+    if (type < FIRST_BLOB_TYPE || size <= LARGE_VALUE_BYTES || key.includes(field)) yield* reader.scan(size, append);
     else {
       large.set(field, yield* LargeValue.read(reader, size, type % 2 === 1));
       // Replace the serial type with 0 (NULL), padded so that the header keeps its size.

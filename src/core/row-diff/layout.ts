@@ -14,7 +14,7 @@ export interface StoredColumn {
   /** The position in a record. Undefined for an alias of the rowid. */
   readonly field: number | undefined;
   /** The value in records that were written before the column was added. */
-  readonly missing: Field;
+  readonly defaultValue: Field;
 }
 
 export interface Layout {
@@ -27,7 +27,7 @@ export interface Layout {
   readonly orders: readonly KeyOrder[];
 }
 
-interface Definition {
+interface ColumnDefinition {
   readonly name: string;
   readonly type: string;
   readonly hasIntegerType: boolean;
@@ -35,7 +35,7 @@ interface Definition {
 }
 
 interface KeyPart extends KeyOrder {
-  readonly column: Definition;
+  readonly column: ColumnDefinition;
 }
 
 /** A PRIMARY KEY or UNIQUE constraint. */
@@ -48,7 +48,7 @@ interface Key {
 const TABLE_CONSTRAINTS = ['constraint', 'primary', 'unique', 'check', 'foreign'];
 const AFTER_TYPE = [...TABLE_CONSTRAINTS, 'default', 'null', 'not', 'references', 'collate', 'as', 'deferrable'];
 
-function definitionOf([name, ...terms]: readonly SqlTerm[]): Definition {
+function parseColumnDefinition([name, ...terms]: readonly SqlTerm[]): ColumnDefinition {
   const end = terms.findIndex(
     (term, i) => isKeyword(term, ...AFTER_TYPE) || (isKeyword(term, 'generated') && isKeyword(terms[i + 1], 'always')),
   );
@@ -64,13 +64,13 @@ function collationIn(terms: readonly SqlTerm[]): string | undefined {
   return position === -1 ? undefined : fold(nameOf(terms[position + 1]));
 }
 
-const flat = (term: SqlTerm): SqlTerm[] => (Array.isArray(term) ? term.flatMap(flat) : [term]);
+const flatten = (term: SqlTerm): SqlTerm[] => (Array.isArray(term) ? term.flatMap(flatten) : [term]);
 
-function keyPart(column: Definition, collation: string | undefined, isDescending: boolean): KeyPart {
+function keyPart(column: ColumnDefinition, collation: string | undefined, isDescending: boolean): KeyPart {
   return { column, collation: collation ?? collationIn(column.constraints) ?? 'binary', isDescending };
 }
 
-function columnKeys(column: Definition): Key[] {
+function columnKeys(column: ColumnDefinition): Key[] {
   return column.constraints.flatMap((term, i, terms) => {
     if (!isKeyword(term, 'primary', 'unique')) return [];
     const isPrimary = isKeyword(term, 'primary');
@@ -81,13 +81,13 @@ function columnKeys(column: Definition): Key[] {
   });
 }
 
-function tableKeys(terms: readonly SqlTerm[], columns: readonly Definition[]): Key[] {
+function tableKeys(terms: readonly SqlTerm[], columns: readonly ColumnDefinition[]): Key[] {
   return terms.flatMap((term, i) => {
     const isPrimary = isKeyword(term, 'primary');
     const list = terms[i + (isPrimary ? 2 : 1)];
     if (!isKeyword(term, 'primary', 'unique') || !Array.isArray(list)) return [];
     const items = splitAtCommas(list).flatMap(item => {
-      const words = flat(item).filter(word => !isKeyword(word, 'autoincrement'));
+      const words = flatten(item).filter(word => !isKeyword(word, 'autoincrement'));
       const column = columns.find(({ name }) => fold(name) === fold(nameOf(words[0])));
       return column === undefined ? [] : [{ column, words }];
     });
@@ -121,9 +121,10 @@ function defaultExpression(constraints: readonly SqlTerm[]): readonly SqlTerm[] 
   return position === -1 ? [] : constraints.slice(position + 1);
 }
 
-const generatedAt = ({ constraints }: Definition): number => constraints.findIndex(term => isKeyword(term, 'as'));
-const isStored = (column: Definition): boolean =>
-  generatedAt(column) === -1 || isKeyword(column.constraints[generatedAt(column) + 2], 'stored');
+const asKeywordIndex = ({ constraints }: ColumnDefinition): number =>
+  constraints.findIndex(term => isKeyword(term, 'as'));
+const isStored = (column: ColumnDefinition): boolean =>
+  asKeywordIndex(column) === -1 || isKeyword(column.constraints[asKeywordIndex(column) + 2], 'stored');
 
 /** `hasSortOrders` is false for schema formats below 4, in which SQLite ignores DESC. */
 export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
@@ -132,7 +133,7 @@ export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
   const items = splitAtCommas(body === -1 ? [] : (terms[body] as SqlTerm[]));
   const hasOption = (option: string): boolean => terms.slice(body + 1).some(term => isKeyword(term, option));
   const withoutRowid = hasOption('without');
-  const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(definitionOf);
+  const declared = items.filter(([first]) => !isKeyword(first, ...TABLE_CONSTRAINTS)).map(parseColumnDefinition);
   const keys = [...declared.flatMap(columnKeys), ...tableKeys(items.slice(declared.length).flat(), declared)];
   const primary = keys.find(key => key.isPrimary);
   const stored = declared.filter(isStored);
@@ -144,8 +145,8 @@ export function layoutOf(sql: string, hasSortOrders: boolean): Layout {
     const { name, type, constraints } = column;
     const affinity = hasOption('strict') && fold(type) === 'any' ? 'blob' : affinityOf(type);
     const field = column === alias ? undefined : fields.indexOf(column);
-    const missing = defaultOf(defaultExpression(constraints), affinity);
-    return { name, type, affinity, isGenerated: generatedAt(column) !== -1, field, missing };
+    const defaultValue = defaultOf(defaultExpression(constraints), affinity);
+    return { name, type, affinity, isGenerated: asKeywordIndex(column) !== -1, field, defaultValue };
   });
   return {
     columns,

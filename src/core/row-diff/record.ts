@@ -15,21 +15,21 @@ export interface KeyOrder {
 }
 
 const FIXED_SIZES = [0, 1, 2, 3, 4, 6, 8, 8, 0, 0];
-const REAL = 7;
-const ZERO = 8;
-export const FIRST_BLOB = 12;
+const REAL_TYPE = 7;
+const ZERO_TYPE = 8;
+export const FIRST_BLOB_TYPE = 12;
 
 /** Returns the size in bytes of a serial type, or undefined if the type is invalid. */
 export const sizeOfField = (type: number): number | undefined =>
-  type >= FIRST_BLOB ? Math.floor((type - FIRST_BLOB) / 2) : FIXED_SIZES[type];
+  type >= FIRST_BLOB_TYPE ? Math.floor((type - FIRST_BLOB_TYPE) / 2) : FIXED_SIZES[type];
 
 function decodeField(type: number, bytes: Uint8Array): Field {
-  if (type >= FIRST_BLOB) return type % 2 === 0 ? bytes : { text: bytes };
-  if (type >= ZERO) return BigInt(type - ZERO);
+  if (type >= FIRST_BLOB_TYPE) return type % 2 === 0 ? bytes : { text: bytes };
+  if (type >= ZERO_TYPE) return BigInt(type - ZERO_TYPE);
   if (type === 0) return null;
   if (bytes.length === 8) {
     const view = new DataView(bytes.buffer, bytes.byteOffset, 8);
-    if (type !== REAL) return view.getBigInt64(0);
+    if (type !== REAL_TYPE) return view.getBigInt64(0);
     return Number.isNaN(view.getFloat64(0)) ? null : view.getFloat64(0);
   }
   let value = (bytes[0]! << 24) >> 24;
@@ -75,43 +75,44 @@ export const valueOf = (field: Field): FieldValue => (isText(field) ? decodeUtf8
 
 type Collation = (a: Uint8Array, b: Uint8Array) => number;
 
-function binary(a: Uint8Array, b: Uint8Array): number {
+function compareBinary(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < a.length && i < b.length; i++) if (a[i] !== b[i]) return a[i]! - b[i]!;
   return a.length - b.length;
 }
 
-const lower = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
+const asciiLower = (byte: number): number => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte);
 
 /** The NOCASE collation. Like SQLite, it compares no characters after a NUL. */
-function nocase(a: Uint8Array, b: Uint8Array): number {
+function compareNocase(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < a.length && i < b.length; i++) {
-    const difference = lower(a[i]!) - lower(b[i]!);
+    const difference = asciiLower(a[i]!) - asciiLower(b[i]!);
     if (difference !== 0) return difference;
     if (a[i] === 0) break;
   }
   return a.length - b.length;
 }
 
-const trimmed = (text: Uint8Array): Uint8Array => text.subarray(0, text.findLastIndex(byte => byte !== 0x20) + 1);
+const trimTrailingSpaces = (text: Uint8Array): Uint8Array =>
+  text.subarray(0, text.findLastIndex(byte => byte !== 0x20) + 1);
 
 const COLLATIONS: ReadonlyMap<string, Collation> = new Map([
-  ['binary', binary],
-  ['nocase', nocase],
-  ['rtrim', (a, b) => binary(trimmed(a), trimmed(b))],
+  ['binary', compareBinary],
+  ['nocase', compareNocase],
+  ['rtrim', (a, b) => compareBinary(trimTrailingSpaces(a), trimTrailingSpaces(b))],
 ]);
 
-export const isKnownOrder = ({ collation }: KeyOrder): boolean => COLLATIONS.has(collation);
+export const hasBuiltInCollation = ({ collation }: KeyOrder): boolean => COLLATIONS.has(collation);
 
-function rank(field: Field): number {
+function typeRank(field: Field): number {
   if (field === null) return 0;
   if (typeof field !== 'object') return 1;
   return isText(field) ? 2 : 3;
 }
 
 function compareFields(a: Field, b: Field, collation: string): number {
-  if (rank(a) !== rank(b) || a === null) return rank(a) - rank(b);
+  if (typeRank(a) !== typeRank(b) || a === null) return typeRank(a) - typeRank(b);
   if (isText(a)) return COLLATIONS.get(collation)!(a.text, (b as typeof a).text);
-  if (a instanceof Uint8Array) return binary(a, b as Uint8Array);
+  if (a instanceof Uint8Array) return compareBinary(a, b as Uint8Array);
   return Number(a > (b as number)) - Number(a < (b as number));
 }
 

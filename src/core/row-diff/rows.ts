@@ -40,9 +40,9 @@ export interface KeyedChange extends RowDelta {
 /** Like `valuesOf`, with text as its stored bytes. */
 export function fieldsOf({ table, rowid, record }: DiffRow): Field[] {
   const fields = decodeRecord(record)!;
-  return table.columns.map(({ field, missing, affinity }) => {
+  return table.columns.map(({ field, defaultValue, affinity }) => {
     if (field === undefined) return rowid!;
-    const value = field < fields.length ? fields[field]! : missing;
+    const value = field < fields.length ? fields[field]! : defaultValue;
     // SQLite stores whole real numbers as integers, to save space.
     return affinity === 'real' && typeof value === 'bigint' ? Number(value) : value;
   });

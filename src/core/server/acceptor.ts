@@ -149,7 +149,7 @@ export class Acceptor {
         !this.#isShuttingDown &&
         (this.#rejectedCount < MAX_REJECTED || this.#refusal(socket, count.accepted === 0) === undefined),
       accept: channel => this.#accept(channel, count),
-      complain: reason => logProtocolError(socket.peer, reason),
+      onProtocolViolation: reason => logProtocolError(socket.peer, reason),
     });
   }
 

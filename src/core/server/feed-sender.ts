@@ -2,7 +2,7 @@
 
 import type { Connection } from '../../base/host/types.ts';
 import {
-  databaseWatchDefect,
+  databaseWatchError,
   type DatabaseChanges,
   type DatabaseWatchOptions,
   type FeedOptions,
@@ -148,7 +148,7 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
     { json }: Extract<WireRequest, { kind: 'watch' }>,
   ): (connection: Connection) => DatabaseWatchSender {
     const options = parseJson(json) as DatabaseWatchOptions;
-    const problem = databaseWatchDefect(options);
+    const problem = databaseWatchError(options);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, `WATCH without a database name: ${problem}`);
     const feeds = feedsOf(node);
     const refusal = feeds.refusal();

@@ -91,7 +91,7 @@ export class Leases {
       };
       this.#applications.set(name, application);
     }
-    const refusal = application.arbiter.heard(renewal, nowMs);
+    const refusal = application.arbiter.recordReport(renewal, nowMs);
     if (refusal !== undefined) throw new SqlError(SQLITE_MISUSE, refusal);
     const isHolder = assignment.supervisor === supervisor;
     const answer = { ...this.#statusOf(application)!, isHolder };
@@ -144,7 +144,7 @@ export class Leases {
     void this.#node.accepts(assignment.address, times.probeMs).then(isAccepted => {
       application.nextProbeMs = clock.monotonicMs() + times.renewMs;
       if (isAccepted || !engine.isReady || this.#currentApplications().get(application.name) !== application) return;
-      application.arbiter.unreachable(assignment, sinceMs);
+      application.arbiter.recordUnreachable(assignment, sinceMs);
       this.#decide(application);
     });
   }

@@ -80,13 +80,13 @@ export const STMT_EDITS_SCHEMA = 8192;
 export const STMT_INTROSPECTS = 16_384;
 
 /** The pragma that allows schema edits on a connection. SQLite itself ignores it, like every unknown pragma. */
-const SCHEMA_EDITS = 'dqlite_writable_schema';
+const SCHEMA_EDITS_PRAGMA = 'dqlite_writable_schema';
 
 /** Flags that do not affect which connection runs an autocommit write. */
 export const HARMLESS_FLAGS: number = STMT_RANDOM | STMT_LONG | STMT_CHECK | STMT_KEY_ACTION;
 
 /** Actions that write nothing, or whose schema does not matter. */
-const NO_WRITES: ReadonlySet<number> = new Set([
+const NON_WRITING_ACTIONS: ReadonlySet<number> = new Set([
   ACTION_READ,
   ACTION_SELECT,
   ACTION_RECURSIVE,
@@ -156,13 +156,13 @@ const STATELESS_PRAGMAS: ReadonlySet<string> = new Set([
 ]);
 
 /** Pragmas that read the whole database. */
-const CHECKS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
+const CHECK_PRAGMAS: ReadonlySet<string> = new Set(['foreign_key_check', 'integrity_check', 'quick_check']);
 
 /** Settings that can move between connections: those in `SqlConnection.flags`, and the page cache size. */
 const PORTABLE_SETTINGS: ReadonlySet<string> = new Set([
   'cache_size',
   'defer_foreign_keys',
-  SCHEMA_EDITS,
+  SCHEMA_EDITS_PRAGMA,
   'foreign_keys',
   'ignore_check_constraints',
   'legacy_alter_table',
@@ -191,27 +191,24 @@ const STICKY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT
 const SETTING: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_SETTING };
 const TEMPORARY: Authorization = { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_STICKY | STMT_ONLY_TEMPORARY };
 
-/**
- * Returns the decision and the flags for one action. The arguments are those of SQLite's callback, and can be null
- * pointers.
- */
+/** Returns the decision and the flags for one action. The arguments are those of SQLite's callback, and can be null pointers. */
 export function authorize(heap: Heap, action: number, first: Pointer, second: Pointer, schema: Pointer): Authorization {
   switch (action) {
     case ACTION_READ:
-      return table(heap, first, schema, STICKY);
+      return authorizeTable(heap, first, schema, STICKY);
     case ACTION_INSERT:
       // For `CREATE TRIGGER temp.name` on a main table, only the insert into the temp schema reveals a temporary
       // trigger.
-      return isTemp(heap, schema) && lowercase(heap, first) === 'sqlite_temp_master'
+      return isTemp(heap, schema) && readLowercase(heap, first) === 'sqlite_temp_master'
         ? TEMPORARY
-        : table(heap, first, schema, TEMPORARY);
+        : authorizeTable(heap, first, schema, TEMPORARY);
     case ACTION_UPDATE:
     case ACTION_DELETE:
-      return table(heap, first, schema, TEMPORARY);
+      return authorizeTable(heap, first, schema, TEMPORARY);
     case ACTION_FUNCTION:
-      return authorizeFunction(lowercase(heap, second));
+      return authorizeFunction(readLowercase(heap, second));
     case ACTION_PRAGMA:
-      return pragma(lowercase(heap, first), second === 0 ? undefined : lowercase(heap, second));
+      return authorizePragma(readLowercase(heap, first), second === 0 ? undefined : readLowercase(heap, second));
     case ACTION_TRANSACTION:
     case ACTION_SAVEPOINT:
       return SESSION;
@@ -221,7 +218,7 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
     case ACTION_DETACH:
       return STICKY;
     case ACTION_CREATE_VTABLE:
-      return lowercase(heap, second) === 'sqlite_dbpage' ? DENIED : isTemp(heap, schema) ? TEMPORARY : DEFINES;
+      return readLowercase(heap, second) === 'sqlite_dbpage' ? DENIED : isTemp(heap, schema) ? TEMPORARY : DEFINES;
     default: {
       const temporary =
         (action >= ACTION_CREATE_TEMP_INDEX && action <= ACTION_CREATE_TEMP_VIEW) ||
@@ -234,14 +231,14 @@ export function authorize(heap: Heap, action: number, first: Pointer, second: Po
 
 /** Returns the new setting if the action is the pragma that allows schema edits. */
 export function schemaEditsSetting(heap: Heap, action: number, name: Pointer, value: Pointer): boolean | undefined {
-  if (action !== ACTION_PRAGMA || value === 0 || lowercase(heap, name) !== SCHEMA_EDITS) return undefined;
-  return isOn(lowercase(heap, value));
+  if (action !== ACTION_PRAGMA || value === 0 || readLowercase(heap, name) !== SCHEMA_EDITS_PRAGMA) return undefined;
+  return isOn(readLowercase(heap, value));
 }
 
 /** Replaces `authorize` for row changes while the schema is writable. Allows only updates of `sqlite_master.sql`. */
 export function authorizeSchemaEdit(heap: Heap, action: number, name: Pointer, column: Pointer): Authorization {
   const isAllowed =
-    action === ACTION_UPDATE && lowercase(heap, name) === 'sqlite_master' && lowercase(heap, column) === 'sql';
+    action === ACTION_UPDATE && readLowercase(heap, name) === 'sqlite_master' && readLowercase(heap, column) === 'sql';
   return isAllowed ? { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DEFINES | STMT_EDITS_SCHEMA } : DENIED;
 }
 
@@ -252,7 +249,7 @@ function authorizeFunction(name: string): Authorization {
 
 /** Whether an action may write outside of temporary tables. */
 export function writesDatabase(heap: Heap, action: number, schema: Pointer): boolean {
-  return !NO_WRITES.has(action) && !isTemp(heap, schema);
+  return !NON_WRITING_ACTIONS.has(action) && !isTemp(heap, schema);
 }
 
 /** Returns whether a pragma changes a setting of the connection. */
@@ -260,11 +257,11 @@ export function isSetting(action: number, value: Pointer, { sqlFlags }: Authoriz
   return action === ACTION_PRAGMA && value !== 0 && (sqlFlags & STMT_STICKY) !== 0;
 }
 
-function pragma(name: string, value: string | undefined): Authorization {
+function authorizePragma(name: string, value: string | undefined): Authorization {
   if (DENIED_PRAGMAS.has(name)) return DENIED;
   if (value !== undefined && READ_ONLY_PRAGMAS.has(name)) return DENIED;
   if (name === 'cache_size' && value !== undefined && cacheBytes(value) > MAX_CACHE_BYTES) return DENIED;
-  if (CHECKS.has(name)) return CHECK;
+  if (CHECK_PRAGMAS.has(name)) return CHECK;
   if (name === 'journal_mode') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_JOURNAL_MODE };
   if (name === 'delete_database') return { answer: SQLITE_OK, sqlFlags: STMT_SESSION | STMT_DELETE_DATABASE };
   if (name === 'optimize' || (name === 'auto_vacuum' && value !== undefined)) return MAY_WRITE;
@@ -274,9 +271,7 @@ function pragma(name: string, value: string | undefined): Authorization {
   return PORTABLE_SETTINGS.has(name) ? SETTING : STICKY;
 }
 
-/**
- * Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number.
- */
+/** Returns the size of a page cache in bytes. `PRAGMA cache_size` takes a number of pages, or KiB as a negative number. */
 function cacheBytes(value: string): number {
   // Like SQLite, ignore what follows the digits.
   const number = Number(/^0x[0-9a-f]+|^[+-]?\d+/.exec(value)?.[0] ?? 0);
@@ -284,14 +279,14 @@ function cacheBytes(value: string): number {
 }
 
 /** Authorizes access to a table. `temporary` is the result to return for a temporary table. */
-function table(heap: Heap, name: Pointer, schema: Pointer, temporary: Authorization): Authorization {
+function authorizeTable(heap: Heap, name: Pointer, schema: Pointer, temporary: Authorization): Authorization {
   // Decode the name only if it begins with S or P, which avoids creating a string for most tables.
   const c = heap.bytes[name]! | 0x20;
   if (c === 0x73 || c === 0x70) {
-    const text = lowercase(heap, name);
+    const text = readLowercase(heap, name);
     if (text === 'sqlite_dbpage') return DENIED;
     if (text === 'pragma_optimize') return MAY_WRITE;
-    if (text.startsWith('pragma_') && CHECKS.has(text.slice('pragma_'.length))) return CHECK;
+    if (text.startsWith('pragma_') && CHECK_PRAGMAS.has(text.slice('pragma_'.length))) return CHECK;
     if (text === 'sqlite_stmt' || text.startsWith('pragma_')) return INTROSPECTS;
     // ALTER TABLE ... RENAME reads this table to find temporary views and triggers that it must change.
     if (text === 'sqlite_temp_master') return SESSION;
@@ -311,6 +306,6 @@ function isTemp(heap: Heap, schema: Pointer): boolean {
   );
 }
 
-function lowercase(heap: Heap, pointer: Pointer): string {
+function readLowercase(heap: Heap, pointer: Pointer): string {
   return fold(heap.string(pointer) ?? '');
 }

@@ -6,10 +6,10 @@
  */
 
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
-import { limitFullText, replaceBuiltIn, wildcards, type SqlFunction } from './internals/built-ins.ts';
+import { limitFullText, replaceBuiltIn, readWildcards, type SqlFunction } from './internals/built-ins.ts';
 import { TYPE_BLOB, TYPE_TEXT } from './constants.ts';
 import type { Heap } from './internals/heap.ts';
-import { matches, Stopped, type PatternRules } from './pattern.ts';
+import { matches, MatchInterrupted, type PatternRules } from './pattern.ts';
 import { failCall } from './refuse-call.ts';
 import { characterEnd, codePoint } from './string-search.ts';
 import type { WasmInstance } from './internals/instance.ts';
@@ -23,7 +23,7 @@ const MAX_COMPARISONS = 2 ** 18;
 /** The maximum product of argument size and path count in one call: about two seconds of work. */
 const MAX_PATH_BYTES = 2 ** 30;
 /** Calls with at most this many paths are always allowed. */
-const FEW_PATHS = 8;
+const ALWAYS_ALLOWED_PATHS = 8;
 /** The maximum number of member comparisons in one json_patch() call: about two seconds of work. */
 const MAX_MEMBER_PAIRS = 2 ** 26;
 /** The smallest size of a member in JSONB: one byte for the key and one for the value. */
@@ -36,7 +36,7 @@ export interface BoundedFunctionsOptions {
   /** Returns whether the statement may continue. */
   readonly mayContinue: () => boolean;
   /** Called with unexpected errors, which indicate a bug. */
-  readonly failed: (error: unknown) => void;
+  readonly onInternalError: (error: unknown) => void;
 }
 
 export class BoundedFunctions {
@@ -57,18 +57,18 @@ export class BoundedFunctions {
     const replace = (names: readonly string[], call: (original: SqlFunction) => SqlFunction): void =>
       replaceBuiltIn(this.#instance, this.#heap, names, call);
     limitFullText(this.#instance, this.#heap, SQLITE_INTERRUPT, this.#options.mayContinue);
-    replace(['like', 'glob'], original => this.#like(original));
-    replace(['json_patch', 'jsonb_patch'], original => this.#patch(original));
-    replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#paths(original, 1));
-    replace(['json_remove', 'jsonb_remove'], original => this.#paths(original, 1));
-    replace(['json_replace', 'jsonb_replace'], original => this.#paths(original, 2));
+    replace(['like', 'glob'], original => this.#wrapLike(original));
+    replace(['json_patch', 'jsonb_patch'], original => this.#wrapJsonPatch(original));
+    replace(['json_extract', 'jsonb_extract', '->', '->>'], original => this.#wrapPathFunction(original, 1));
+    replace(['json_remove', 'jsonb_remove'], original => this.#wrapPathFunction(original, 1));
+    replace(['json_replace', 'jsonb_replace'], original => this.#wrapPathFunction(original, 2));
     replace(
       ['json_set', 'jsonb_set', 'json_insert', 'jsonb_insert', 'json_array_insert', 'jsonb_array_insert'],
-      original => this.#paths(original, 2),
+      original => this.#wrapPathFunction(original, 2),
     );
   }
 
-  #like(original: SqlFunction): SqlFunction {
+  #wrapLike(original: SqlFunction): SqlFunction {
     const { sqlite3_value_bytes: size } = this.#exports;
     return (context, count, values) => {
       const pattern = this.#heap.uint32(values);
@@ -76,29 +76,29 @@ export class BoundedFunctions {
       const isShort = patternSize * size(this.#heap.uint32(values + 4)) <= MAX_COMPARISONS;
       if (isShort || patternSize > this.#options.maxPatternLength) return original(context, count, values);
       try {
-        const rules = this.#rules(context, count === 3 ? this.#heap.uint32(values + 8) : undefined);
+        const rules = this.#patternRules(context, count === 3 ? this.#heap.uint32(values + 8) : undefined);
         // For an invalid ESCAPE argument, let SQLite's built-in function report the error.
         if (rules === undefined) return original(context, count, values);
         this.#match(context, pattern, this.#heap.uint32(values + 4), rules);
       } catch (error) {
-        if (!(error instanceof Stopped)) this.#options.failed(error);
+        if (!(error instanceof MatchInterrupted)) this.#options.onInternalError(error);
         this.#exports.sqlite3_result_error_code(context, SQLITE_INTERRUPT);
       }
     };
   }
 
   #match(context: Pointer, pattern: Pointer, text: Pointer, rules: PatternRules): void {
-    const [patternBytes, textBytes] = this.#texts([pattern, text]);
+    const [patternBytes, textBytes] = this.#readTexts([pattern, text]);
     if (patternBytes === undefined || textBytes === undefined) return this.#exports.sqlite3_result_error_nomem(context);
     const isMatch = matches(textBytes, patternBytes, rules, this.#options.mayContinue);
     this.#exports.sqlite3_result_int(context, isMatch ? 1 : 0);
   }
 
   /** Returns the special characters of the pattern; undefined if the escape text is not exactly one character. */
-  #rules(context: Pointer, escape: Pointer | undefined): PatternRules | undefined {
-    const rules = wildcards(this.#heap, this.#exports.sqlite3_user_data(context));
+  #patternRules(context: Pointer, escape: Pointer | undefined): PatternRules | undefined {
+    const rules = readWildcards(this.#heap, this.#exports.sqlite3_user_data(context));
     if (escape === undefined) return { ...rules, escape: 0 };
-    const [text] = this.#texts([escape]);
+    const [text] = this.#readTexts([escape]);
     if (text === undefined || text.length === 0 || text[0] === 0) return undefined;
     const end = characterEnd(text, 0);
     if (end < text.length && text[end] !== 0) return undefined;
@@ -111,11 +111,8 @@ export class BoundedFunctions {
     };
   }
 
-  /**
-   * Converts values to text. Converting a value can move the others in memory, so all are converted before the views
-   * are made.
-   */
-  #texts(values: readonly Pointer[]): (Uint8Array | undefined)[] {
+  /** Converts values to text. Converting a value can move the others in memory, so all are converted before the views are made. */
+  #readTexts(values: readonly Pointer[]): (Uint8Array | undefined)[] {
     const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
     const places = values.map(value => [text(value), size(value)] as const);
     return places.map(([pointer, length]) =>
@@ -123,13 +120,11 @@ export class BoundedFunctions {
     );
   }
 
-  /**
-   * Wraps a function that has `argumentsPerPath` arguments for each path. SQLite searches the whole JSON for each path.
-   */
-  #paths(original: SqlFunction, argumentsPerPath: number): SqlFunction {
+  /** Wraps a function that has `argumentsPerPath` arguments for each path. SQLite searches the whole JSON for each path. */
+  #wrapPathFunction(original: SqlFunction, argumentsPerPath: number): SqlFunction {
     return (context, count, values) => {
       const paths = (count - 1) / argumentsPerPath;
-      if (paths > FEW_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
+      if (paths > ALWAYS_ALLOWED_PATHS && this.#sizeOf(count, values) * paths > MAX_PATH_BYTES) {
         return failCall(
           this.#instance,
           context,
@@ -152,12 +147,12 @@ export class BoundedFunctions {
   }
 
   /** Wraps `json_patch`, which compares each member of the patch with each member of the target. */
-  #patch(original: SqlFunction): SqlFunction {
+  #wrapJsonPatch(original: SqlFunction): SqlFunction {
     return (context, count, values) => {
       const [target, patch] = [this.#heap.uint32(values), this.#heap.uint32(values + 4)];
       const { sqlite3_value_bytes: size } = this.#exports;
       const isLarge = size(target) * size(patch) > MAX_MEMBER_PAIRS;
-      if (isLarge && this.#members(target) * this.#members(patch) > MAX_MEMBER_PAIRS) {
+      if (isLarge && this.#maxMemberCount(target) * this.#maxMemberCount(patch) > MAX_MEMBER_PAIRS) {
         return failCall(this.#instance, context, 'too many JSON members: merging them would take too long');
       }
       return original(context, count, values);
@@ -165,7 +160,7 @@ export class BoundedFunctions {
   }
 
   /** Returns an upper bound on the number of members in a JSON value. */
-  #members(value: Pointer): number {
+  #maxMemberCount(value: Pointer): number {
     const { sqlite3_value_bytes: size, sqlite3_value_type: type, sqlite3_value_text: text } = this.#exports;
     if (type(value) !== TYPE_TEXT) return size(value) / MEMBER_SIZE;
     const pointer = text(value);

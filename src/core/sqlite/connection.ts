@@ -57,7 +57,7 @@ import {
 import { findCounters, readCounter, writeCounter } from './internals/counters.ts';
 import { allowQuotedStrings, findQuoteFlags } from './internals/double-quotes.ts';
 import { SqlError } from './error.ts';
-import { StatementAnalysis, VIRTUAL_TABLES, VirtualTables } from './statement-analysis.ts';
+import { StatementAnalysis, VIRTUAL_TABLES_SQL, VirtualTables } from './statement-analysis.ts';
 import { MainFile, type View } from './main-file.ts';
 import { MAX_PATTERN_LENGTH, PROGRESS_OPCODES, type OpenConnection, type Sqlite } from './sqlite.ts';
 import { CompiledStatement, type StatementOwner } from './statement.ts';
@@ -91,7 +91,7 @@ const TEMP_CACHE_KIB = 2000;
 const MAX_LOOKASIDE_CONNECTIONS = 128;
 
 /** The error message for UTF-16 databases. This SQLite build reads UTF-16 as UTF-8, and would fail or corrupt the schema. */
-const UTF16 =
+const UTF16_MESSAGE =
   'the database is encoded in UTF-16, but only UTF-8 is supported: export it, convert it (sqlite3 old.db ' +
   '.dump | sqlite3 new.db) and import it under another name';
 
@@ -105,7 +105,7 @@ const SAVEPOINT = {
   release: 'RELEASE dqlite_statement',
 } as const;
 
-const STATISTICS = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
+const STATISTICS_SQL = "SELECT group_concat(printf('%s %s %s', tbl, idx, stat)) FROM main.sqlite_stat1";
 
 export type SqlStatement = CompiledStatement<SqlConnection>;
 
@@ -120,7 +120,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   readonly #totalChanges: Pointer;
   readonly #analysis: StatementAnalysis;
   /** Whether internal SQL is running, which bypasses the authorizer. */
-  #trusted = true;
+  #isTrusted = true;
   #compiling = false;
   #isCompilingEdit = false;
   /** The schema cookie of the schema that SQLite has parsed; -1 if it is unknown. */
@@ -142,7 +142,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.role = role;
     this.#analysis = new StatementAnalysis(sqlite, this.#virtualTables, role === 'shared');
     this.file = new MainFile(store);
-    if (this.file.isUtf16) throw new SqlError(SQLITE_ERROR, UTF16);
+    if (this.file.isUtf16) throw new SqlError(SQLITE_ERROR, UTF16_MESSAGE);
     this.#budget = new Budget(sqlite.limits.tempBytesPerConnection, sqlite.tempBudget);
     const { exports, heap, vfs } = sqlite;
     const name = sqlite.takeScratch(8);
@@ -186,7 +186,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
        PRAGMA hard_heap_limit=${sqlite.limits.heapBytes}; PRAGMA cache_size=-${sqlite.limits.cacheKib};
        PRAGMA temp.cache_size=-${TEMP_CACHE_KIB}`,
     );
-    for (const name of sqlite.unwantedModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
+    for (const name of sqlite.disabledModules) exports.sqlite3_create_module(this.pointer, name, 0, 0);
     sqlite.stringFunctions.define(this.pointer);
     this.checkClockEvery();
     sqlite.valueLayout ??= findValueLayout(exports, sqlite.heap, sql => this.prepareInternal(sql));
@@ -234,7 +234,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   /** Loads a client's counters into this connection, because other connections have run some of its statements. */
-  continueCounting(client: ClientCounters): void {
+  loadCounters(client: ClientCounters): void {
     writeCounter(this.sqlite.heap, this.#changes, client.changes);
     writeCounter(this.sqlite.heap, this.#totalChanges, client.totalChanges);
     this.lastInsertId = client.lastInsertId;
@@ -328,7 +328,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
       this.statements.add(statement);
       statement.computedMs = sqlite.elapsedMs(startMs);
     }
-    if ((this.sqlFlags & STMT_CHECK) !== 0) this.#renewFullText();
+    if ((this.sqlFlags & STMT_CHECK) !== 0) this.#resetFullTextCaches();
     return { statement, tail: offset + end - text };
   }
 
@@ -351,14 +351,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
 
   /** Compiles an internal statement, without authorization. */
   prepareInternal(sql: string): SqlStatement {
-    this.#trusted = true;
+    this.#isTrusted = true;
     this.activate();
     try {
       const { statement } = this.prepare(encodeUtf8(sql), 0, true);
       assert(statement !== undefined, 'an empty statement of our own');
       return statement;
     } finally {
-      this.#trusted = false;
+      this.#isTrusted = false;
     }
   }
 
@@ -368,7 +368,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    */
   prepareReserved(sql: string): SqlStatement {
     this.readSchema();
-    const { statement } = this.unprotected(() => this.prepare(encodeUtf8(sql)));
+    const { statement } = this.withWritableSchema(() => this.prepare(encodeUtf8(sql)));
     assert(statement !== undefined, 'an empty statement of our own');
     return statement;
   }
@@ -378,14 +378,14 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     this.readSchema();
     this.#isCompilingEdit = true;
     try {
-      return this.unprotected(() => this.prepare(sql, offset));
+      return this.withWritableSchema(() => this.prepare(sql, offset));
     } finally {
       this.#isCompilingEdit = false;
     }
   }
 
   /** Runs `work` while SQLite allows writes to its own tables. */
-  unprotected<T>(work: () => T): T {
+  withWritableSchema<T>(work: () => T): T {
     const { flags } = this;
     const mask = FLAG_WRITABLE_SCHEMA | FLAG_DEFENSIVE;
     this.flags = ((flags & ~mask) | FLAG_WRITABLE_SCHEMA) >>> 0;
@@ -410,18 +410,18 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const { sqlite } = this;
     this.activate();
     sqlite.restartClock();
-    this.#trusted = true;
+    this.#isTrusted = true;
     const text = encodeUtf8(`${sql}\0`);
     const pointer = sqlite.takeScratch(text.length);
     sqlite.heap.bytes.set(text, pointer);
     const code = sqlite.exports.sqlite3_exec(this.pointer, pointer, 0, 0, 0);
-    sqlite.giveScratch(pointer);
-    this.#trusted = false;
+    sqlite.releaseScratch(pointer);
+    this.#isTrusted = false;
     if (code !== SQLITE_OK) throw this.error(code);
   }
 
   /** Ends a leftover read transaction. A rolled-back statement on an R-Tree leaves one open until the next statement runs. */
-  endAccess(): void {
+  endLeftoverRead(): void {
     if (this.autocommit && this.file.lock !== LOCK_NONE) this.execute('SELECT 1 FROM sqlite_schema LIMIT 0');
   }
 
@@ -451,23 +451,23 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   authorize(action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer): number {
     const { heap } = this.sqlite;
     const setting = this.role === 'session' ? schemaEditsSetting(heap, action, first, second) : undefined;
-    if (setting !== undefined && (this.#trusted || this.#compiling)) this.mayEditSchema = setting;
-    if (this.#trusted) return SQLITE_OK;
+    if (setting !== undefined && (this.#isTrusted || this.#compiling)) this.mayEditSchema = setting;
+    if (this.#isTrusted) return SQLITE_OK;
     const verdict =
       this.#isCompilingEdit && isChange(action)
         ? authorizeSchemaEdit(heap, action, first, second)
         : authorize(heap, action, first, second, schema);
     // Tables such as `pragma_user_version` read page 1, but go unflagged if only USING or NATURAL JOIN names their
     // columns.
-    if (action === ACTION_PRAGMA && !this.#compiling) this.file.sawEverything();
+    if (action === ACTION_PRAGMA && !this.#compiling) this.file.recordFullRead();
     // SQLite compiles its internal statements (FTS5, VACUUM) while another statement is running. They never change a
     // connection setting, so deny any attempt to do so.
     if (!this.#compiling) return isSetting(action, second, verdict) ? AUTHORIZER_DENY : verdict.answer;
-    if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#noteFullText(first);
+    if (this.#virtualTables.fullText.size > 0 && action === ACTION_READ) this.#flagIfFullText(first);
     return this.#analysis.add(verdict, action, first, schema, trigger);
   }
 
-  #noteFullText(table: Pointer): void {
+  #flagIfFullText(table: Pointer): void {
     const name = this.sqlite.heap.string(table);
     if (name !== undefined && this.#virtualTables.fullText.has(fold(name))) this.#analysis.addFlag(STMT_LONG);
   }
@@ -478,16 +478,16 @@ export class SqlConnection implements OpenConnection, StatementOwner {
     const primary = code & 0xff;
     // Use the recorded cause only for codes that a callback can produce. Otherwise SQLite has already recovered from
     // it.
-    const ofCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
+    const isFromCallback = primary === SQLITE_IOERR || primary === SQLITE_FULL || primary === SQLITE_INTERRUPT;
     const isLate = vfs.cause === TOO_SLOW;
-    const cause = ofCallback ? vfs.cause : undefined;
+    const cause = isFromCallback ? vfs.cause : undefined;
     vfs.cause = undefined;
     // A commit or an allocation was rejected because the time limit had expired.
     if (code === SQLITE_CONSTRAINT_COMMITHOOK || (isLate && (code === SQLITE_NOMEM || code === SQLITE_IOERR_NOMEM)))
       return new SqlError(SQLITE_INTERRUPT, TOO_SLOW);
     if (code === SQLITE_NOMEM) return new SqlError(code, 'out of memory');
-    if (code === SQLITE_AUTH && this.#analysis.refusal !== undefined)
-      return new SqlError(SQLITE_TOOBIG, this.#analysis.refusal);
+    if (code === SQLITE_AUTH && this.#analysis.limitError !== undefined)
+      return new SqlError(SQLITE_TOOBIG, this.#analysis.limitError);
     const message = cause ?? heap.string(exports.sqlite3_errmsg(this.pointer)) ?? 'unknown error';
     return new SqlError(code, message, exports.sqlite3_error_offset(this.pointer));
   }
@@ -518,7 +518,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    */
   readSchema(): void {
     const cookie = this.file.schemaCookie;
-    if (cookie === this.#schemaCookie || this.#trusted) return;
+    if (cookie === this.#schemaCookie || this.#isTrusted) return;
     // SQLite compares only the cookie, so force a reparse if the schema generation has changed.
     const { schemaGeneration } = this.file;
     if (schemaGeneration !== (this.#schemaGeneration ?? schemaGeneration)) this.forgetSchema();
@@ -543,7 +543,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   /** Returns a digest of the ANALYZE statistics. Like SQLite, treats unreadable statistics as missing. */
   #readStatistics(): string {
     try {
-      const probe = this.prepareInternal(STATISTICS);
+      const probe = this.prepareInternal(STATISTICS_SQL);
       const text = probe.step() === SQLITE_ROW ? probe.text(0) : '';
       probe.finalize();
       return text && fingerprint(encodeUtf8(text));
@@ -563,7 +563,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
   }
 
   #findVirtualTables(): void {
-    const probe = (this.#virtualTablesProbe ??= this.prepareInternal(VIRTUAL_TABLES));
+    const probe = (this.#virtualTablesProbe ??= this.prepareInternal(VIRTUAL_TABLES_SQL));
     this.#virtualTables.clear();
     while (probe.step() === SQLITE_ROW) this.#virtualTables.add(probe.text(0), probe.text(1) === '1');
     probe.reset();
@@ -573,7 +573,7 @@ export class SqlConnection implements OpenConnection, StatementOwner {
    * Clears what full-text tables have cached from an earlier version. They do this themselves on a read, but not on an
    * integrity check, which would then report corruption.
    */
-  #renewFullText(): void {
+  #resetFullTextCaches(): void {
     for (const sql of this.#virtualTables.probes) {
       try {
         this.execute(sql);

@@ -7,7 +7,7 @@ export { ReadSet, type Dependencies } from './read-set.ts';
 export { Heap } from './internals/heap.ts';
 export { Sqlite, type SqliteLimits, type TimeLimits } from './sqlite.ts';
 export { CANNOT_SHRINK, type MainFile, type View } from './main-file.ts';
-export { databasesFull, OLD_MEMBER, pageFileError, sizeRefusal } from './size-limits.ts';
+export { databasesFullText, OLD_MEMBER_TEXT, pageFileError, transactionSizeError } from './size-limits.ts';
 export * from './internals/value-layout.ts';
 export type { StatementWork } from './statement.ts';
 export { withStubFunctions } from './stub-functions.ts';

@@ -209,7 +209,7 @@ describe('time limits', () => {
       try {
         const statement = prepare(connection, sql);
         try {
-          return world.sqlite.limited({ maxStepMs }, () => ({ rows: stepAll(statement) }));
+          return world.sqlite.withTimeLimits({ maxStepMs }, () => ({ rows: stepAll(statement) }));
         } finally {
           statement.finalize();
         }
@@ -362,7 +362,7 @@ describe('time limits', () => {
       throw new Error('no heartbeat');
     };
     assert.equal(failure(connection, `SELECT count(*) FROM ${numbers(10_000)}`).code, SQLITE_INTERRUPT);
-    assert.match(String(world.sqlite.vfs.defect), /no heartbeat/);
+    assert.match(String(world.sqlite.vfs.internalError), /no heartbeat/);
     world.sqlite.onProgress = () => {};
     assert.equal(value(connection, `SELECT count(*) FROM ${numbers(10_000)}`), 10_000);
   });
@@ -508,7 +508,7 @@ describe('error causes', () => {
     assert.equal(failure(connection, 'INSERT INTO t VALUES (1)').message, 'UNIQUE constraint failed: t.a');
     assert.equal(world.sqlite.vfs.cause, undefined);
     world.sqlite.vfs.cause = 'stale';
-    world.sqlite.limited({ maxStepMs: 0 }, () => {});
+    world.sqlite.withTimeLimits({ maxStepMs: 0 }, () => {});
     assert.equal(world.sqlite.vfs.cause, undefined);
   });
 });

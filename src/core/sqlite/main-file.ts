@@ -74,13 +74,13 @@ export class MainFile {
   }
 
   /** Must be called when SQLite reads a page of an uncommitted version. */
-  sawPage(page: number, version: number): void {
+  recordPageRead(page: number, version: number): void {
     // Ignore page 1, which changes whenever the database size or the freelist does.
     if (page === 1 || version <= this.newestSeen) return;
     this.newestSeen = Math.max(this.newestSeen, this.store.unchangedSince?.(page, version) ?? version);
   }
 
-  sawEverything(): void {
+  recordFullRead(): void {
     this.newestSeen = Math.max(this.newestSeen, this.version);
   }
 
@@ -92,7 +92,7 @@ export class MainFile {
    * Validates a new page 1, and returns the error message, if any. SQLite writes page 1 in the first phase of a commit,
    * when it still has its journal and can roll back. Clients can cause both errors, so neither is an assertion.
    */
-  headerRefusal(heap: Uint8Array, page: number): string | undefined {
+  validateHeader(heap: Uint8Array, page: number): string | undefined {
     const defect = headerError(heap, page);
     if (defect !== undefined) return `${defect}: this statement would make the database unreadable`;
     const shrinks = sizeField(heap, page) < this.store.sizeAt(this.version);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SeededRandom } from '../../base/lib/random.ts';
-import { matches, Stopped, type PatternRules } from './pattern.ts';
+import { matches, MatchInterrupted, type PatternRules } from './pattern.ts';
 import { utf8, value, World } from './sqlite.test.helpers.ts';
 
 const LIKE: PatternRules = { matchAll: 0x25, matchOne: 0x5f, matchSet: 0, escape: 0, ignoresCase: true };
@@ -129,5 +129,5 @@ test('a long pattern match aborts when its progress callback returns false', () 
     false,
   );
   assert.ok(questions > 10 && questions < 30, `${questions} questions`);
-  assert.throws(() => matches(text, pattern, LIKE, () => false), Stopped);
+  assert.throws(() => matches(text, pattern, LIKE, () => false), MatchInterrupted);
 });

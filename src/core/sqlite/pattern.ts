@@ -29,18 +29,20 @@ interface CharacterSet {
 const ANY = -1;
 
 /** The number of steps between calls of `mayContinue`: about a millisecond of work. */
-const STEPS = 2 ** 18;
+const STEPS_PER_CHECK = 2 ** 18;
 /** Searching this many bytes for the first character of a segment takes as long as one step. */
 const BYTES_PER_STEP = 8;
 
 /** Converts A to Z to lower case. */
-const LOWER = Uint8Array.from({ length: 256 }, (_, byte) => (byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte));
-const SAME = Uint8Array.from({ length: 256 }, (_, byte) => byte);
+const LOWER_CASE_TABLE = Uint8Array.from({ length: 256 }, (_, byte) =>
+  byte >= 0x41 && byte <= 0x5a ? byte + 0x20 : byte,
+);
+const IDENTITY_TABLE = Uint8Array.from({ length: 256 }, (_, byte) => byte);
 
 /** Thrown when `mayContinue` returns false. */
-export class Stopped extends Error {}
+export class MatchInterrupted extends Error {}
 
-/** Returns whether a text matches a pattern. Throws `Stopped` as soon as `mayContinue` returns false. */
+/** Returns whether a text matches a pattern. Throws `MatchInterrupted` as soon as `mayContinue` returns false. */
 // oxlint-disable-next-line max-lines-per-function -- one loop, whose speed decides that of LIKE
 export function matches(
   text: Uint8Array,
@@ -48,17 +50,17 @@ export function matches(
   rules: PatternRules,
   mayContinue: () => boolean,
 ): boolean {
-  const segments = segmentsOf(pattern, rules);
+  const segments = parseSegments(pattern, rules);
   if (segments === undefined) return false;
   const end = lengthOf(text);
-  const folded = rules.ignoresCase ? LOWER : SAME;
+  const folded = rules.ignoresCase ? LOWER_CASE_TABLE : IDENTITY_TABLE;
   let steps = 0;
 
   const count = (done: number): void => {
     steps += done;
-    if (steps < STEPS) return;
+    if (steps < STEPS_PER_CHECK) return;
     steps = 0;
-    if (!mayContinue()) throw new Stopped();
+    if (!mayContinue()) throw new MatchInterrupted();
   };
 
   /** Returns where the segment ends if it begins at `start`; -1 if the text does not match it there. */
@@ -130,7 +132,7 @@ function lengthOf(text: Uint8Array): number {
 }
 
 /** Returns the segments between the wildcards; undefined if the pattern matches nothing. */
-function segmentsOf(pattern: Uint8Array, rules: PatternRules): readonly (readonly Token[])[] | undefined {
+function parseSegments(pattern: Uint8Array, rules: PatternRules): readonly (readonly Token[])[] | undefined {
   const codes: number[] = [];
   const length = lengthOf(pattern);
   for (let i = 0, end = 0; i < length; i = end) {
@@ -148,7 +150,7 @@ function segmentsOf(pattern: Uint8Array, rules: PatternRules): readonly (readonl
       if (++i === codes.length) return undefined;
       segment.push(codes[i]!);
     } else if (code === rules.matchSet) {
-      const found = setAt(codes, i + 1);
+      const found = parseCharacterSet(codes, i + 1);
       if (found === undefined) return undefined;
       segment.push(found.set);
       i = found.end;
@@ -160,25 +162,25 @@ function segmentsOf(pattern: Uint8Array, rules: PatternRules): readonly (readonl
 }
 
 const CARET = 0x5e;
-const CLOSING = 0x5d;
+const CLOSING_BRACKET = 0x5d;
 const HYPHEN = 0x2d;
 
 /** Parses the character set that begins at `start`. `end` is its closing bracket. Returns undefined if it is unterminated. */
-function setAt(codes: readonly number[], start: number): { set: CharacterSet; end: number } | undefined {
+function parseCharacterSet(codes: readonly number[], start: number): { set: CharacterSet; end: number } | undefined {
   const ranges: [number, number][] = [];
   let i = start;
   const inverted = codes[i] === CARET;
   if (inverted) i++;
-  if (codes[i] === CLOSING) {
-    ranges.push([CLOSING, CLOSING]);
+  if (codes[i] === CLOSING_BRACKET) {
+    ranges.push([CLOSING_BRACKET, CLOSING_BRACKET]);
     i++;
   }
   // The first character of a possible range.
   let prior = 0;
-  for (; i < codes.length && codes[i] !== CLOSING; i++) {
+  for (; i < codes.length && codes[i] !== CLOSING_BRACKET; i++) {
     const code = codes[i]!;
     const next = codes[i + 1];
-    if (code === HYPHEN && next !== undefined && next !== CLOSING && prior > 0) {
+    if (code === HYPHEN && next !== undefined && next !== CLOSING_BRACKET && prior > 0) {
       ranges.push([prior, next]);
       prior = 0;
       i++;

@@ -9,14 +9,14 @@ import { isFileError } from './temp-file.ts';
 /** If it cannot spill, a transaction may keep this many times `spillPages` in memory: 64 MiB by default. */
 const UNSPILLED_RATIO = 4;
 /** A large transaction checks the free disk space each time it has grown by this many pages. */
-const CHECK_PAGES = 1024;
+const PAGES_PER_SPACE_CHECK = 1024;
 /** The disk space that a large transaction leaves for other writes. */
 const RESERVED_BYTES = 64 * 2 ** 20;
 
-export const OLD_MEMBER = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
+export const OLD_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
 /** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
-export function databasesFull({ limits }: { readonly limits: Readonly<PageLimits> }): string {
+export function databasesFullText({ limits }: { readonly limits: Readonly<PageLimits> }): string {
   return (
     `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
     'delete rows and run VACUUM, or raise the limit on all nodes'
@@ -24,7 +24,11 @@ export function databasesFull({ limits }: { readonly limits: Readonly<PageLimits
 }
 
 /** Returns why a transaction must not change one more page, or undefined. `maxPages` is the configured limit. */
-export function sizeRefusal(set: WriteSet, limits: Readonly<PageLimits>, maxPages: number): string | undefined {
+export function transactionSizeError(
+  set: WriteSet,
+  limits: Readonly<PageLimits>,
+  maxPages: number,
+): string | undefined {
   const { pageCount, spillFailure } = set;
   const { maxWholePages, maxResidentPages, spillPages } = limits;
   if (pageCount < Math.min(maxPages, maxWholePages, maxResidentPages, UNSPILLED_RATIO * spillPages)) return undefined;
@@ -35,12 +39,12 @@ export function sizeRefusal(set: WriteSet, limits: Readonly<PageLimits>, maxPage
     const cause = 'a member of the cluster runs a dqlite version that cannot receive larger transactions in parts';
     return refusal(` (maxEntryBytes), and ${cause}`);
   }
-  if (pageCount >= maxResidentPages) return refusal(` (maxTransactionBytes), and ${OLD_MEMBER}`);
+  if (pageCount >= maxResidentPages) return refusal(` (maxTransactionBytes), and ${OLD_MEMBER_TEXT}`);
   if (spillFailure !== undefined && set.residentCount >= UNSPILLED_RATIO * spillPages) {
     return refusal(`, and they cannot be written to disk: ${spillFailure.message}`);
   }
   // Check the free disk space periodically, because all changed pages must also fit in the log.
-  if (pageCount % CHECK_PAGES !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
+  if (pageCount % PAGES_PER_SPACE_CHECK !== 0 || set.freeDiskBytes() >= bytes + RESERVED_BYTES) return undefined;
   return refusal(', and the disk has no room for them in the log: free some space, or change fewer rows at once');
 }
 

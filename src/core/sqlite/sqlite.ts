@@ -28,7 +28,7 @@ import type { Exports, Pointer } from './internals/wasm.ts';
 export const MAX_PATTERN_LENGTH = 1000;
 
 /** Virtual tables that are removed from every connection: they compile arbitrary SQL, and pragmas take effect when compiled. */
-const UNWANTED_MODULES = ['bytecode', 'tables_used'];
+const DISABLED_MODULES = ['bytecode', 'tables_used'];
 
 /** The methods that a `Sqlite` instance calls on its open connections. */
 export interface OpenConnection {
@@ -75,14 +75,14 @@ export interface TimeLimits {
   readonly maxStepMs: number;
   /** A shorter time limit for the first step. Defaults to `maxStepMs`. */
   readonly grantedMs?: number | undefined;
-  /** Which operations fail after the time limit. If undefined, the setting of the enclosing `limited` call applies. */
+  /** Which operations fail after the time limit. If undefined, the setting of the enclosing `withTimeLimits` call applies. */
   readonly refusal?: TimeoutScope | undefined;
 }
 
 /** The size of the scratch memory, which is never freed. It is enough for most parameters and SQL texts. */
 const SCRATCH_SIZE = 64 * 1024;
 /** A gap this long between clock checks means that the process was suspended, because SQLite checks far more often. */
-const STOPPED_MS = 200;
+const SUSPENSION_THRESHOLD_MS = 200;
 /**
  * After a denied allocation, SQLite gets a grace period to roll back or to continue without the memory. The grace
  * period is the time limit divided by this number.
@@ -94,7 +94,7 @@ export const PROGRESS_OPCODES = 1000;
 /** The seed size of SQLite's random number generator. */
 const SEED_BYTES = 44;
 /** Random bytes are fetched in bulk, because one call takes longer than a short statement. */
-const SEEDS_BYTES = 100 * SEED_BYTES;
+const SEED_POOL_BYTES = 100 * SEED_BYTES;
 
 export class Sqlite {
   readonly instance: WasmInstance = new WasmInstance();
@@ -122,7 +122,7 @@ export class Sqlite {
   /** A pointer to the text `main`. */
   readonly mainSchema: Pointer;
   /** Pointers to the names of the virtual tables that connections must not have. */
-  readonly unwantedModules: readonly Pointer[];
+  readonly disabledModules: readonly Pointer[];
   /** An SQL function that returns NULL. */
   readonly nullCallback: Pointer;
   /** The connection whose statement is compiling or running. */
@@ -137,8 +137,8 @@ export class Sqlite {
   /** Whether a client statement is compiling or running. Only then can allocations fail after the deadline. */
   isLimited: boolean = false;
   /** Whether the current `TimeoutScope` makes allocations fail after the deadline. */
-  #refusesMemory = true;
-  /** Whether the time limit made an operation fail in the last `limited` call. SQLite may have ignored the failure. */
+  #failsAllocations = true;
+  /** Whether the time limit made an operation fail in the last `withTimeLimits` call. SQLite may have ignored the failure. */
   timedOut: boolean = false;
   /** The time of the last clock check during a statement. */
   clockCheckedMs: number = 0;
@@ -146,7 +146,7 @@ export class Sqlite {
   timedUntilMs: number = 0;
   /** For tests: called at each clock check while a statement runs. */
   onProgress: () => void = () => {};
-  #seeds: Uint8Array = new Uint8Array(0);
+  #seedPool: Uint8Array = new Uint8Array(0);
   broken: unknown = undefined;
   readonly connections: Set<OpenConnection> = new Set();
   /** The long text that is being compiled, and the pointer to its copy in the heap. */
@@ -167,32 +167,36 @@ export class Sqlite {
     this.heap = instance.heap;
     watchAllocations(instance, this.heap, () => this.#mayAllocate());
     this.vfs = new Vfs(instance, environment);
-    this.vfs.isLate = () => this.#progress() !== 0;
+    this.vfs.isPastDeadline = () => this.#checkProgress() !== 0;
     this.vfs.maxTransactionPages = Math.floor(limits.maxTransactionBytes / 4096);
     enlargeStack(this.exports);
     this.#stackTop = this.exports.emscripten_stack_get_current();
     this.#scratch = this.exports.sqlite3_malloc(SCRATCH_SIZE);
     this.out = instance.out;
     this.mainSchema = instance.text('main');
-    this.unwantedModules = UNWANTED_MODULES.map(name => instance.text(name));
+    this.disabledModules = DISABLED_MODULES.map(name => instance.text(name));
     this.nullCallback = instance.install(() => {}, 'v(pip)');
-    this.progressCallback = instance.install((_context: Pointer) => this.#progress(), 'i(p)');
+    this.progressCallback = instance.install((_context: Pointer) => this.#checkProgress(), 'i(p)');
     // Veto the commit after a timeout, because SQLite may have ignored the failure that the time limit caused.
     this.commitCallback = instance.install((_context: Pointer) => (this.timedOut ? 1 : 0), 'i(p)');
-    const failed = (error: unknown): void => {
-      this.vfs.defect = error;
+    const onInternalError = (error: unknown): void => {
+      this.vfs.internalError = error;
     };
-    const mayContinue = (): boolean => this.#progress() === 0;
+    const mayContinue = (): boolean => this.#checkProgress() === 0;
     const isReplayable = (): boolean => this.vfs.timeAndSeed !== undefined;
     this.stringFunctions = new StringFunctions(
       instance,
       limits.maxValueBytes,
       environment,
-      failed,
+      onInternalError,
       mayContinue,
       isReplayable,
     );
-    new BoundedFunctions(instance, { maxPatternLength: MAX_PATTERN_LENGTH, mayContinue, failed }).install();
+    new BoundedFunctions(instance, {
+      maxPatternLength: MAX_PATTERN_LENGTH,
+      mayContinue,
+      onInternalError,
+    }).install();
     this.authorizerCallback = instance.install(
       (_context: Pointer, action: number, first: Pointer, second: Pointer, schema: Pointer, trigger: Pointer) =>
         this.#authorize(action, first, second, schema, trigger),
@@ -200,10 +204,7 @@ export class Sqlite {
     );
   }
 
-  /**
-   * Runs `work`, which calls into WASM. Throws InstanceBroken after a trap or a stack overflow. Other errors pass
-   * unchanged.
-   */
+  /** Runs `work`, which calls into WASM. Throws InstanceBroken after a trap or a stack overflow. Other errors pass unchanged. */
   run<T>(work: () => T): T {
     if (this.broken !== undefined) throw new InstanceBroken(this.broken);
     // The time limit of an earlier statement no longer applies.
@@ -220,17 +221,17 @@ export class Sqlite {
   /** Returns the current time and a new random seed. */
   timeAndSeed(): TimeAndSeed {
     const { environment } = this;
-    if (this.#seeds.length === 0) {
-      this.#seeds = new Uint8Array(SEEDS_BYTES);
-      environment.fillRandom(this.#seeds);
+    if (this.#seedPool.length === 0) {
+      this.#seedPool = new Uint8Array(SEED_POOL_BYTES);
+      environment.fillRandom(this.#seedPool);
     }
-    const seed = this.#seeds.subarray(0, SEED_BYTES);
-    this.#seeds = this.#seeds.subarray(SEED_BYTES);
+    const seed = this.#seedPool.subarray(0, SEED_BYTES);
+    this.#seedPool = this.#seedPool.subarray(SEED_BYTES);
     return { wallMs: environment.wallMs(), seed };
   }
 
   /** Runs `work` with a fixed current time and random seed for SQL functions, so that a statement can be replayed. */
-  at<T>(timeAndSeed: TimeAndSeed, work: () => T): T {
+  withTimeAndSeed<T>(timeAndSeed: TimeAndSeed, work: () => T): T {
     this.vfs.timeAndSeed = timeAndSeed;
     // Without arguments, this makes SQLite reseed its generator.
     this.exports.sqlite3_randomness(0, 0);
@@ -264,30 +265,30 @@ export class Sqlite {
    * Runs work that steps statements, under time limits. `work` receives the current time on the monotonic clock.
    * Afterwards, `timedOut` shows whether a limit was hit. The elapsed time is added to `timed`.
    */
-  limited<T>(
+  withTimeLimits<T>(
     { maxStepMs, grantedMs = maxStepMs, refusal }: TimeLimits,
     work: (startMs: number) => T,
     timed?: { computedMs: number },
   ): T {
     const { vfs } = this;
-    const refusedMemory = this.#refusesMemory;
-    const refusedPages = vfs.stopsReads;
+    const refusedMemory = this.#failsAllocations;
+    const refusedPages = vfs.failsReadsAfterDeadline;
     if (refusal !== undefined) {
-      this.#refusesMemory = refusal !== 'nothing';
-      vfs.stopsReads = refusal === 'pages';
+      this.#failsAllocations = refusal !== 'nothing';
+      vfs.failsReadsAfterDeadline = refusal === 'pages';
     }
     this.#maxStepMs = maxStepMs;
     vfs.cause = undefined;
     this.timedOut = false;
-    const startMs = this.#grant(grantedMs);
+    const startMs = this.#setDeadline(grantedMs);
     // Assign the total instead of adding to it, so that nested calls do not count their time twice.
     const beforeMs = timed?.computedMs ?? 0;
     try {
       return work(startMs);
     } finally {
       if (timed !== undefined) timed.computedMs = beforeMs + this.elapsedMs(startMs);
-      this.#refusesMemory = refusedMemory;
-      vfs.stopsReads = refusedPages;
+      this.#failsAllocations = refusedMemory;
+      vfs.failsReadsAfterDeadline = refusedPages;
     }
   }
 
@@ -315,12 +316,12 @@ export class Sqlite {
 
   /** Gives the next compilation or step the full `maxStepMs` again. Returns the current time on the monotonic clock. */
   restartClock(): number {
-    return this.#grant(this.#maxStepMs);
+    return this.#setDeadline(this.#maxStepMs);
   }
 
-  #grant(ms: number): number {
+  #setDeadline(ms: number): number {
     this.#grantedMs = ms;
-    this.vfs.hasWaited = false;
+    this.vfs.hasWaitedForDisk = false;
     this.#computedMs = undefined;
     this.clockCheckedMs = this.environment.monotonicMs();
     this.deadlineMs = ms === 0 ? Infinity : this.clockCheckedMs + ms;
@@ -335,7 +336,7 @@ export class Sqlite {
     return pointer;
   }
 
-  giveScratch(pointer: Pointer): void {
+  releaseScratch(pointer: Pointer): void {
     if (pointer !== this.#scratch) this.exports.sqlite3_free(pointer);
   }
 
@@ -366,25 +367,25 @@ export class Sqlite {
     this.#text = undefined;
   }
 
-  #progress(): number {
+  #checkProgress(): number {
     try {
       this.onProgress();
       // SQLite calls the progress handler once more after a statement has committed. If that call interrupted it, the
       // client would get an error for a committed change.
-      if (!this.#isLate() || this.vfs.hasPublished) return 0;
+      if (!this.#isPastDeadline() || this.vfs.hasPublished) return 0;
       this.vfs.cause = TOO_SLOW;
       this.timedOut = true;
       return 1;
     } catch (error) {
-      this.vfs.defect = error;
+      this.vfs.internalError = error;
       return 1;
     }
   }
 
-  #isLate(): boolean {
+  #isPastDeadline(): boolean {
     const lastMs = this.clockCheckedMs;
     this.clockCheckedMs = this.environment.monotonicMs();
-    return this.clockCheckedMs >= this.deadlineMs && !this.#hasWaited(this.clockCheckedMs - lastMs);
+    return this.clockCheckedMs >= this.deadlineMs && !this.#extendIfDescheduled(this.clockCheckedMs - lastMs);
   }
 
   /**
@@ -392,10 +393,10 @@ export class Sqlite {
    * shortened limit (`grantedMs`) is extended if the machine was busy, and other statements only if the process or machine was
    * suspended. Disk waits never extend the deadline. `pauseMs` is the time since the last clock check.
    */
-  #hasWaited(pauseMs: number): boolean {
+  #extendIfDescheduled(pauseMs: number): boolean {
     const isQuick = this.#grantedMs !== this.#maxStepMs;
-    const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= STOPPED_MS;
-    if (!mayHaveWaited || this.vfs.hasWaited || this.environment.computedMs === undefined) return false;
+    const mayHaveWaited = isQuick || this.#computedMs !== undefined || pauseMs >= SUSPENSION_THRESHOLD_MS;
+    if (!mayHaveWaited || this.vfs.hasWaitedForDisk || this.environment.computedMs === undefined) return false;
     const computedMs = this.environment.computedMs();
     // Sampling the CPU time at the start of every read would cost more than most reads do. Start counting here instead,
     // which grants the full time limit a second time.
@@ -406,12 +407,9 @@ export class Sqlite {
     return true;
   }
 
-  /**
-   * Returns whether SQLite may allocate memory. After the time limit an allocation fails, which ends a compilation or a
-   * long function.
-   */
+  /** Returns whether SQLite may allocate memory. After the time limit an allocation fails, which ends a compilation or a long function. */
   #mayAllocate(): boolean {
-    if (!this.isLimited || !this.#refusesMemory || !this.#isLate() || this.vfs.hasPublished) return true;
+    if (!this.isLimited || !this.#failsAllocations || !this.#isPastDeadline() || this.vfs.hasPublished) return true;
     this.vfs.cause = TOO_SLOW;
     this.timedOut = true;
     // Allow allocations for a grace period: SQLite needs memory to roll back, or to continue without this allocation.
@@ -423,7 +421,7 @@ export class Sqlite {
     try {
       return this.active === undefined ? 0 : this.active.authorize(action, first, second, schema, trigger);
     } catch (error) {
-      this.vfs.defect = error;
+      this.vfs.internalError = error;
       return 1;
     }
   }

@@ -17,8 +17,8 @@ import type { Sqlite } from './sqlite.ts';
  * The maximum nesting depth of triggers and foreign key actions. Each level needs up to 920 bytes of SQLite's stack and
  * about as much native stack. Node's default stack has room for about 900 levels.
  */
-const MAX_CHAIN = 250;
-const MAX_NESTED_BYTES = 1000 * MAX_CHAIN;
+const MAX_TRIGGER_DEPTH = 250;
+const MAX_NESTED_BYTES = 1000 * MAX_TRIGGER_DEPTH;
 
 /** A bit mask of the actions that read or change rows. SQLite also reports a multi-row VALUES as a SELECT. */
 const DATA_ACTIONS = (1 << ACTION_INSERT) | (1 << ACTION_SELECT) | (1 << ACTION_UPDATE) | (1 << ACTION_DELETE);
@@ -38,7 +38,7 @@ export class StatementAnalysis {
   /** One bit for each action (ACTION_*) that the statement has outside of triggers and views. */
   #actions = 0;
   /** The error message if the statement has too many triggers. */
-  refusal: string | undefined = undefined;
+  limitError: string | undefined = undefined;
 
   constructor(sqlite: Sqlite, virtualTables: VirtualTables, isShared: boolean) {
     this.#sqlite = sqlite;
@@ -62,7 +62,7 @@ export class StatementAnalysis {
     this.#actions = 0;
     this.#changeCount = 0;
     this.#changedTable = 0;
-    this.refusal = undefined;
+    this.limitError = undefined;
   }
 
   /** Records the statement's next action. Returns the authorizer's decision. */
@@ -71,7 +71,7 @@ export class StatementAnalysis {
     if (trigger === 0 && action < 32) this.#actions |= 1 << action;
     if (isChange(action)) {
       if (this.#hasTooManyTriggers()) return AUTHORIZER_DENY;
-      if (trigger === 0) this.#noteChange(first);
+      if (trigger === 0) this.#recordChangedTable(first);
     }
     this.#writesDatabase ||= writesDatabase(this.#sqlite.heap, action, schema);
     return this.#isSharedConnection && (verdict.sqlFlags & STMT_SESSION) !== 0 ? AUTHORIZER_DENY : verdict.answer;
@@ -85,7 +85,7 @@ export class StatementAnalysis {
    * Outside a trigger, a change to a second table is a foreign key action. SQLite's internal tables are ignored. So are
    * shadow tables, because a virtual table compiles its own statements when a connection first uses it.
    */
-  #noteChange(table: Pointer): void {
+  #recordChangedTable(table: Pointer): void {
     if (table === this.#changedTable) return;
     const name = this.#sqlite.heap.string(table);
     if (name === undefined || name.startsWith('sqlite_') || this.#virtualTables.isShadow(name)) return;
@@ -97,19 +97,19 @@ export class StatementAnalysis {
   #hasTooManyTriggers(): boolean {
     const { limits, stackBytes } = this.#sqlite;
     if (++this.#changeCount > limits.maxTriggers) {
-      this.refusal = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
+      this.limitError = `the triggers and foreign keys of this statement cause more than ${limits.maxTriggers} changes to tables (maxTriggers)`;
     } else if (stackBytes > MAX_NESTED_BYTES) {
-      this.refusal = `the triggers and foreign key actions of this statement are nested more than ${MAX_CHAIN} levels deep`;
+      this.limitError = `the triggers and foreign key actions of this statement are nested more than ${MAX_TRIGGER_DEPTH} levels deep`;
     }
-    return this.refusal !== undefined;
+    return this.limitError !== undefined;
   }
 }
 
 /** Matches the names of shadow tables, in which SQLite's modules store the content of a virtual table. */
-const SHADOW = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
+const SHADOW_TABLE_NAME = /^(.+)_(?:config|content|data|docsize|idx|node|parent|rowid|segdir|segments|stat)$/;
 
 /** Returns a row for each virtual table: its name, and whether it is a full-text table. */
-export const VIRTUAL_TABLES = `SELECT lower(name), sql LIKE '%USING%fts%' FROM sqlite_schema
+export const VIRTUAL_TABLES_SQL = `SELECT lower(name), sql LIKE '%USING%fts%' FROM sqlite_schema
   WHERE sql BETWEEN 'CREATE VIRTUAL' AND 'CREATE VIRTUAM'`;
 
 /** The virtual tables that a connection has found in its schema. */
@@ -130,7 +130,7 @@ export class VirtualTables {
 
   /** Returns whether `table` is a shadow table, which stores a virtual table's content and is changed only by SQLite. */
   isShadow(table: string): boolean {
-    const name = SHADOW.exec(fold(table))?.[1];
+    const name = SHADOW_TABLE_NAME.exec(fold(table))?.[1];
     return name !== undefined && this.#names.has(name);
   }
 

@@ -50,7 +50,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
   readonly parameterCount: number;
   /** The statement is an INSERT of one row whose values cannot come from a table. Its triggers may do anything. */
   readonly insertsOneRow: boolean;
-  /** The time spent compiling and running since the last `takeWork`. `Sqlite.limited` adds to it. */
+  /** The time spent compiling and running since the last `takeWork`. `Sqlite.withTimeLimits` adds to it. */
   computedMs = 0;
   /** The engine's cached reference to the statistics entry that counts this statement's executions. */
   statistics: object | undefined = undefined;
@@ -156,7 +156,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     const code = isText
       ? sqlite.exports.sqlite3_bind_text(this.pointer, index, copy, bytes.length, TRANSIENT)
       : sqlite.exports.sqlite3_bind_blob(this.pointer, index, copy, bytes.length, TRANSIENT);
-    sqlite.giveScratch(copy);
+    sqlite.releaseScratch(copy);
     return code;
   }
 
@@ -166,9 +166,7 @@ export class CompiledStatement<Owner extends StatementOwner> {
     this.connection.sqlite.exports.sqlite3_finalize(this.pointer);
   }
 
-  /**
-   * Returns the name of a parameter with its prefix, such as `:name` or `?3`; undefined for a `?` or an unused number.
-   */
+  /** Returns the name of a parameter with its prefix, such as `:name` or `?3`; undefined for a `?` or an unused number. */
   parameterName(index: number): string | undefined {
     const { exports, heap } = this.connection.sqlite;
     return heap.string(exports.sqlite3_bind_parameter_name(this.pointer, index));

@@ -8,7 +8,7 @@
 import { SQLITE_INTERRUPT } from '../../base/lib/sqlite-codes.ts';
 import type { Heap } from './internals/heap.ts';
 import { failCall } from './refuse-call.ts';
-import { characterEnd, codePoint, continues, indexOf, replaceAll } from './string-search.ts';
+import { characterEnd, codePoint, isContinuationByte, indexOf, replaceAll } from './string-search.ts';
 import { FUNCTION_FLAGS, TRANSIENT, TYPE_BLOB, TYPE_NULL } from './constants.ts';
 import type { SqliteEnvironment } from './vfs.ts';
 import type { WasmInstance } from './internals/instance.ts';
@@ -36,7 +36,7 @@ export class StringFunctions {
     instance: WasmInstance,
     maxValueBytes: number,
     environment: SqliteEnvironment,
-    failed: (error: unknown) => void,
+    onInternalError: (error: unknown) => void,
     mayContinue: () => boolean,
     isReplayable: () => boolean,
   ) {
@@ -53,7 +53,7 @@ export class StringFunctions {
             Array.from({ length: count }, (_, index) => this.#heap.uint32(values + 4 * index)),
           );
         } catch (error) {
-          failed(error);
+          onInternalError(error);
           this.#exports.sqlite3_result_error_nomem(context);
         }
       }, 'v(pip)');
@@ -69,9 +69,10 @@ export class StringFunctions {
       define('unhex', 2, (context, values) => this.#unhex(context, values)),
       define('randomblob', 1, (context, [value]) => {
         const size = Math.max(1, Number(this.#exports.sqlite3_value_int64(value!)));
-        this.#give(context, size, false, bytes => {
+        this.#setResult(context, size, false, bytes => {
           // SQLite's generator can be replayed from a seed (`TimeAndSeed`), but is slow for large values.
-          if (size <= MAX_REPEATED_BYTES || isReplayable()) this.#exports.sqlite3_randomness(size, bytes.byteOffset);
+          if (size <= MAX_SQLITE_RANDOM_BYTES || isReplayable())
+            this.#exports.sqlite3_randomness(size, bytes.byteOffset);
           else environment.fillRandom(bytes);
         });
       }),
@@ -92,7 +93,7 @@ export class StringFunctions {
    * Converts values to text, or returns undefined if SQLite is out of memory. Converting a value can move the others in
    * memory, so all are converted before the views are made.
    */
-  #texts(context: Pointer, values: readonly Pointer[]): Uint8Array[] | undefined {
+  #readTexts(context: Pointer, values: readonly Pointer[]): Uint8Array[] | undefined {
     const { sqlite3_value_text: text, sqlite3_value_bytes: size } = this.#exports;
     const places = values.map(value => [text(value), size(value)] as const);
     if (places.some(([pointer]) => pointer === 0)) {
@@ -103,7 +104,7 @@ export class StringFunctions {
   }
 
   /** Sets the function's result to a text or blob of `size` bytes, whose content `fill` writes. */
-  #give(context: Pointer, size: number, isText: boolean, fill: (bytes: Uint8Array) => void): void {
+  #setResult(context: Pointer, size: number, isText: boolean, fill: (bytes: Uint8Array) => void): void {
     const exports = this.#exports;
     if (size > this.#maxValueBytes) return exports.sqlite3_result_error_toobig(context);
     const pointer = exports.sqlite3_malloc(size + 1);
@@ -118,7 +119,7 @@ export class StringFunctions {
     if (values.some(value => this.#isNull(value))) return;
     const exports = this.#exports;
     const isText = values.some(value => exports.sqlite3_value_type(value) !== TYPE_BLOB);
-    const texts = this.#texts(
+    const texts = this.#readTexts(
       context,
       // SQLite returns a null pointer for an empty blob.
       values.filter(value => isText || exports.sqlite3_value_bytes(value) > 0),
@@ -132,41 +133,41 @@ export class StringFunctions {
     const offset = indexOf(haystack, needle, isText);
     let position = offset + 1;
     // For texts, the position counts characters.
-    if (isText) for (let i = 1; i <= offset; i++) if (continues(haystack[i])) position--;
+    if (isText) for (let i = 1; i <= offset; i++) if (isContinuationByte(haystack[i])) position--;
     exports.sqlite3_result_int(context, position);
   }
 
   #replace(context: Pointer, values: readonly Pointer[]): void {
     if (this.#isNull(values[0]!) || this.#isNull(values[1]!)) return;
-    const both = this.#texts(context, values.slice(0, 2));
+    const both = this.#readTexts(context, values.slice(0, 2));
     if (both === undefined) return;
     const [text, pattern] = both as [Uint8Array, Uint8Array];
     if (pattern.length === 0 || pattern[0] === 0) {
       return this.#exports.sqlite3_result_text(context, text.byteOffset, text.length, TRANSIENT);
     }
     if (this.#isNull(values[2]!)) return;
-    const texts = this.#texts(context, values);
+    const texts = this.#readTexts(context, values);
     if (texts === undefined) return;
     const [whole, from, to] = texts as [Uint8Array, Uint8Array, Uint8Array];
     const count = replaceAll(whole, from, to, undefined);
     const size = whole.length + count * (to.length - from.length);
-    this.#give(context, size, true, result => {
+    this.#setResult(context, size, true, result => {
       // The allocation may have moved the memory, so make the views again.
-      const [again, what, by] = this.#texts(context, values) as [Uint8Array, Uint8Array, Uint8Array];
+      const [again, what, by] = this.#readTexts(context, values) as [Uint8Array, Uint8Array, Uint8Array];
       replaceAll(again, what, by, result);
     });
   }
 
   #trim(context: Pointer, values: readonly Pointer[], left: boolean, right: boolean): void {
     if (values.some(value => this.#isNull(value))) return;
-    const texts = this.#texts(context, values);
+    const texts = this.#readTexts(context, values);
     if (texts === undefined) return;
     const [text, set] = texts as [Uint8Array, Uint8Array];
     const characters = distinctCharacters(set);
     let from = 0;
     let to = text.length;
     let comparisons = 0;
-    let nextLook = COMPARISONS_PER_CHECK;
+    let nextCheck = COMPARISONS_PER_CHECK;
     const isAt = (character: Uint8Array, offset: number): boolean => {
       for (let i = 0; i < character.length; i++) if (text[offset + i] !== character[i]) return false;
       return true;
@@ -183,9 +184,9 @@ export class StringFunctions {
     for (const atStart of [...(left ? [true] : []), ...(right ? [false] : [])]) {
       while (from < to) {
         const found = find(atStart);
-        if (comparisons >= nextLook) {
+        if (comparisons >= nextCheck) {
           if (!this.#mayContinue()) return this.#exports.sqlite3_result_error_code(context, SQLITE_INTERRUPT);
-          nextLook = comparisons + COMPARISONS_PER_CHECK;
+          nextCheck = comparisons + COMPARISONS_PER_CHECK;
         }
         if (comparisons > MAX_TRIM_COMPARISONS) {
           return failCall(
@@ -204,13 +205,13 @@ export class StringFunctions {
 
   #unhex(context: Pointer, values: readonly Pointer[]): void {
     if (values.some(value => this.#isNull(value))) return;
-    const texts = this.#texts(context, values);
+    const texts = this.#readTexts(context, values);
     if (texts === undefined) return;
     const [text, ignored] = texts as [Uint8Array, Uint8Array];
-    const passes = new Set<number>();
+    const ignoredCodes = new Set<number>();
     for (let i = 0, end = 0; i < ignored.length; i = end) {
       end = characterEnd(ignored, i);
-      passes.add(codePoint(ignored, i, end));
+      ignoredCodes.add(codePoint(ignored, i, end));
     }
     const digits = new Uint8Array(text.length);
     let count = 0;
@@ -219,16 +220,16 @@ export class StringFunctions {
       const digit = digitOf(text[i]!);
       if (digit >= 0) digits[count++] = digit;
       // No other characters are allowed between the two digits of a byte.
-      else if (count % 2 === 1 || !passes.has(codePoint(text, i, end))) return;
+      else if (count % 2 === 1 || !ignoredCodes.has(codePoint(text, i, end))) return;
     }
     if (count % 2 === 1) return;
-    this.#give(context, count / 2, false, result => {
+    this.#setResult(context, count / 2, false, result => {
       for (let i = 0; i < result.length; i++) result[i] = (digits[2 * i]! << 4) | digits[2 * i + 1]!;
     });
   }
 }
 
-const MAX_REPEATED_BYTES = 64 * 1024;
+const MAX_SQLITE_RANDOM_BYTES = 64 * 1024;
 
 /** Longer sequences of bytes cannot be characters. They are not checked for duplicates. */
 const MAX_CHARACTER_SIZE = 6;

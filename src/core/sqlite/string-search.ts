@@ -1,7 +1,4 @@
-/**
- * Searches strings in linear time (Knuth, Morris and Pratt 1977), and decodes UTF-8 like SQLite, which also accepts
- * invalid bytes.
- */
+/** Searches strings in linear time (Knuth, Morris and Pratt 1977), and decodes UTF-8 like SQLite, which also accepts invalid bytes. */
 
 /** Returns the KMP failure function: for each prefix of the pattern, the length of its longest proper prefix that is also a suffix. */
 function bordersOf(pattern: Uint8Array): Int32Array {
@@ -22,7 +19,7 @@ export function indexOf(text: Uint8Array, pattern: Uint8Array, isText: boolean):
     if (text[i] === pattern[length]) length++;
     if (length < pattern.length) continue;
     const offset = i + 1 - length;
-    if (!isText || offset === 0 || !continues(text[offset])) return offset;
+    if (!isText || offset === 0 || !isContinuationByte(text[offset])) return offset;
     length = borders[length - 1]!;
   }
   return -1;
@@ -57,14 +54,14 @@ export function replaceAll(
 }
 
 /** Returns whether a byte is a UTF-8 continuation byte. */
-export function continues(byte: number | undefined): boolean {
+export function isContinuationByte(byte: number | undefined): boolean {
   return byte !== undefined && (byte & 0xc0) === 0x80;
 }
 
 /** Returns the end of the character that begins at `offset`. */
 export function characterEnd(text: Uint8Array, offset: number): number {
   let end = offset + 1;
-  if (text[offset]! >= 0xc0) while (continues(text[end])) end++;
+  if (text[offset]! >= 0xc0) while (isContinuationByte(text[end])) end++;
   return end;
 }
 
@@ -80,6 +77,6 @@ export function codePoint(text: Uint8Array, offset: number, end: number): number
   if (first < 0xc0) return first;
   let code = LEADING_BITS[first - 0xc0]!;
   for (let i = offset + 1; i < end; i++) code = ((code << 6) | (text[i]! & 0x3f)) >>> 0;
-  const isNone = code < 0x80 || (code & 0xfffff800) >>> 0 === 0xd800;
-  return isNone ? REPLACEMENT : code;
+  const isInvalid = code < 0x80 || (code & 0xfffff800) >>> 0 === 0xd800;
+  return isInvalid ? REPLACEMENT : code;
 }

@@ -12,7 +12,7 @@ import type { Pointer } from './internals/wasm.ts';
 const DETERMINISTIC = 0x800;
 const ANY_ARGUMENT_COUNT = -1;
 /** Matches SQLite's errors for an undefined function, in a new statement or in the stored schema. */
-const MISSING = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
+const MISSING_FUNCTION_ERROR = /^(?:no such function: (.+)|unknown function: (.+)\(\))$/s;
 
 /**
  * Runs `work`. Whenever it fails on a missing function, defines that function as `call` and runs `work` again. `work`
@@ -28,7 +28,7 @@ export function withStubFunctions<Result>(
     try {
       return work();
     } catch (error) {
-      const match = MISSING.exec(messageOf(error instanceof DqliteError ? error.cause : error));
+      const match = MISSING_FUNCTION_ERROR.exec(messageOf(error instanceof DqliteError ? error.cause : error));
       const name = match?.[1] ?? match?.[2];
       if (name === undefined || defined.has(name)) throw error;
       defined.add(name);

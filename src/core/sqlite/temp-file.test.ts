@@ -121,9 +121,9 @@ test('a memory budget and its parent are charged together, and neither is charge
   assert.deepEqual([first.used, second.used, node.used], [60, 0, 60]);
   assert.ok(second.take(40));
   assert.deepEqual([first.used, second.used, node.used], [60, 40, 100]);
-  first.give(60);
+  first.release(60);
   assert.ok(second.take(40));
-  second.give(80);
+  second.release(80);
   assert.deepEqual([first.used, second.used, node.used], [0, 0, 0]);
   assert.ok(first.take(80), 'exactly the limit');
 });

@@ -27,9 +27,9 @@ export class Budget {
     return true;
   }
 
-  give(size: number): void {
+  release(size: number): void {
     this.used -= size;
-    this.#parent?.give(size);
+    this.#parent?.release(size);
   }
 }
 
@@ -53,8 +53,8 @@ export class SharedBudget extends Budget {
     return false;
   }
 
-  override give(size: number): void {
-    super.give(size);
+  override release(size: number): void {
+    super.release(size);
     Atomics.sub(this.#used, this.#slot, size / CHUNK_SIZE);
   }
 }
@@ -101,9 +101,7 @@ export class TempFile {
     return this.#disk !== undefined;
   }
 
-  /**
-   * Copies bytes into `target`, and zeros for those after the end of the file. Returns whether the file had all bytes.
-   */
+  /** Copies bytes into `target`, and zeros for those after the end of the file. Returns whether the file had all bytes. */
   read(target: Uint8Array, at: number, size: number, offset: number): boolean {
     const available = Math.max(0, Math.min(size, this.size - offset));
     for (let done = 0; done < available;) {
@@ -139,17 +137,17 @@ export class TempFile {
   /** Writes the first bytes of a new chunk. Returns false if there is no room for it. */
   #addChunk(index: number, piece: Uint8Array, offset: number): boolean {
     const afterBytes = this.#spill?.afterBytes ?? Infinity;
-    if (offset >= afterBytes && this.#spills(index, piece, offset)) return true;
+    if (offset >= afterBytes && this.#trySpill(index, piece, offset)) return true;
     if (this.#budget.take(CHUNK_SIZE)) {
       (this.#chunks[index] = spareChunks.pop() ?? new Uint8Array(CHUNK_SIZE)).set(piece, offset % CHUNK_SIZE);
       return true;
     }
     // The budget is exhausted. Let a journal spill early, so that large temporary tables cannot block all writes.
-    return this.isJournal && afterBytes < this.#budget.limit && this.#spills(index, piece, offset);
+    return this.isJournal && afterBytes < this.#budget.limit && this.#trySpill(index, piece, offset);
   }
 
   /** Puts a new chunk on the disk. Returns false if that fails. */
-  #spills(index: number, piece: Uint8Array, offset: number): boolean {
+  #trySpill(index: number, piece: Uint8Array, offset: number): boolean {
     if (this.#spill === undefined || this.spillFailure !== undefined) return false;
     try {
       this.#disk ??= this.#spill.open();
@@ -168,7 +166,7 @@ export class TempFile {
     if (size < this.size) this.#disk?.truncate(size);
     const chunks = Math.ceil(size / CHUNK_SIZE);
     for (let i = chunks; i < this.#chunks.length; i++) {
-      if (this.#chunks[i] instanceof Uint8Array) this.#budget.give(CHUNK_SIZE);
+      if (this.#chunks[i] instanceof Uint8Array) this.#budget.release(CHUNK_SIZE);
     }
     const [first] = this.#chunks;
     if (size === 0 && first instanceof Uint8Array && spareChunks.length < MAX_SPARE_CHUNKS) {

@@ -310,7 +310,7 @@ export class Torture {
       assert.notEqual(error.code & 0xff, SQLITE_CORRUPT, `${sql}: ${error.message}`);
       this.#count(`error ${error.code}`);
     }
-    assert.equal(sqlite.vfs.defect, undefined);
+    assert.equal(sqlite.vfs.internalError, undefined);
     assert.equal(file.published > 0, store.newest !== before, 'published is told');
     if (store.newest !== before) this.#count('versions');
     sqlite.vfs.fault = undefined;

@@ -286,7 +286,7 @@ describe('read', () => {
     const file = new RawFile(connection);
     assert.equal(file.read(PAGE_SIZE - 8, 16).code & 0xff, SQLITE_IOERR);
     file.free();
-    world.sqlite.vfs.defect = undefined;
+    world.sqlite.vfs.internalError = undefined;
     world.sqlite.vfs.cause = undefined;
   });
 
@@ -333,7 +333,7 @@ describe('write', () => {
     assert.equal(file.write(PAGE_SIZE + 8, Buffer.alloc(PAGE_SIZE)), SQLITE_IOERR_WRITE);
     file.unlock(LOCK_NONE);
     file.free();
-    world.sqlite.vfs.defect = undefined;
+    world.sqlite.vfs.internalError = undefined;
   });
 
   for (const [what, offset, bytes, cause] of [
@@ -639,8 +639,8 @@ describe('file control', () => {
     const before = store.newest;
     connection.file.hasWritePermit = false;
     assert.match(failure(connection, 'COMMIT').message, /internal error: .* without the write permit/);
-    assert.ok(world.sqlite.vfs.defect instanceof Error);
-    world.sqlite.vfs.defect = undefined;
+    assert.ok(world.sqlite.vfs.internalError instanceof Error);
+    world.sqlite.vfs.internalError = undefined;
     assert.equal(store.newest, before);
     connection.file.hasWritePermit = true;
     assert.deepEqual(run(connection, 'SELECT * FROM t'), []);
@@ -862,7 +862,7 @@ describe('the host environment', () => {
       throw new Error('no clock');
     };
     attempt(connection, "SELECT datetime('now')");
-    assert.match(String(broken.sqlite.vfs.defect), /no clock/);
+    assert.match(String(broken.sqlite.vfs.internalError), /no clock/);
     assert.equal(value(connection, 'SELECT 1'), 1);
   });
 });

@@ -45,7 +45,7 @@ import { SqlError } from './error.ts';
 import type { MainFile } from './main-file.ts';
 import { readSource, type PageSource } from './page-source.ts';
 import type { ReadSet } from './read-set.ts';
-import { databasesFull, pageFileError, sizeRefusal } from './size-limits.ts';
+import { databasesFullText, pageFileError, transactionSizeError } from './size-limits.ts';
 import { Budget, isFileError, TempFile, type Spill } from './temp-file.ts';
 import { countTraffic, TRAFFIC } from './traffic.ts';
 import type { Heap } from './internals/heap.ts';
@@ -60,10 +60,7 @@ export interface SqliteEnvironment {
   wallMs(): number;
   /** Milliseconds on a clock that never goes back, for time limits. */
   monotonicMs(): number;
-  /**
-   * Returns whether `size` bytes are equal. This must be native code: a loop over a page would take longer than the
-   * rest of a callback.
-   */
+  /** Returns whether `size` bytes are equal. This must be native code: a loop over a page would take longer than the rest of a callback. */
   sameBytes(a: Uint8Array, aOffset: number, b: Uint8Array, bOffset: number, size: number): boolean;
   /** Fills memory with random bytes, which seed SQLite's random numbers. */
   fillRandom(bytes: Uint8Array): void;
@@ -129,9 +126,9 @@ export class Vfs {
   /** Whether the running statement has published its transaction, so that it must not be interrupted any more. */
   hasPublished: boolean = false;
   /** Whether the running statement has waited for the disk. That time counts toward its limit. */
-  hasWaited: boolean = false;
+  hasWaitedForDisk: boolean = false;
   /** An unexpected exception in a callback, which indicates a bug. */
-  defect: unknown = undefined;
+  internalError: unknown = undefined;
   /** If set, reads and writes are counted here (`TRAFFIC`). */
   traffic: Uint32Array | undefined = undefined;
   /** A hook with which tests observe callbacks or make them fail. */
@@ -151,7 +148,7 @@ export class Vfs {
       xLock: (file: Pointer, level: number) => this.#lock(file, level),
       xUnlock: (file: Pointer, level: number) => this.#unlock(file, level),
       xCheckReservedLock: (_file: Pointer, out: Pointer) => this.#heap.setUint32(out, 0),
-      xFileControl: (file: Pointer, operation: number, _argument: Pointer) => this.#control(file, operation),
+      xFileControl: (file: Pointer, operation: number, _argument: Pointer) => this.#fileControl(file, operation),
       xSectorSize: (_file: Pointer) => PAGE_SIZE,
       xDeviceCharacteristics: (_file: Pointer) => DEVICE_CHARACTERISTICS,
     });
@@ -170,9 +167,9 @@ export class Vfs {
   }
 
   /** Returns whether the running statement has exceeded its time limit, and if so, sets `cause`. */
-  isLate: () => boolean = () => false;
+  isPastDeadline: () => boolean = () => false;
   /** Whether page reads fail once the statement has exceeded its time limit (`TimeoutScope`). */
-  stopsReads: boolean = false;
+  failsReadsAfterDeadline: boolean = false;
   #reads = 0;
 
   /** The number of open files, for tests. */
@@ -190,7 +187,7 @@ export class Vfs {
       this.cause = `a temporary file could not be used: ${error.message}`;
       return error.code === 'ENOSPC' ? SQLITE_FULL : code;
     }
-    this.defect = error;
+    this.internalError = error;
     this.cause = `internal error: ${messageOf(error)}`;
     return code;
   }
@@ -258,10 +255,10 @@ export class Vfs {
       const fault = this.fault?.('read', offset, !(file instanceof TempFile));
       if (fault !== undefined) return fault;
       // Never fail reads of an in-memory journal, so that a statement that timed out can still roll back.
-      const mayStop = this.stopsReads && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
-      if (mayStop && ++this.#reads % READS_PER_CHECK === 0 && this.isLate()) return SQLITE_IOERR_READ;
+      const mayStop = this.failsReadsAfterDeadline && !(file instanceof TempFile && file.isJournal && !file.hasSpilled);
+      if (mayStop && ++this.#reads % READS_PER_CHECK === 0 && this.isPastDeadline()) return SQLITE_IOERR_READ;
       if (file instanceof TempFile) {
-        this.hasWaited ||= file.hasSpilled;
+        this.hasWaitedForDisk ||= file.hasSpilled;
         return file.read(heap, target, size, offset) ? SQLITE_OK : SQLITE_IOERR_SHORT_READ;
       }
       const page = Math.floor(offset / PAGE_SIZE) + 1;
@@ -278,14 +275,14 @@ export class Vfs {
         // A page within the size of the write set was allocated but never written: it is empty.
         return page > (set?.size ?? 0) ? SQLITE_IOERR_SHORT_READ : SQLITE_OK;
       }
-      if (!isWritten && version > store.committed) file.sawPage(page, version);
+      if (!isWritten && version > store.committed) file.recordPageRead(page, version);
       const hasWaited = isWritten
         ? set.read(page, heap, target, within, size)
         : store.read(page, version, heap, target, within, size);
       if (page === 1) present(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
       if (!hasWaited) return SQLITE_OK;
-      this.hasWaited = true;
-      if (this.stopsReads && this.isLate()) return SQLITE_IOERR_READ;
+      this.hasWaitedForDisk = true;
+      if (this.failsReadsAfterDeadline && this.isPastDeadline()) return SQLITE_IOERR_READ;
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_READ);
@@ -313,7 +310,7 @@ export class Vfs {
       if (fault !== undefined) return fault;
       countTraffic(this.traffic, file instanceof TempFile ? TRAFFIC.temporary : TRAFFIC.written, size);
       if (file instanceof TempFile) {
-        this.hasWaited ||= file.hasSpilled;
+        this.hasWaitedForDisk ||= file.hasSpilled;
         if (file.write(heap, source, size, offset)) return SQLITE_OK;
         this.cause = 'temporary files have reached the size limit for this connection or for the node';
         if (file.spillFailure !== undefined) this.cause += `, and cannot spill to disk: ${file.spillFailure.message}`;
@@ -327,16 +324,17 @@ export class Vfs {
       if (file.doomed) return SQLITE_OK;
       const page = offset / PAGE_SIZE + 1;
       if (page === 1) {
-        const refusal = file.headerRefusal(heap, source);
-        if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_IOERR_WRITE);
-        if (!store.mayHave(sizeField(heap, source))) return this.#doom(file, databasesFull(store), SQLITE_FULL);
+        const refusal = file.validateHeader(heap, source);
+        if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_IOERR_WRITE);
+        if (!store.mayHave(sizeField(heap, source)))
+          return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, set, source)) {
           set.dropFirstPage();
           return SQLITE_OK;
         }
       }
-      const refusal = set.has(page) ? undefined : sizeRefusal(set, store.limits, this.maxTransactionPages);
-      if (refusal !== undefined) return this.#doom(file, refusal, SQLITE_FULL);
+      const refusal = set.has(page) ? undefined : transactionSizeError(set, store.limits, this.maxTransactionPages);
+      if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_FULL);
       set.write(page, heap, source);
       if (page === 1) toStored(set.firstPage!, 0);
       return SQLITE_OK;
@@ -345,7 +343,7 @@ export class Vfs {
     }
   }
 
-  #doom(file: MainFile, cause: string, code: number): number {
+  #rejectWrite(file: MainFile, cause: string, code: number): number {
     file.doomed = true;
     this.cause = cause;
     return code;
@@ -428,7 +426,7 @@ export class Vfs {
     }
   }
 
-  #control(pointer: Pointer, operation: number): number {
+  #fileControl(pointer: Pointer, operation: number): number {
     try {
       const fault = this.fault?.('control', operation, !(this.#file(pointer) instanceof TempFile));
       if (fault !== undefined) return fault;

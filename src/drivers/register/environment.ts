@@ -1,14 +1,14 @@
 /** The environment variables of the hook. */
 
 import { fileURLToPath } from 'node:url';
-import { optional, type Environment } from '../../base/lib/environment.ts';
+import { optionalVariable, type Environment } from '../../base/lib/environment.ts';
 
 const DEFAULT_AGE_S = 60;
 const MAX_AGE_S = 7 * 24 * 3600;
 
 /** Returns the maximum age of published files in milliseconds, or undefined if they are off. Throws TypeError. */
 export function fileAgeOf(env: Environment): number | undefined {
-  const text = optional(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
+  const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
   if (text === 'off') return undefined;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_S) return 1000 * Number(text);
   throw new TypeError(`DQLITE_FILE_AGE must be "off" or a number of seconds from 1 to ${MAX_AGE_S}, not "${text}"`);
@@ -16,7 +16,7 @@ export function fileAgeOf(env: Environment): number | undefined {
 
 /** Whether deleting a replicated file deletes its database. Throws TypeError. */
 export function mayDelete(env: Environment): boolean {
-  const text = optional(env, 'DQLITE_ALLOW_DELETE') ?? '0';
+  const text = optionalVariable(env, 'DQLITE_ALLOW_DELETE') ?? '0';
   if (text === '0' || text === '1') return text === '1';
   throw new TypeError(`DQLITE_ALLOW_DELETE must be 0 or 1, not "${text}"`);
 }
@@ -37,7 +37,7 @@ export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 
 /** Returns the comma-separated entries of a variable. */
 export const listOf = (env: Environment, name: string): string[] =>
-  (optional(env, name) ?? '')
+  (optionalVariable(env, name) ?? '')
     .split(',')
     .map(entry => entry.trim())
     .filter(entry => entry !== '');

@@ -3,7 +3,7 @@
 import { EventEmitter } from 'node:events';
 import type { MessagePort } from 'node:worker_threads';
 import type { Row, RowChange, Value } from '../../client/index.ts';
-import { feedOptionsDefect } from '../../protocol/feed-position.ts';
+import { feedOptionsError } from '../../protocol/feed-position.ts';
 import type { FeedMessage } from './replicated/messages.ts';
 import type { ChangeWatcher, WatchOptions } from './types.ts';
 import { SqlFailure, type RawValue, type WatchFormat } from './connection.ts';
@@ -14,7 +14,7 @@ export function checkWatchOptions(options: WatchOptions): void {
   const unknown = Object.keys(options).find(name => !['tables', 'after', 'initial'].includes(name));
   const problem =
     unknown === undefined
-      ? feedOptionsDefect(options)
+      ? feedOptionsError(options)
       : `unknown option "${unknown}": valid options are tables, after, initial`;
   if (problem !== undefined) throw new TypeError(`changes(): ${problem}`);
 }

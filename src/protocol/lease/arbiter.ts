@@ -16,7 +16,7 @@ export interface Assignment {
   readonly supervisor: string;
 }
 
-interface Heard {
+interface ReceivedReport {
   readonly renewal: Renewal;
   readonly atMs: number;
 }
@@ -26,7 +26,7 @@ export class Arbiter {
   readonly #times: LeaseTimes;
   readonly #startMs: number;
   /** The latest report from each supervisor, by node address. */
-  readonly #heard = new Map<string, Heard>();
+  readonly #lastReports = new Map<string, ReceivedReport>();
   /** The epoch whose holder has failed the connection check. */
   #deadEpoch = 0;
   #movingTo: string | undefined = undefined;
@@ -38,7 +38,7 @@ export class Arbiter {
   }
 
   /** Records a report. Returns why it is rejected, or undefined. */
-  heard(renewal: Renewal, nowMs: number): string | undefined {
+  recordReport(renewal: Renewal, nowMs: number): string | undefined {
     this.#forgetSilent(nowMs);
     const other = this.#reports().find(
       ({ address, isEverywhere }) => address !== renewal.address && isEverywhere !== renewal.isEverywhere,
@@ -47,38 +47,38 @@ export class Arbiter {
       const mode = other.isEverywhere ? 'with' : 'without';
       return `${other.address} runs "${this.#name}" ${mode} --all: use the same mode on every machine`;
     }
-    this.#heard.set(renewal.address, { renewal, atMs: nowMs });
+    this.#lastReports.set(renewal.address, { renewal, atMs: nowMs });
     return undefined;
   }
 
   /** Returns when the holder last reported, if it has been silent for so long that its process may be dead. */
   suspectSinceMs({ epoch, address, supervisor }: Assignment, nowMs: number): number | undefined {
     if (supervisor === '' || epoch === this.#deadEpoch) return undefined;
-    const atMs = this.#heard.get(address)?.atMs ?? -Infinity;
+    const atMs = this.#lastReports.get(address)?.atMs ?? -Infinity;
     return nowMs - atMs > this.#times.suspectMs ? atMs : undefined;
   }
 
   /** Records that the holder's address accepted no connection, unless the holder has reported since `sinceMs`. */
-  unreachable({ epoch, address }: Assignment, sinceMs: number): void {
-    if ((this.#heard.get(address)?.atMs ?? -Infinity) > sinceMs) return;
-    this.#heard.delete(address);
+  recordUnreachable({ epoch, address }: Assignment, sinceMs: number): void {
+    if ((this.#lastReports.get(address)?.atMs ?? -Infinity) > sinceMs) return;
+    this.#lastReports.delete(address);
     this.#deadEpoch = epoch;
   }
 
   /** Asks the holder to release the lease to another machine. Returns why that is impossible, or undefined. */
   move(address: string, current: Assignment, nowMs: number): string | undefined {
     this.#forgetSilent(nowMs);
-    const target = this.#heard.get(address)?.renewal;
+    const target = this.#lastReports.get(address)?.renewal;
     if (target === undefined) {
       const known = this.#reports().map(report => report.address);
       return `${address} does not supervise "${this.#name}": choose one of ${known.join(', ')}`;
     }
     if (target.isEverywhere) return `"${this.#name}" cannot be moved, because it runs on every machine (--all)`;
-    const isThere = target.supervisor === current.supervisor;
-    if (!isThere && target.state !== 'standby') {
+    const isHolder = target.supervisor === current.supervisor;
+    if (!isHolder && target.state !== 'standby') {
       return `${address} cannot start "${this.#name}" now, because its state is ${target.state}: try again later`;
     }
-    this.#movingTo = isThere ? undefined : address;
+    this.#movingTo = isHolder ? undefined : address;
     return undefined;
   }
 
@@ -97,7 +97,7 @@ export class Arbiter {
       if (this.#movingTo === current.address) this.#movingTo = undefined;
       return undefined;
     }
-    const last = this.#heard.get(current.address)?.renewal;
+    const last = this.#lastReports.get(current.address)?.renewal;
     const stays = state === 'released' && last?.stays === true;
     // If the holder was lost, prefer the leader's machine, which avoids a leadership transfer.
     const preferred = [this.#movingTo, stays ? current.address : undefined, state === 'lost' ? leader : undefined];
@@ -116,7 +116,7 @@ export class Arbiter {
     nowMs: number,
   ): 'vacant' | 'held' | 'released' | 'lost' {
     if (supervisor === '') return 'vacant';
-    const holder = this.#heard.get(address)?.renewal;
+    const holder = this.#lastReports.get(address)?.renewal;
     if (holder?.supervisor === supervisor) return holder.released >= epoch ? 'released' : 'held';
     // A different supervisor at the holder's address means that the holder's process has exited.
     if (holder !== undefined || epoch === this.#deadEpoch) return 'lost';
@@ -157,11 +157,14 @@ export class Arbiter {
   }
 
   #reports(): Renewal[] {
-    return Array.from(this.#heard.values(), ({ renewal }) => renewal).sort((a, b) => (a.address < b.address ? -1 : 1));
+    return Array.from(this.#lastReports.values(), ({ renewal }) => renewal).sort((a, b) =>
+      a.address < b.address ? -1 : 1,
+    );
   }
 
   #forgetSilent(nowMs: number): void {
-    for (const [address, { atMs }] of this.#heard) if (nowMs - atMs > this.#times.expireMs) this.#heard.delete(address);
-    if (this.#heard.get(this.#movingTo ?? '')?.renewal.state !== 'standby') this.#movingTo = undefined;
+    for (const [address, { atMs }] of this.#lastReports)
+      if (nowMs - atMs > this.#times.expireMs) this.#lastReports.delete(address);
+    if (this.#lastReports.get(this.#movingTo ?? '')?.renewal.state !== 'standby') this.#movingTo = undefined;
   }
 }

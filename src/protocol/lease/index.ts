@@ -2,7 +2,7 @@ export { Arbiter, type Assignment } from './arbiter.ts';
 export { epochText, isApplicationName, parseEpoch, type Epoch } from '../../base/lib/epoch.ts';
 export {
   readLeaseRequest,
-  withinLimits,
+  truncateTexts,
   type ApplicationStatus,
   type Concern,
   type LeaseAnswer,

@@ -103,7 +103,7 @@ const oneLine = (text: string, length: number): string => text.replaceAll(/\p{Cc
 type Texts = Pick<MachineStatus, 'failure' | 'version' | 'concerns'>;
 
 /** Shortens the texts of a report, so that the leader accepts it. */
-export const withinLimits = ({ failure, version, concerns = [] }: Texts): Texts => ({
+export const truncateTexts = ({ failure, version, concerns = [] }: Texts): Texts => ({
   version: version && oneLine(version, MAX_TEXT_LENGTH),
   failure: failure && oneLine(failure, MAX_TEXT_LENGTH),
   concerns:

@@ -16,7 +16,7 @@ export interface Carrier {
   /** Returns false if the socket still needs the payload's memory. */
   writeData(id: number, payload: Uint8Array): boolean;
   writeControl(type: number, id: number, value: number): void;
-  /** Queues the channel for a call of `takeTurn`. */
+  /** Queues the channel for a call of `sendNextFrame`. */
   schedule(channel: Channel): void;
   /** Closes the channel, and notifies the other end. */
   remove(channel: Channel): void;
@@ -154,7 +154,7 @@ export class Channel implements Connection {
   }
 
   /** Sends one frame of the unsent bytes. */
-  takeTurn(): void {
+  sendNextFrame(): void {
     const payload = this.#unsent.takeSome(Math.min(this.#credit, MAX_PAYLOAD_BYTES));
     if (payload === undefined) return;
     this.#credit -= payload.length;

@@ -14,7 +14,7 @@ export const REQUEST_WINDOW_BYTES: number = 128 * 1024;
 export const MAX_WINDOW_BYTES: number = 1024 * 1024;
 
 /** A payload is copied if its chunk is more than this many times larger, because a view would retain the whole chunk. */
-const MAX_WASTE = 4;
+const MAX_RETENTION_RATIO = 4;
 /** Payloads in chunks up to this size are never copied, because such chunks come from a shared pool anyway. */
 const SMALL_CHUNK_BYTES = 4096;
 
@@ -79,7 +79,7 @@ export class FrameReader {
 /** Returns part of a chunk. A small part is copied, so that it does not retain memory that its receiver does not account for. */
 function partOf(chunk: Uint8Array, offset: number, size: number): Uint8Array {
   const part = chunk.subarray(offset, offset + size);
-  if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_WASTE >= chunk.length) return part;
+  if (chunk.length <= SMALL_CHUNK_BYTES || size * MAX_RETENTION_RATIO >= chunk.length) return part;
   const copy = smallBytes(size);
   copy.set(part);
   return copy;

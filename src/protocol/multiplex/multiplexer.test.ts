@@ -76,7 +76,7 @@ class Pair {
       this.accepted.push(Object.assign(new End(), { connection: channel }));
       return this.accepted.at(-1)!;
     },
-    complain: reason => this.complaints.push(reason),
+    onProtocolViolation: reason => this.complaints.push(reason),
   });
 
   open(): End {

@@ -31,7 +31,7 @@ export interface ChannelServer {
   mayAccept(): boolean;
   accept(channel: Channel): ConnectionHandlers;
   /** Called before the socket is closed because the client has violated the protocol. */
-  complain(reason: string): void;
+  onProtocolViolation(reason: string): void;
 }
 
 export class Multiplexer implements Carrier, FrameHandler {
@@ -46,9 +46,9 @@ export class Multiplexer implements Carrier, FrameHandler {
   #lastId = 0;
   #isClosed = false;
   /** The nesting depth of frame reads and writes, during which an in-process stream can deliver bytes synchronously. */
-  #depth = 0;
+  #nestingDepth = 0;
   /** The number of reentrant deliveries that were postponed to the next turn of the event loop. */
-  #postponed = 0;
+  #postponedReads = 0;
 
   /** Without `server`, this is the client's end, which opens channels and closes the socket when the last channel closes. */
   constructor(socket: Connection, clock: Clock, server?: ChannelServer) {
@@ -73,21 +73,21 @@ export class Multiplexer implements Carrier, FrameHandler {
   // --- Socket events --------------------------------------------------------------------------------------------
 
   received(bytes: Uint8Array): void {
-    if (this.#depth === 0 && this.#postponed === 0) return this.#read(bytes);
-    this.#postponed++;
+    if (this.#nestingDepth === 0 && this.#postponedReads === 0) return this.#read(bytes);
+    this.#postponedReads++;
     this.#clock.defer(() => {
-      this.#postponed--;
+      this.#postponedReads--;
       this.#read(bytes);
     });
   }
 
   #read(bytes: Uint8Array): void {
     if (this.#isClosed) return;
-    this.#depth++;
+    this.#nestingDepth++;
     try {
       this.#reader.read(bytes);
     } finally {
-      this.#depth--;
+      this.#nestingDepth--;
     }
     if (this.#waiting.size > 0) this.drained();
   }
@@ -96,7 +96,7 @@ export class Multiplexer implements Carrier, FrameHandler {
     for (const channel of this.#waiting) {
       if (this.#isClosed || this.socket.pendingBytes >= FULL_BYTES) return;
       this.#waiting.delete(channel);
-      channel.takeTurn();
+      channel.sendNextFrame();
     }
   }
 
@@ -119,7 +119,7 @@ export class Multiplexer implements Carrier, FrameHandler {
     const violation = this.#handle(type, id, value);
     if (violation === undefined) return true;
     const reason = `invalid frame for channel ${id}: ${violation}`;
-    this.#server?.complain(reason);
+    this.#server?.onProtocolViolation(reason);
     this.close(new Error(reason));
     return false;
   }
@@ -178,10 +178,10 @@ export class Multiplexer implements Carrier, FrameHandler {
 
   writeData(id: number, payload: Uint8Array): boolean {
     if (this.#isClosed) return true;
-    this.#depth++;
+    this.#nestingDepth++;
     this.#writeHeader(frameType.data, id, payload.length);
     const isReusable = this.socket.send(payload);
-    this.#depth--;
+    this.#nestingDepth--;
     return isReusable;
   }
 
@@ -189,9 +189,9 @@ export class Multiplexer implements Carrier, FrameHandler {
     // Disconnect a peer that is not reading. The socket's `closed` event then closes the channels.
     if (this.socket.pendingBytes > MAX_PENDING_BYTES) this.#closeSocket();
     if (this.#isClosed) return;
-    this.#depth++;
+    this.#nestingDepth++;
     this.#writeHeader(type, id, value);
-    this.#depth--;
+    this.#nestingDepth--;
   }
 
   #writeHeader(type: number, id: number, value: number): void {

@@ -29,7 +29,6 @@ export interface Frame {
 /** The body of a message is above the limit. Nothing more can be read from the stream. */
 export class MessageTooLargeError extends Error {
   override readonly name = 'MessageTooLargeError';
-  /** The size of the body in bytes. */
   readonly size: number;
 
   constructor(size: number, limit: number) {

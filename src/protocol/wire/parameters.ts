@@ -52,10 +52,7 @@ export class ParameterTuple {
     return new ParameterTuple(reader.bytes, start, schema, count);
   }
 
-  /**
-   * Encodes values in schema 0, or in schema 1 if there are too many. Throws `DqliteError` USAGE if a string contains
-   * NUL.
-   */
+  /** Encodes values in schema 0, or in schema 1 if there are too many. Throws `DqliteError` USAGE if a string contains NUL. */
   static of(
     values: readonly ParameterValue[],
     schema: number = values.length <= MAX_SCHEMA_0_COUNT ? 0 : 1,

@@ -108,7 +108,7 @@ export type WireRequest = { [Kind in RequestKind]: MessageOf<Kind, (typeof reque
 const codecs = codecsOf(requestType, requestFields);
 
 /** The requests that servers understand. No version of dqlite has implemented HEARTBEAT. */
-const served = byType(Object.values(codecs).filter(codec => codec !== codecs.heartbeat));
+const supportedCodecs = byType(Object.values(codecs).filter(codec => codec !== codecs.heartbeat));
 
 /** The server does not know this type of request, or this schema of it. The connection can still be used. */
 export class UnsupportedRequestError extends DecodeError {
@@ -126,7 +126,7 @@ export class UnsupportedRequestError extends DecodeError {
  * `ParameterCursor`. Throws `UnsupportedRequestError`, `ParameterHeaderError` or another `DecodeError`.
  */
 export function decodeRequest(type: number, schema: number, body: Uint8Array): WireRequest {
-  const codec = served[type];
+  const codec = supportedCodecs[type];
   if (codec === undefined) throw new UnsupportedRequestError(DQLITE_PARSE, 'unrecognized request type');
   if (schema > codec.maxSchema) {
     const code = codec.maxSchema === 0 ? DQLITE_PARSE : SQLITE_ERROR;

@@ -23,8 +23,8 @@ interface Preamble {
 
 function readMarker(body: Uint8Array, offset: number): boolean {
   const marker = body[offset];
-  const whole = body.subarray(offset).every(byte => byte === marker);
-  if (!whole || (marker !== rowsMarker.done && marker !== rowsMarker.part)) {
+  const isUniform = body.subarray(offset).every(byte => byte === marker);
+  if (!isUniform || (marker !== rowsMarker.done && marker !== rowsMarker.part)) {
     throw new DecodeError('the rows have no end marker', offset);
   }
   return marker === rowsMarker.done;

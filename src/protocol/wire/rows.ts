@@ -38,10 +38,7 @@ export function declaredKindOf(type: string | undefined): DeclaredKind {
   return BOOLEAN_TYPE.test(type) ? declaredKind.boolean : declaredKind.other;
 }
 
-/**
- * Writes the header of a row, without types. Returns its offset. To drop the row, the caller sets the writer's offset
- * back to it.
- */
+/** Writes the header of a row, without types. Returns its offset. To drop the row, the caller sets the writer's offset back to it. */
 export function beginRow(writer: Writer, columnCount: number): number {
   const header = writer.offset;
   writer.zeros(rowHeaderSize(columnCount));

@@ -1,6 +1,6 @@
 /** The random archive key, stored once under each cluster secret so that a rotation rewrites no data. Reading needs one secret. */
 
-import { decrypted, encrypted, secretName, type Objects, type Random } from '../../base/host/index.ts';
+import { decrypt, encrypt, secretName, type Objects, type Random } from '../../base/host/index.ts';
 import { encodeHex } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 
@@ -64,7 +64,7 @@ async function readKeys(objects: Objects, cluster: string, secrets: readonly Uin
       const stored = names.has(name) ? await objects.read(directory + name) : undefined;
       if (stored === undefined) continue;
       try {
-        byId.set(id, decrypted(stored, name, [secret]));
+        byId.set(id, decrypt(stored, name, [secret]));
         intact.add(name);
       } catch {
         damaged = `${objects.name}/${directory}${name}`;
@@ -97,7 +97,7 @@ export async function storeKeys(
   for (const [id, key] of byId) {
     for (const secret of secrets) {
       const name = keyName(id, secret);
-      if (!intact.has(name)) await objects.write(keyPrefix(cluster) + name, encrypted(key, secret));
+      if (!intact.has(name)) await objects.write(keyPrefix(cluster) + name, encrypt(key, secret));
     }
   }
   return { byId, unreadable: [...ids].filter(id => !byId.has(id)) };

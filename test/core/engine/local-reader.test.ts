@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { nodeHost } from '../../../src/base/host/index.ts';
-import { mailTo } from '../../../src/base/host/mailbox.ts';
+import { mailboxSender } from '../../../src/base/host/mailbox.ts';
 import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
 import { SQLITE_ROW } from '../../../src/base/lib/sqlite-codes.ts';
 import { LocalSqlite, type InProcessReplica, type LocalSqliteOptions } from '../../../src/core/in-process/index.ts';
@@ -24,7 +24,7 @@ function open(
 ): InProcessReplica {
   return sqlite.open(port => {
     const readers = engine.sharedReaders(name);
-    const end = mailTo(port, () => readers.remove(end));
+    const end = mailboxSender(port, () => readers.remove(end));
     readers.add(end);
   }, options);
 }

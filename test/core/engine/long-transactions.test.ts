@@ -256,7 +256,7 @@ test('a transaction returns from a runner to the main thread to use a temporary 
 
 test('a transaction too slow to move back to the main thread can use temporary tables but cannot keep them', async () => {
   const db = await Caller.create({ maxStepMs: 200 });
-  db.world.threads.lookMs = () => 1;
+  db.world.threads.clockReadMs = () => 1;
   for (const [rest, error] of [
     ['CREATE TEMP TABLE kept (x); COMMIT', /Drop "kept" before the COMMIT/],
     ['PRAGMA case_sensitive_like = ON', /this PRAGMA cannot run/],
@@ -297,9 +297,9 @@ test('a schema change exempts the rest of its transaction from maxStatementMs', 
     db.run(first);
     db.move();
     Object.assign(db.world.engine.options, { maxStatementMs: 2000 });
-    db.world.threads.lookMs = () => 10;
+    db.world.threads.clockReadMs = () => 10;
     const outcome = db.exec(SLOW_WRITE);
-    db.world.threads.lookMs = () => 0;
+    db.world.threads.clockReadMs = () => 0;
     if (first.startsWith('CREATE')) assert.equal(outcome.kind, 'result');
     else assertFails(outcome, 9, /maxStatementMs/);
     db.run('ROLLBACK');
@@ -327,7 +327,7 @@ test('interrupting a read leaves a transaction on a runner open', async () => {
   const db = await Caller.create();
   db.run('BEGIN');
   db.move();
-  db.world.threads.lookMs = () => 0.1;
+  db.world.threads.clockReadMs = () => 0.1;
   db.client.query(SLOW_READ);
   db.world.turn();
   db.client.send(requests.interrupt);
@@ -342,7 +342,7 @@ test('an interrupted write on a runner finishes, as it would on the main thread,
   for (const isSlow of [false, true]) {
     db.run('BEGIN');
     db.move();
-    db.world.threads.lookMs = () => (isSlow ? 10 : 0);
+    db.world.threads.clockReadMs = () => (isSlow ? 10 : 0);
     db.client.exec(SLOW_WRITE);
     db.client.send(requests.interrupt);
     const [outcome, acknowledgment] = db.answers(2);
@@ -395,9 +395,9 @@ const RETURNS_AFTER: Readonly<Record<string, (db: Caller) => void>> = {
     assertFails(db.answer(), 1, /overflow/);
   },
   'a slow result': db => {
-    db.world.threads.lookMs = () => 1;
+    db.world.threads.clockReadMs = () => 1;
     db.rows(SLOW_ROWS);
-    db.world.threads.lookMs = () => 0;
+    db.world.threads.clockReadMs = () => 0;
   },
   'a view of connection state': db => db.rows('SELECT * FROM state'),
 };

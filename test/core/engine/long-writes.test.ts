@@ -73,7 +73,7 @@ const ENDS: Readonly<
   'an INTERRUPT': [(_, client) => client.send(requests.interrupt)],
   'a half-closed connection': [(_, client) => client.end(), 9],
   'a client disconnect': [(_, client) => client.close()],
-  'an expired time limit': [world => (world.threads.lookMs = () => 20_000), 9],
+  'an expired time limit': [world => (world.threads.clockReadMs = () => 20_000), 9],
   'a disk failure': [world => world.engine.writeFailed(() => DISK_FULL), 13],
   'a revoked permission': [
     ({ engine: { permissions: rights, databases } }) => {
@@ -86,7 +86,7 @@ const ENDS: Readonly<
   'another leader': [world => world.loseLeadership(), 10_250],
   'a handover': [
     world => {
-      world.threads.lookMs = () => 500;
+      world.threads.clockReadMs = () => 500;
       void world.engine.drain(500, 5000).then(() => world.engine.handoverEnded());
     },
     10_250,
@@ -97,11 +97,11 @@ for (const [name, [end, code]] of Object.entries(ENDS)) {
   test(`${name} aborts a long write, changes nothing and releases the lock`, async () => {
     const { world, client } = await worldWithRows();
     // Its thread does not answer soon.
-    world.threads.lookMs = () => 1;
+    world.threads.clockReadMs = () => 1;
     client.exec('DELETE FROM t');
     end(world, client);
     await passTime(world);
-    world.threads.lookMs = () => 0;
+    world.threads.clockReadMs = () => 0;
     if (code !== undefined) {
       const answer = client.take();
       assert.ok(answer.kind === 'failure', answer.kind);
@@ -474,11 +474,11 @@ test('a transaction sent as one script restarts from BEGIN on a runner if a stat
   assert.deepEqual(await run(world, client, failing), violation);
   assert.deepEqual(world.query(client, 'SELECT count(*) FROM t'), [[5]]);
   assert.equal(world.exec(client, 'ROLLBACK').kind, 'result');
-  world.threads.lookMs = () => 500;
+  world.threads.clockReadMs = () => 500;
   client.exec(failing);
   await passTime(world);
   assert.deepEqual(client.take(), violation);
-  world.threads.lookMs = () => 0;
+  world.threads.clockReadMs = () => 0;
   const answer = world.exec(client, 'COMMIT');
   assert.match(answer.kind === 'failure' ? answer.message : '', /UNIQUE constraint failed: t.id; send ROLLBACK/);
   assert.equal(world.exec(client, 'ROLLBACK').kind, 'result');

@@ -37,7 +37,7 @@ async function run(world: EngineWorld, client: EngineClient, sql: string): Promi
 /** Makes runners slow once they have compiled their statement. */
 function slowDown({ threads }: EngineWorld): void {
   let looks = 0;
-  threads.lookMs = () => (++looks > 12 ? LOOK_MS : 0);
+  threads.clockReadMs = () => (++looks > 12 ? LOOK_MS : 0);
 }
 
 const codeOf = (outcome: Outcome): number | string => (outcome.kind === 'failure' ? outcome.code : outcome.kind);
@@ -65,7 +65,7 @@ test('a time limit below the default also applies to maintenance statements', as
 test('a maintenance statement stops when its client disconnects', async () => {
   const [world, client] = await worldWithRows();
   let looks = 0;
-  world.threads.lookMs = () => {
+  world.threads.clockReadMs = () => {
     if (++looks === 20) client.close();
     return 0;
   };

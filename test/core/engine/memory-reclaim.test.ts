@@ -77,7 +77,7 @@ test('a runner stops immediately after a large, slow write', () =>
     1,
     async (world, { host: { threads } }) => {
       await world.exec('x', 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)', insertRows(1, 100));
-      threads.lookMs = () => 100;
+      threads.clockReadMs = () => 100;
       await world.exec('x', 'DELETE FROM t WHERE id = 1');
       assert.deepEqual([threads.started, threads.stopped], [1, 0]);
       await world.exec('x', 'VACUUM');

@@ -88,7 +88,7 @@ test('the background scrub detects damage to an unread page within a day', () =>
   PagedWorld.run(1, async (world, node) => {
     const passDay = async (): Promise<void> => {
       for (let hours = 0; hours < 24; hours++) {
-        node.host.clock.moveWall(HOUR_MS);
+        node.host.clock.stepWallClock(HOUR_MS);
         await world.sleep(1000);
       }
     };

@@ -119,7 +119,7 @@ test('forks do not delay the reuse of free slots or make the scrub read shared p
 
     const verified = mock.method(PageStorage.prototype, 'verifyTable', async () => {});
     for (let hours = 0; hours < 24; hours++) {
-      node.host.clock.moveWall(3_600_000);
+      node.host.clock.stepWallClock(3_600_000);
       await world.sleep(1000);
     }
     verified.mock.restore();

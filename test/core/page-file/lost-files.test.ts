@@ -116,7 +116,7 @@ test('a node repairs an open segment that was overwritten with an older copy whi
     const copy = node.bytesOf(name);
     await world.exec('a', insertRows(ROWS + 1, ROWS + 1));
     await world.sleep(NOTICED_MS);
-    node.file(name).synced(node.file(name).write([copy], 0));
+    node.file(name).markSynced(node.file(name).write([copy], 0));
     await world.exec('a', insertRows(ROWS + 2, ROWS + 2));
     await world.sleep(NOTICED_MS);
     await untilHealthy(world, node);

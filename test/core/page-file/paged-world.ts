@@ -104,7 +104,7 @@ export class PagedNode {
   put(name: string, content: FileContent | undefined): void {
     const folder = this.host.files.disk.directory(DIRECTORY)!;
     folder.change([[name, content]]);
-    folder.synced(folder.lastChange);
+    folder.markSynced(folder.lastChange);
   }
 
   bytesOf(name: string): Buffer {
@@ -130,7 +130,7 @@ export class PagedNode {
 
   flipBit(offset: number, name: string = PAGES): void {
     const file = this.file(name);
-    file.synced(file.write([Uint8Array.of(this.bytesOf(name)[offset]! ^ 1)], offset));
+    file.markSynced(file.write([Uint8Array.of(this.bytesOf(name)[offset]! ^ 1)], offset));
   }
 
   /** Flips a bit in each copy of a row. */

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { mailTo, type MessagePort } from '../../../src/base/host/mailbox.ts';
+import { mailboxSender, type MessagePort } from '../../../src/base/host/mailbox.ts';
 import { LocalConnection, INVALIDATED } from '../../../src/drivers/sync/replicated/local-connection.ts';
 import type { NodeThread } from '../../../src/drivers/sync/replicated/node-thread.ts';
 import { registerDefinition } from '../../../src/drivers/sync/memory/connection.ts';
@@ -29,7 +29,7 @@ test('a local read that concurrent commits invalidate leaks no prepared statemen
   world.exec(client, 'CREATE TABLE t (a); INSERT INTO t VALUES (1)');
   const share = (name: string, port: object): void => {
     const readers = world.engine.sharedReaders(name);
-    const end = mailTo(port as MessagePort, () => readers.remove(end));
+    const end = mailboxSender(port as MessagePort, () => readers.remove(end));
     readers.add(end);
   };
   const reads = new LocalConnection({ share } as unknown as NodeThread, 'x');

@@ -5,7 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'node:test';
 import { administer, DqliteError, type Client } from '../../../src/client/index.ts';
-import { clientFile, createSecret, ownClientFile, readSecret } from '../../../src/base/host/index.ts';
+import { clientFile, createSecret, individualClientFile, readSecret } from '../../../src/base/host/index.ts';
 import { TestCluster } from '../../support/cluster/cluster.ts';
 import { CommandLine } from '../../support/cli/command-line.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
@@ -13,8 +13,8 @@ import { until } from '../../support/wait.ts';
 
 const NO_RIGHT = { code: 'SQLITE', sqliteName: 'SQLITE_PERM' };
 
-const ownFile = (secret: string, name: string): ReturnType<typeof ownClientFile> =>
-  ownClientFile(readSecret(secret, 'the test'), name);
+const ownFile = (secret: string, name: string): ReturnType<typeof individualClientFile> =>
+  individualClientFile(readSecret(secret, 'the test'), name);
 
 test('the CLI issues a client key, grants and revokes permissions, and the key survives a secret rotation', async t => {
   const cluster = await TestCluster.start(t, 1, { secret: createSecret() });

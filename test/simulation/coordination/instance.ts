@@ -45,7 +45,7 @@ export class Instance {
   /** Starts an instance on a new machine, whose clocks agree with no other one. */
   static start(world: ClusterWorld, seed: number, machine: string, random: SeededRandom): Instance {
     const host = simulatedHost({ seed, scheduler: world.scheduler, network: world.network, machine });
-    host.clock.moveWall((random.float() - 0.5) * 1e8);
+    host.clock.stepWallClock((random.float() - 0.5) * 1e8);
     host.processor.suspend(random.float() * 3000);
     return new Instance(world, host);
   }

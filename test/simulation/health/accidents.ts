@@ -60,7 +60,7 @@ function moveAside(machine: Machine, names: readonly string[]): () => void {
   const change = (files: Parameters<Directory['change']>[0]): void => {
     const folder = folderOf(machine);
     folder.change(files);
-    folder.synced(folder.lastChange);
+    folder.markSynced(folder.lastChange);
   };
   const files = names.map(name => [name, folderOf(machine).get(name)] as const);
   change(names.map(name => [name, undefined]));

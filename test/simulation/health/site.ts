@@ -143,14 +143,14 @@ export class Machine {
   }
 
   setClockError(ms: number): void {
-    this.host.clock.moveWall(ms - this.#clockErrorMs);
+    this.host.clock.stepWallClock(ms - this.#clockErrorMs);
     this.#clockErrorMs = ms;
   }
 
   #use(host: SimulatedHost): void {
     this.node = undefined;
     this.host = host;
-    host.clock.moveWall(this.#clockErrorMs);
+    host.clock.stepWallClock(this.#clockErrorMs);
   }
 }
 

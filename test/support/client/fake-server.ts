@@ -168,7 +168,7 @@ export class FakeServer {
     return new Multiplexer(client.connection, this.#host.clock, {
       mayAccept: () => true,
       accept: channel => this.#accept(channel),
-      complain: reason => assert.fail(reason),
+      onProtocolViolation: reason => assert.fail(reason),
     });
   }
 

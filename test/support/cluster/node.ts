@@ -177,7 +177,7 @@ export class TestNode {
     assert.equal(sqlite.tempBudget.used, 0, 'temporary files are empty');
     // Each connection that is kept for reads has its main file open, and nothing else.
     assert.equal(sqlite.vfs.openFiles, sqlite.connections.size, 'temporary files are closed');
-    assert.equal(sqlite.vfs.defect, undefined, 'no callback failed');
+    assert.equal(sqlite.vfs.internalError, undefined, 'no callback failed');
   }
 
   /** Ends the node, which must have been quiet and well. */

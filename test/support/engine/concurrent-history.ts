@@ -215,7 +215,7 @@ export class ConcurrentHistory {
 
   /** Runs on the plain connection what the client has run, and compares the answers. */
   #repeat(player: Player, steps: readonly (Step | Answered)[], serial: SqlConnection = this.#serial): void {
-    serial.continueCounting(player.counters);
+    serial.loadCounters(player.counters);
     for (const step of steps) {
       const outcome = 'outcome' in step ? step.outcome : undefined;
       const { rows, code, message } = attempt(serial, step.sql);

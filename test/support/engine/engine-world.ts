@@ -479,7 +479,7 @@ export class EngineWorld implements Replicator {
   /** Ends the engine, which must be well. */
   close(): void {
     assert.deepEqual(this.errors, []);
-    assert.equal(this.engine.sqlite.vfs.defect, undefined, 'no callback failed');
+    assert.equal(this.engine.sqlite.vfs.internalError, undefined, 'no callback failed');
     this.engine.close();
   }
 }

@@ -97,7 +97,7 @@ export class Reference {
     this.looksAt = version;
     try {
       let last: ReturnType<typeof attempt> = {};
-      plain.continueCounting(transaction!.counters);
+      plain.loadCounters(transaction!.counters);
       for (const sql of transaction!.statements) last = attempt(plain, sql);
       if (last.rows === undefined) return { kind: 'failure', code: last.code!, message: last.message! };
       if (isQuery) return { kind: 'rows', columns: [], rows: toPlain(last.rows) };
@@ -200,7 +200,7 @@ export class Reference {
     if (plain.autocommit) client.transaction = { statements: [], counters: client.counters, from: operation.from };
     client.transaction!.statements.push(operation.statements[operation.position]!);
     // What compiling does on the side does not count.
-    plain.continueCounting(client.counters);
+    plain.loadCounters(client.counters);
     plain.file.hasWritePermit = true;
     try {
       const rows = toPlain(stepAll(statement));
@@ -216,7 +216,7 @@ export class Reference {
       }
       statement.reset();
       client.counters = countersOf(plain);
-      plain.endAccess();
+      plain.endLeftoverRead();
       if (plain.isWriting) {
         this.#owner = client;
       } else {

@@ -538,7 +538,7 @@ export class Interleaving {
       let found: Outcome;
       try {
         const statement = compile(client.plain, sql);
-        client.plain.continueCounting(client.counters);
+        client.plain.loadCounters(client.counters);
         try {
           found = { kind: 'rows', columns: [], rows: toPlain(stepAll(statement)) };
         } finally {

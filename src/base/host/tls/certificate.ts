@@ -38,16 +38,16 @@ function extension(id: Buffer, isCritical: boolean, value: Buffer): Buffer {
 }
 
 /** Derives a key pair and a self-signed certificate from a 32-byte seed. The result is deterministic. */
-export function selfSigned(seed: Uint8Array, name: string): KeyPair {
+export function createSelfSigned(seed: Uint8Array, name: string): KeyPair {
   const key = createPrivateKey({ key: Buffer.concat([PKCS8_HEAD, seed]), format: 'der', type: 'pkcs8' });
-  return certified(key, name);
+  return issueCertificate(key, name);
 }
 
 /**
  * Returns an Ed25519 key with its certificate, whose common name and DNS name are `name`. The certificate is valid from
  * 2020 to the end of 9999, so that wrong clocks do no harm. Without `authority` it is self-signed.
  */
-export function certified(key: KeyObject, name: string, authority?: Authority): KeyPair {
+export function issueCertificate(key: KeyObject, name: string, authority?: Authority): KeyPair {
   const publicKey = publicKeyBytes(createPublicKey(key));
   // A serial number must be positive and must not begin with a zero byte.
   const serial = createHash('sha256').update(publicKey).digest().subarray(0, 16);
@@ -68,9 +68,9 @@ export function certified(key: KeyObject, name: string, authority?: Authority): 
     VERSION_3,
     der(TAG.integer, serial),
     ED25519,
-    fullName(authority?.name ?? name),
+    distinguishedName(authority?.name ?? name),
     validity,
-    fullName(name),
+    distinguishedName(name),
     publicKey,
     der(EXTENSIONS, extensions),
   );
@@ -82,7 +82,7 @@ export function certified(key: KeyObject, name: string, authority?: Authority): 
   };
 }
 
-function fullName(name: string): Buffer {
+function distinguishedName(name: string): Buffer {
   return der(TAG.sequence, der(TAG.set, der(TAG.sequence, COMMON_NAME, der(TAG.text, Buffer.from(name)))));
 }
 

@@ -26,13 +26,13 @@ export class SecretCredentials implements Credentials {
   readonly publicKey: Buffer;
   readonly #keys: SecretKeys;
   readonly #position: number;
-  readonly #visible: tls.SecureContextOptions;
+  readonly #contextOptions: tls.SecureContextOptions;
   readonly #isMember: boolean;
   readonly #memberKeys: readonly Buffer[];
   readonly #clientKeys: readonly Buffer[];
   readonly #authorityKeys: readonly KeyObject[];
   /** The peer's public key for each socket, cached because Node 20 returns a server's certificate only once. */
-  readonly #identified = new WeakMap<tls.TLSSocket, Buffer>();
+  readonly #peerKeys = new WeakMap<tls.TLSSocket, Buffer>();
 
   /** `position` is the 0-based index, within the file, of the secret whose key this side presents. */
   constructor(keys: SecretKeys, position = 0) {
@@ -40,7 +40,7 @@ export class SecretCredentials implements Credentials {
     const own = member[position] ?? client[position]!;
     this.#keys = keys;
     this.#position = position;
-    this.#visible = { ...own, minVersion: 'TLSv1.3' };
+    this.#contextOptions = { ...own, minVersion: 'TLSv1.3' };
     this.#isMember = member.length > 0;
     this.publicKey = publicKeyOf(own.cert);
     this.#memberKeys = memberCertificates.map(publicKeyOf);
@@ -49,7 +49,7 @@ export class SecretCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    if (this.#isMember) return { ...this.#visible, ...CLIENT_CERTIFICATES };
+    if (this.#isMember) return { ...this.#contextOptions, ...CLIENT_CERTIFICATES };
     throw new DqliteError('CONFIGURATION', 'this is a client secret, not the cluster secret', {
       hint: 'start the node with the file created by "dqlite-node secret" without --client',
     });
@@ -57,7 +57,7 @@ export class SecretCredentials implements Credentials {
 
   client(): tls.ConnectionOptions {
     // OpenSSL's check would reject self-signed certificates. `identify` compares the keys instead.
-    return { ...this.#visible, rejectUnauthorized: false, checkServerIdentity: () => undefined };
+    return { ...this.#contextOptions, rejectUnauthorized: false, checkServerIdentity: () => undefined };
   }
 
   mayServe(): boolean {
@@ -68,7 +68,7 @@ export class SecretCredentials implements Credentials {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) throw new Error('it presented no certificate');
     const publicKey = publicKeyBytes(certificate.publicKey);
-    this.#identified.set(socket, publicKey);
+    this.#peerKeys.set(socket, publicKey);
     const kind = this.kindOf({ publicKey });
     if (kind !== undefined) return kind === 'client' ? { kind, client: SHARED_KEY } : { kind };
     if (!this.#authorityKeys.some(key => certificate.verify(key))) {
@@ -77,8 +77,8 @@ export class SecretCredentials implements Credentials {
     return { kind: 'client', client: clientOfKey(certificate.publicKey) };
   }
 
-  suiting(server: tls.TLSSocket): Credentials | undefined {
-    const publicKey = this.#identified.get(server);
+  matchingServer(server: tls.TLSSocket): Credentials | undefined {
+    const publicKey = this.#peerKeys.get(server);
     const position = this.#memberKeys.findIndex(known => publicKey !== undefined && known.equals(publicKey));
     if (position === this.#position || this.#keys.client[position] === undefined) return undefined;
     return new SecretCredentials(this.#keys, position);
@@ -91,8 +91,8 @@ export class SecretCredentials implements Credentials {
 }
 
 export class CertificateCredentials implements Credentials {
-  readonly #own: X509Certificate;
-  readonly #visible: tls.SecureContextOptions;
+  readonly #certificate: X509Certificate;
+  readonly #contextOptions: tls.SecureContextOptions;
   readonly expiresMs: number;
   readonly publicKey: Buffer;
   readonly #dnsName: string | undefined;
@@ -100,27 +100,27 @@ export class CertificateCredentials implements Credentials {
 
   /** Throws DqliteError CONFIGURATION. */
   constructor({ cert, key, ca, memberCa }: CertificateFiles) {
-    const shown = { cert: pemText(cert), key: pemText(key) };
+    const keyPair = { cert: pemText(cert), key: pemText(key) };
     const own = certificatesIn(cert, 'the certificate')[0]!;
-    this.#own = own;
+    this.#certificate = own;
     const authorities = certificatesIn(ca, 'the CA certificates (ca)');
     this.#memberAuthorities =
       memberCa === undefined ? undefined : certificatesIn(memberCa, 'the member CA certificates (memberCa)');
     const all = [...authorities, ...(this.#memberAuthorities ?? [])].map(String);
     try {
-      if (!own.checkPrivateKey(createPrivateKey(shown.key))) throw new Error('it does not match the certificate');
+      if (!own.checkPrivateKey(createPrivateKey(keyPair.key))) throw new Error('it does not match the certificate');
     } catch (error) {
       throw new DqliteError('CONFIGURATION', `the private key cannot be used: ${messageOf(error)}`);
     }
     // `allowPartialTrustChain` trusts a listed CA even if it is an intermediate, as Go does.
-    this.#visible = {
-      ...shown,
+    this.#contextOptions = {
+      ...keyPair,
       ca: all,
       minVersion: 'TLSv1.2',
       allowPartialTrustChain: true,
     };
     try {
-      nodeTls().createSecureContext(this.#visible);
+      nodeTls().createSecureContext(this.#contextOptions);
     } catch (error) {
       const reason = messageOf(error).replace(/^error:.*::/, '');
       throw new DqliteError('CONFIGURATION', `OpenSSL rejected the certificates: ${reason}`, { cause: error });
@@ -131,12 +131,12 @@ export class CertificateCredentials implements Credentials {
   }
 
   server(): tls.TlsOptions {
-    return { ...this.#visible, ...CLIENT_CERTIFICATES };
+    return { ...this.#contextOptions, ...CLIENT_CERTIFICATES };
   }
 
   client(host: string): tls.ConnectionOptions {
     return {
-      ...this.#visible,
+      ...this.#contextOptions,
       rejectUnauthorized: true,
       ...(isIP(host) === 0 ? { servername: host } : {}),
       // In a cluster with one certificate for all members, its first DNS name is valid for every address.
@@ -152,10 +152,10 @@ export class CertificateCredentials implements Credentials {
   mayServe(host: string): boolean {
     // Peers with the same DNS name accept this certificate at any address.
     if (this.#dnsName !== undefined) return true;
-    return (isIP(host) === 0 ? this.#own.checkHost(host) : this.#own.checkIP(host)) !== undefined;
+    return (isIP(host) === 0 ? this.#certificate.checkHost(host) : this.#certificate.checkIP(host)) !== undefined;
   }
 
-  suiting(): undefined {
+  matchingServer(): undefined {
     return undefined;
   }
 
@@ -175,7 +175,7 @@ export class CertificateCredentials implements Credentials {
     // Walk up the chain by verifying signatures, because issuer names can be forged.
     const seen = new Set<string>();
     while (certificate !== undefined && !seen.has(certificate.fingerprint256)) {
-      if (this.#isOfMember(certificate)) return { kind: 'member' };
+      if (this.#isSignedByMemberCa(certificate)) return { kind: 'member' };
       seen.add(certificate.fingerprint256);
       const issuer: X509Certificate | undefined = certificate.issuerCertificate;
       certificate = issuer !== undefined && certificate.verify(issuer.publicKey) ? issuer : undefined;
@@ -184,7 +184,7 @@ export class CertificateCredentials implements Credentials {
   }
 
   /** Returns whether the certificate is a member CA, or is signed by one. */
-  #isOfMember(certificate: X509Certificate): boolean {
+  #isSignedByMemberCa(certificate: X509Certificate): boolean {
     return this.#memberAuthorities!.some(
       authority =>
         authority.fingerprint256 === certificate.fingerprint256 ||

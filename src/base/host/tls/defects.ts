@@ -2,27 +2,27 @@
 
 import { codeOf, systemText } from '../system-text.ts';
 
-const FOREIGN = 'its certificate was issued by an untrusted CA (--tls-ca)';
-const REFUSED = 'it rejected the certificate that this process presented';
-const OLD = 'it uses an incompatible TLS version';
+const UNTRUSTED_CA_TEXT = 'its certificate was issued by an untrusted CA (--tls-ca)';
+const CERTIFICATE_REJECTED_TEXT = 'it rejected the certificate that this process presented';
+const TLS_VERSION_TEXT = 'it uses an incompatible TLS version';
 
 /** The text for each error code of OpenSSL and Node. */
-const WORDS: Readonly<Record<string, string>> = {
+const ERROR_TEXTS: Readonly<Record<string, string>> = {
   CERT_HAS_EXPIRED: 'its certificate has expired',
   CERT_NOT_YET_VALID: 'its certificate is not valid yet: check the clocks on both machines',
-  DEPTH_ZERO_SELF_SIGNED_CERT: FOREIGN,
-  SELF_SIGNED_CERT_IN_CHAIN: FOREIGN,
-  UNABLE_TO_GET_ISSUER_CERT: FOREIGN,
-  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: FOREIGN,
-  UNABLE_TO_VERIFY_LEAF_SIGNATURE: FOREIGN,
+  DEPTH_ZERO_SELF_SIGNED_CERT: UNTRUSTED_CA_TEXT,
+  SELF_SIGNED_CERT_IN_CHAIN: UNTRUSTED_CA_TEXT,
+  UNABLE_TO_GET_ISSUER_CERT: UNTRUSTED_CA_TEXT,
+  UNABLE_TO_GET_ISSUER_CERT_LOCALLY: UNTRUSTED_CA_TEXT,
+  UNABLE_TO_VERIFY_LEAF_SIGNATURE: UNTRUSTED_CA_TEXT,
   INVALID_PURPOSE: 'its certificate has the wrong extended key usage: a node needs serverAuth and clientAuth',
   ERR_SSL_WRONG_VERSION_NUMBER: 'it does not use TLS',
-  ERR_SSL_UNSUPPORTED_PROTOCOL: OLD,
-  ERR_SSL_TLSV1_ALERT_PROTOCOL_VERSION: OLD,
-  ERR_SSL_TLSV1_ALERT_UNKNOWN_CA: REFUSED,
-  ERR_SSL_SSLV3_ALERT_BAD_CERTIFICATE: REFUSED,
-  ERR_SSL_SSLV3_ALERT_CERTIFICATE_UNKNOWN: REFUSED,
-  ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED: REFUSED,
+  ERR_SSL_UNSUPPORTED_PROTOCOL: TLS_VERSION_TEXT,
+  ERR_SSL_TLSV1_ALERT_PROTOCOL_VERSION: TLS_VERSION_TEXT,
+  ERR_SSL_TLSV1_ALERT_UNKNOWN_CA: CERTIFICATE_REJECTED_TEXT,
+  ERR_SSL_SSLV3_ALERT_BAD_CERTIFICATE: CERTIFICATE_REJECTED_TEXT,
+  ERR_SSL_SSLV3_ALERT_CERTIFICATE_UNKNOWN: CERTIFICATE_REJECTED_TEXT,
+  ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED: CERTIFICATE_REJECTED_TEXT,
   ERR_TLS_HANDSHAKE_TIMEOUT: 'the TLS handshake timed out',
   ECONNRESET: 'it closed the connection during the TLS handshake',
 };
@@ -37,10 +37,10 @@ export function handshakeHint(error: unknown): string | undefined {
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') {
     return "connect to an address listed in the server's certificate, or reissue the certificate with this address";
   }
-  return WORDS[code] === FOREIGN ? "add the server's CA certificate to --tls-ca or tls.ca" : undefined;
+  return ERROR_TEXTS[code] === UNTRUSTED_CA_TEXT ? "add the server's CA certificate to --tls-ca or tls.ca" : undefined;
 }
 
 /** Returns what is wrong with a certificate, by OpenSSL's error code; undefined for unknown codes. */
 export function certificateErrorText(code: string): string | undefined {
-  return WORDS[code];
+  return ERROR_TEXTS[code];
 }

@@ -42,10 +42,7 @@ export function withNet(host: Host, net: Host['net']): Host {
   };
 }
 
-/**
- * Returns the host for a client. With a secret or certificates, the client connects in plain text only if `mayBePlain`
- * returns true.
- */
+/** Returns the host for a client. With a secret or certificates, the client connects in plain text only if `mayBePlain` returns true. */
 export function hostOfClient(
   host: Host,
   { dial, ...protection }: Protection & { readonly dial?: Dial | undefined } = {},
@@ -63,11 +60,11 @@ export function hostOfClient(
   const credentials = credentialsOf(protection, file);
   if (credentials === undefined) return host;
   const net = host.encrypted({ credentials, onRefused: () => {}, mayBePlain });
-  return withNet(host, file === undefined ? net : renewing(net, file));
+  return withNet(host, file === undefined ? net : withSecretReload(net, file));
 }
 
 /** Reads the secret file again before each connection, because the secret may be replaced while the program runs. */
-function renewing(net: EncryptedNet, file: SecretFile): Net {
+function withSecretReload(net: EncryptedNet, file: SecretFile): Net {
   return {
     listen: (address, accept) => net.listen(address, accept),
     connect: (address, timeoutMs) => {

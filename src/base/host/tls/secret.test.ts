@@ -3,7 +3,7 @@ import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { DqliteError } from '../../lib/errors.ts';
 import { decodeAscii } from '../../lib/user-text.ts';
-import { clientFile, clientOfCertificate, createSecret, ownClientFile, readSecret } from './secret.ts';
+import { clientFile, clientOfCertificate, createSecret, individualClientFile, readSecret } from './secret.ts';
 
 test('every node derives the same certificates from a secret, with different ones for members and clients', () => {
   const text = createSecret();
@@ -78,20 +78,20 @@ test('the error for an invalid secret names the file and the command to run, but
 
 test('a client gets its own key, and a new secret can issue a certificate for the same key', () => {
   const [first, second] = [createSecret(), createSecret()];
-  const own = ownClientFile(readSecret(first, 'first'), 'reports');
+  const own = individualClientFile(readSecret(first, 'first'), 'reports');
   const keys = readSecret(own.text, 'own');
   const [pair] = keys.client;
   assert.equal(clientOfCertificate(pair!.cert), own.client);
   assert.equal(new X509Certificate(pair!.cert).subject, 'CN=reports');
-  assert.notEqual(ownClientFile(readSecret(first, 'first'), 'reports').client, own.client, 'keys are random');
+  assert.notEqual(individualClientFile(readSecret(first, 'first'), 'reports').client, own.client, 'keys are random');
 
-  const both = ownClientFile(readSecret(first + second, 'both'), 'reports', keys);
+  const both = individualClientFile(readSecret(first + second, 'both'), 'reports', keys);
   assert.equal(both.client, own.client);
   assert.deepEqual(
     readSecret(both.text, 'both').client.map(({ cert }) => clientOfCertificate(cert)),
     [own.client, own.client],
   );
   const shared = readSecret(clientFile(readSecret(first, 'first')), 'shared');
-  assert.throws(() => ownClientFile(readSecret(first, 'first'), 'x', shared), /the key shared by all clients/);
-  assert.throws(() => ownClientFile(shared, 'x'), /requires the cluster secret/);
+  assert.throws(() => individualClientFile(readSecret(first, 'first'), 'x', shared), /the key shared by all clients/);
+  assert.throws(() => individualClientFile(shared, 'x'), /requires the cluster secret/);
 });

@@ -20,7 +20,7 @@ import {
 import { DqliteError, messageOf } from '../../lib/errors.ts';
 import { valueLines, withoutQuotes } from '../../lib/user-text.ts';
 import type { KeyPair } from '../types.ts';
-import { certified, clientOfKey, selfSigned } from './certificate.ts';
+import { issueCertificate, clientOfKey, createSelfSigned } from './certificate.ts';
 import { pemBlocks } from './pem.ts';
 
 const SECRET_BYTES = 32;
@@ -46,14 +46,11 @@ export function createSecret(): string {
   return `${PREFIX}${randomBytes(SECRET_BYTES).toString('base64url')}\n`;
 }
 
-/**
- * Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never
- * contains the secret.
- */
+/** Parses a secret file or a client file. Throws DqliteError CONFIGURATION, whose message names `source` but never contains the secret. */
 export function readSecret(text: string, source: string): SecretKeys {
-  const ascii = asciiOf(text);
+  const ascii = stripUtf16Artifacts(text);
   if (ascii.includes('-----BEGIN ')) return readClientFile(ascii, source);
-  const keys = secretsIn(ascii, source);
+  const keys = parseSecrets(ascii, source);
   const member = keys.map(secret => keyPairOf(secret, 'member'));
   return {
     member,
@@ -65,9 +62,9 @@ export function readSecret(text: string, source: string): SecretKeys {
 
 /** Derives one key per secret for wrapping an archive's encryption key. Returns none for a client file. Throws like `readSecret`. */
 export function archiveSecrets(text: string, source: string): Uint8Array[] {
-  const ascii = asciiOf(text);
+  const ascii = stripUtf16Artifacts(text);
   if (ascii.includes('-----BEGIN ')) return [];
-  return secretsIn(ascii, source).map(secret => derived(secret, 'archive'));
+  return parseSecrets(ascii, source).map(secret => deriveKey(secret, 'archive'));
 }
 
 /** Returns an identifier for a key from `archiveSecrets` that reveals nothing about the key. */
@@ -76,11 +73,11 @@ export function secretName(secret: Uint8Array): string {
 }
 
 /** Strips the U+FFFD and NUL characters that result when UTF-16 from PowerShell's `>` is decoded as UTF-8. */
-function asciiOf(text: string): string {
+function stripUtf16Artifacts(text: string): string {
   return text.replaceAll(/^\uFFFD+|\0/g, '');
 }
 
-function secretsIn(ascii: string, source: string): Buffer[] {
+function parseSecrets(ascii: string, source: string): Buffer[] {
   // Environment variables often have quotes around the whole value, and a literal `\n` for each newline.
   const lines = valueLines(withoutQuotes(ascii.replaceAll(/\\r|\\n/g, '\n')));
   const secrets = lines.map(line => SECRET_LINE.exec(withoutQuotes(line.text))?.[1]);
@@ -108,7 +105,7 @@ export function clientFile({ client, memberCertificates }: SecretKeys): string {
  * is the client's previous file. Its key is reused, so that the client keeps its permissions when the secret is
  * rotated. Throws DqliteError CONFIGURATION.
  */
-export function ownClientFile(
+export function individualClientFile(
   { authority, memberCertificates }: SecretKeys,
   name: string,
   former?: SecretKeys,
@@ -127,7 +124,7 @@ export function ownClientFile(
   }
   const key = pair === undefined ? generateKeyPairSync('ed25519').privateKey : createPrivateKey(pair.key);
   const certificates = authority.map(
-    issuer => certified(key, name, { name: AUTHORITY, key: createPrivateKey(issuer.key) }).cert,
+    issuer => issueCertificate(key, name, { name: AUTHORITY, key: createPrivateKey(issuer.key) }).cert,
   );
   const client = clientOfKey(createPublicKey(key));
   const head = `# For the client "${name}" of a dqlite-node cluster, ${client}. Keep it private.\n`;
@@ -136,10 +133,10 @@ export function ownClientFile(
 }
 
 function keyPairOf(secret: Buffer, purpose: 'member' | 'client' | typeof AUTHORITY): KeyPair {
-  return selfSigned(derived(secret, purpose), purpose);
+  return createSelfSigned(deriveKey(secret, purpose), purpose);
 }
 
-function derived(secret: Buffer, purpose: string): Uint8Array {
+function deriveKey(secret: Buffer, purpose: string): Uint8Array {
   return new Uint8Array(hkdfSync('sha256', secret, 'dqlite-node', purpose, SECRET_BYTES));
 }
 

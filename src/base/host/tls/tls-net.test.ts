@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { DqliteError } from '../../lib/errors.ts';
 import { NodeNet } from '../node-net.ts';
 import type { Connection, ConnectionHandlers, Credentials, Listener, Protection } from '../types.ts';
-import { selfSigned } from './certificate.ts';
+import { createSelfSigned } from './certificate.ts';
 import { credentialsOf } from './protection.ts';
 import { clientFile, createSecret, readSecret } from './secret.ts';
 import { TlsNet } from './tls-net.ts';
@@ -101,7 +101,7 @@ function certified(name: string, ca = 'root', memberCa?: string): Protection {
 }
 
 function oneForAll(seed: number): Protection {
-  const pair = selfSigned(new Uint8Array(32).fill(seed), 'cluster.example');
+  const pair = createSelfSigned(new Uint8Array(32).fill(seed), 'cluster.example');
   return { tls: { ...pair, ca: pair.cert } };
 }
 
@@ -141,7 +141,7 @@ test('all members can share one certificate, as in go-dqlite', async () => {
 test('both sides reject expired and untrusted certificates with a clear message', async () => {
   const server = await Server.start(certified('node'));
   assert.equal(await server.meets(certified('expired')), 'its certificate has expired');
-  const foreign = selfSigned(new Uint8Array(32), 'node.example');
+  const foreign = createSelfSigned(new Uint8Array(32), 'node.example');
   const stranger = { tls: { ...foreign, ca: pem('root') } };
   assert.match(await server.meets(stranger), /^its certificate was issued by an untrusted CA/);
   const expired = await Server.start(certified('expired'));

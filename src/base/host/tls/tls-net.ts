@@ -3,12 +3,12 @@
 import net from 'node:net';
 import type tls from 'node:tls';
 import { DqliteError, messageOf } from '../../lib/errors.ts';
-import { hostOf, parseAddress, parseServer } from '../address.ts';
+import { hostOf, parseAddress, parseServerAddress } from '../address.ts';
 import { NodeConnection } from '../node-connection.ts';
 import { ACCEPT_OPTIONS, KEEP_ALIVE_MS, listenOn, NodeNet } from '../node-net.ts';
 import { Outbox } from '../outbox.ts';
 import { connectHint, peerOf, socketTarget } from '../socket-address.ts';
-import { oneBufferReader } from '../socket-reader.ts';
+import { sharedBufferReader } from '../socket-reader.ts';
 import { codeOf } from '../system-text.ts';
 import type {
   Connection,
@@ -23,7 +23,7 @@ import { nodeTls } from './node-tls.ts';
 
 /** The first byte of a TLS connection. No version of dqlite's protocol begins with it. */
 const TLS_HANDSHAKE = 0x16;
-const HANDSHAKE_MS = 10_000;
+const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** The maximum number of concurrent TLS handshakes per listener. */
 const MAX_HANDSHAKES = 256;
 
@@ -32,16 +32,13 @@ export class TlsNet implements EncryptedNet {
   readonly #plain = new NodeNet();
   readonly #options: EncryptionOptions;
   #credentials: Credentials;
-  /**
-   * The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not
-   * only the first.
-   */
-  #dialling: Credentials;
+  /** The credentials for the next outgoing connection. During a rotation, they may come from any secret in the file, not only the first. */
+  #outgoingCredentials: Credentials;
   readonly #servers = new Set<tls.Server>();
 
   constructor(options: EncryptionOptions) {
     this.#options = options;
-    this.#credentials = this.#dialling = options.credentials;
+    this.#credentials = this.#outgoingCredentials = options.credentials;
   }
 
   renew(credentials: Credentials): void {
@@ -49,41 +46,41 @@ export class TlsNet implements EncryptedNet {
       const options = credentials.server();
       for (const server of this.#servers) server.setSecureContext(options);
     }
-    this.#credentials = this.#dialling = credentials;
+    this.#credentials = this.#outgoingCredentials = credentials;
   }
 
   async listen(address: string, accept: (connection: Connection) => ConnectionHandlers): Promise<Listener> {
     const target = socketTarget(parseAddress(address), address);
-    const handshakes = new Handshakes();
-    const secured = this.#secured(handshakes, accept);
+    const handshakes = new PendingHandshakes();
+    const tlsServer = this.#createTlsServer(handshakes, accept);
     const server = net.createServer(ACCEPT_OPTIONS, socket => {
       const peer = handshakes.begin(socket);
       socket.on('error', () => {}); // a `close` event always follows an error
-      socket.setTimeout(HANDSHAKE_MS, () => socket.destroy());
+      socket.setTimeout(HANDSHAKE_TIMEOUT_MS, () => socket.destroy());
       socket.once('readable', () => {
         const first = socket.read() as Buffer | null;
         if (first === null) return socket.destroy();
         socket.setTimeout(0);
         socket.unshift(first);
-        if (first[0] === TLS_HANDSHAKE) return secured.emit('connection', socket);
+        if (first[0] === TLS_HANDSHAKE) return tlsServer.emit('connection', socket);
         handshakes.end(socket);
         return attach(new NodeConnection(socket, { peer, outbox: this.#outbox }), accept);
       });
     });
     const listener = await listenOn(server, target, address);
-    this.#servers.add(secured);
+    this.#servers.add(tlsServer);
     const close = (): Promise<void> => {
-      this.#servers.delete(secured);
+      this.#servers.delete(tlsServer);
       return listener.close();
     };
     return { address: listener.address, close };
   }
 
   /** Returns a server that runs the TLS handshake on connections that are passed to it with the event `connection`. */
-  #secured(handshakes: Handshakes, accept: (connection: Connection) => ConnectionHandlers): tls.Server {
-    const options = { ...this.#credentials.server(), ...ACCEPT_OPTIONS, handshakeTimeout: HANDSHAKE_MS };
-    const secured = nodeTls().createServer(options);
-    secured.on('secureConnection', socket => {
+  #createTlsServer(handshakes: PendingHandshakes, accept: (connection: Connection) => ConnectionHandlers): tls.Server {
+    const options = { ...this.#credentials.server(), ...ACCEPT_OPTIONS, handshakeTimeout: HANDSHAKE_TIMEOUT_MS };
+    const tlsServer = nodeTls().createServer(options);
+    tlsServer.on('secureConnection', socket => {
       const peer = handshakes.end(plainSocketOf(socket));
       let identity: Pick<Connection, 'kind' | 'client' | 'defect'>;
       try {
@@ -91,20 +88,20 @@ export class TlsNet implements EncryptedNet {
       } catch (error) {
         identity = { defect: messageOf(error) };
       }
-      attach(new NodeConnection(socket, { peer, ...identity, outbox: this.#outbox, copies: true }), accept);
+      attach(new NodeConnection(socket, { peer, ...identity, outbox: this.#outbox, copiesData: true }), accept);
     });
-    secured.on('tlsClientError', (error, socket) => {
+    tlsServer.on('tlsClientError', (error, socket) => {
       this.#options.onRefused(handshakes.end(plainSocketOf(socket)), handshakeText(error));
       socket.destroy();
     });
-    return secured;
+    return tlsServer;
   }
 
   async connect(address: string, timeoutMs: number): Promise<(handlers: ConnectionHandlers) => Connection> {
     try {
       return await this.#connectSecurely(address, timeoutMs);
     } catch (error) {
-      const isPlain = error instanceof DqliteError && error.cause instanceof NotSecure;
+      const isPlain = error instanceof DqliteError && error.cause instanceof NotTlsError;
       if (!isPlain || !this.#options.mayBePlain()) throw error;
       return this.#plain.connect(address, timeoutMs);
     }
@@ -118,22 +115,22 @@ export class TlsNet implements EncryptedNet {
   #connectSecurely(
     address: string,
     timeoutMs: number,
-    credentials = this.#dialling,
+    credentials = this.#outgoingCredentials,
   ): Promise<(handlers: ConnectionHandlers) => Connection> {
-    const parsed = parseServer(address);
+    const parsed = parseServerAddress(address);
     const target = socketTarget(parsed, address);
     return new Promise((resolve, reject) => {
-      const reading = oneBufferReader.forConnecting(bytes => connection.received(bytes));
+      const reading = sharedBufferReader.forConnecting(bytes => connection.received(bytes));
       const options = credentials.client(parsed.kind === 'tcp' ? parsed.host : 'localhost');
       const socket = nodeTls().connect({ ...target, ...options, ...reading } as object as tls.ConnectionOptions);
-      const made = { peer: address, kind: 'member', outbox: this.#outbox, copies: true } as const;
+      const made = { peer: address, kind: 'member', outbox: this.#outbox, copiesData: true } as const;
       const connection = new NodeConnection(socket, made);
       let isConnected = false;
       const fail = (error: Error): void => {
         socket.destroy();
-        const isPlain = isConnected && NOT_TLS.includes(codeOf(error));
+        const isPlain = isConnected && NOT_TLS_CODES.includes(codeOf(error));
         const cause = isPlain
-          ? new NotSecure('it does not use TLS, or it closed the connection', { cause: error })
+          ? new NotTlsError('it does not use TLS, or it closed the connection', { cause: error })
           : error;
         const hint = isPlain
           ? 'if that server is unencrypted, connect without a secret or certificate'
@@ -154,12 +151,12 @@ export class TlsNet implements EncryptedNet {
         } catch (error) {
           // Send this side's certificate first, so that the server can log the reason too.
           socket.end(() => socket.destroy());
-          const reasons = { cause: error, hint: WRONG_CREDENTIALS };
+          const reasons = { cause: error, hint: WRONG_CREDENTIALS_HINT };
           return reject(cannotConnect('CONFIGURATION', address, messageOf(error), reasons));
         }
-        const suiting = credentials.suiting(socket);
+        const suiting = credentials.matchingServer(socket);
         if (suiting !== undefined) {
-          if (this.#dialling === credentials) this.#dialling = suiting;
+          if (this.#outgoingCredentials === credentials) this.#outgoingCredentials = suiting;
           resolve(this.#connectSecurely(address, timeoutMs, suiting));
           socket.destroy();
           return;
@@ -183,22 +180,22 @@ function cannotConnect(
 }
 
 /** Error codes from servers that do not speak TLS: they end the connection, or answer in plain text. */
-const NOT_TLS: readonly string[] = ['ECONNRESET', 'ERR_SSL_WRONG_VERSION_NUMBER'];
+const NOT_TLS_CODES: readonly string[] = ['ECONNRESET', 'ERR_SSL_WRONG_VERSION_NUMBER'];
 
-const WRONG_CREDENTIALS = "use the secret or a certificate from this server's cluster";
+const WRONG_CREDENTIALS_HINT = "use the secret or a certificate from this server's cluster";
 
 /** The server probably does not speak TLS. */
-class NotSecure extends Error {}
+class NotTlsError extends Error {}
 
 /** The connections with a handshake in progress, oldest first. Stalled handshakes must not block new ones. */
-class Handshakes {
+class PendingHandshakes {
   readonly #sockets = new Set<net.Socket>();
   /** The address of each socket, because a closed socket no longer has it. */
   readonly #peers = new WeakMap<net.Socket, string>();
 
   begin(socket: net.Socket): string {
     const peer = peerOf(socket);
-    if (this.#sockets.size >= MAX_HANDSHAKES) this.#mostCrowded().destroy();
+    if (this.#sockets.size >= MAX_HANDSHAKES) this.#oldestOfBusiestHost().destroy();
     this.#peers.set(socket, peer);
     this.#sockets.add(socket);
     socket.once('close', () => this.#sockets.delete(socket));
@@ -212,7 +209,7 @@ class Handshakes {
   }
 
   /** Returns the oldest connection from the machine with the most pending handshakes. */
-  #mostCrowded(): net.Socket {
+  #oldestOfBusiestHost(): net.Socket {
     const hosts = new Map<string, net.Socket[]>();
     for (const socket of this.#sockets) {
       const host = hostOf(this.#peers.get(socket)!);
@@ -224,7 +221,7 @@ class Handshakes {
 
 /**
  * Returns the socket under a TLS socket, from a private field of Node.js. If a later version lacks this field,
- * `Handshakes` counts the connection until it closes, not only until its handshake ends.
+ * `PendingHandshakes` counts the connection until it closes, not only until its handshake ends.
  */
 function plainSocketOf(socket: tls.TLSSocket): net.Socket {
   return (socket as unknown as { _parent?: net.Socket })._parent ?? socket;

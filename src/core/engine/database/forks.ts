@@ -8,7 +8,7 @@ import { SQLITE_CANTOPEN, SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts'
 import { Flush, isSchemaEmpty, PAGE_SIZE, setValidSize, setSchemaCookie, statedSize } from '../../pages/index.ts';
 import type { PageMapping } from '../../pages/index.ts';
 import { encodeFork, type FramesCommand } from '../../disk-format/index.ts';
-import { databasesFull, pageFileError, SqlError } from '../../sqlite/index.ts';
+import { databasesFullText, pageFileError, SqlError } from '../../sqlite/index.ts';
 import { databaseLocked, notLeader } from '../failure.ts';
 import type { EngineBase, DoneCallback, ProposedCommand, ObstacleKind } from '../interfaces.ts';
 import type { Permissions } from '../permissions.ts';
@@ -120,7 +120,7 @@ export class Forks {
       (sum, other) => sum + catalog.sizeWithPartsOf(other.source),
       0,
     );
-    if (!store.mayHave(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFull(store));
+    if (!store.mayHave(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
     setValidSize(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);

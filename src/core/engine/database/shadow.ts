@@ -82,7 +82,7 @@ export class ShadowConnection {
       const connection = this.#open(sqlite);
       connection.file.isPrivate = true;
       connection.execute('BEGIN');
-      connection.continueCounting(counters);
+      connection.loadCounters(counters);
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       this.close();

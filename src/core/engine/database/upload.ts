@@ -37,7 +37,7 @@ import {
   type PageStore,
   type SharedVersion,
 } from '../../pages/index.ts';
-import { databasesFull, pageFileError, sizeRefusal, SqlError } from '../../sqlite/index.ts';
+import { databasesFullText, pageFileError, transactionSizeError, SqlError } from '../../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database.ts';
 import { cannotShrink, clientClosed, databaseLocked } from '../failure.ts';
 import { checkFileIntegrity } from './file-check.ts';
@@ -196,7 +196,7 @@ export class Upload implements LockOwner {
     if (this.#isClosed) return clientClosed();
     const refusal = this.#options.refusal() ?? this.#options.permissionError();
     if (refusal !== undefined) return refusal;
-    if (!store.mayHave(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFull(store));
+    if (!store.mayHave(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
     if (replaces) return undefined;
     if (this.#lastWritten !== undefined) {
@@ -218,7 +218,7 @@ export class Upload implements LockOwner {
     if (this.#lastWritten !== undefined) this.#baseImage = new DatabaseImage(database);
     const set = (this.#stagedPages ??= this.#baseImage === undefined ? new WriteSet(pool) : database.store.begin());
     for (const [page, content] of [...this.#heldBackPages, ...this.#pagesOf(chunk)]) {
-      const refusal = sizeRefusal(set, pool.limits, Infinity);
+      const refusal = transactionSizeError(set, pool.limits, Infinity);
       if (refusal !== undefined) throw new SqlError(SQLITE_FULL, refusal);
       set.write(page, content);
     }

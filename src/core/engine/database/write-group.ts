@@ -98,7 +98,7 @@ export class WriteGroup implements LockOwner {
     const { file } = this.#connection;
     file.published = 0;
     // Reset the time limit, because a read that ran after the last member may have exceeded it.
-    const code = this.#sqlite.limited(this.#options, () => this.#commit.step());
+    const code = this.#sqlite.withTimeLimits(this.#options, () => this.#commit.step());
     this.#commit.reset();
     if (code !== SQLITE_DONE) {
       this.#rollBack();
@@ -149,7 +149,7 @@ export class WriteGroup implements LockOwner {
       this.#rollback.step();
       this.#rollback.reset();
     }
-    this.#connection.endAccess();
+    this.#connection.endLeftoverRead();
     const results = this.#end();
     this.#database.lock.release(this);
     for (const { member } of results) member.groupRolledBack();

@@ -61,7 +61,7 @@ export class RowCursor {
         if (writer.offset >= size || sqlite.clockCheckedMs > sliceEndMs) return false;
       }
     };
-    return sqlite.run(() => sqlite.limited({ maxStepMs, grantedMs }, readSlice, this.statement));
+    return sqlite.run(() => sqlite.withTimeLimits({ maxStepMs, grantedMs }, readSlice, this.statement));
   }
 
   /**
@@ -85,7 +85,7 @@ export class RowCursor {
       }
       return !sqlite.timedOut;
     };
-    const isComplete = sqlite.run(() => sqlite.limited(limits, readAll, this.statement));
+    const isComplete = sqlite.run(() => sqlite.withTimeLimits(limits, readAll, this.statement));
     if (!isComplete) writer.offset = start;
     return isComplete;
   }
@@ -101,7 +101,7 @@ export class RowCursor {
   /** Skips the rows that the client already has. Throws SqlError. */
   skip(count: number, maxStepMs: number): void {
     const { sqlite } = this.statement.connection;
-    sqlite.limited({ maxStepMs }, () => {
+    sqlite.withTimeLimits({ maxStepMs }, () => {
       for (; this.rows < count; this.rows++) {
         const code = this.statement.step();
         if (code !== SQLITE_ROW) throw this.statement.connection.error(code);

@@ -82,9 +82,9 @@ export function runStatement<T>(
       return inSavepoint(statement, counters, () => editSchema(statement, step), false);
     return isAtomic || isGuarded ? inSavepoint(statement, counters, step, isGuarded) : step(statement);
   };
-  connection.continueCounting(counters);
+  connection.loadCounters(counters);
   try {
-    return { result: connection.sqlite.limited(rules, work, statement), error: undefined };
+    return { result: connection.sqlite.withTimeLimits(rules, work, statement), error: undefined };
   } catch (error) {
     if (!(error instanceof SqlError)) throw error;
     return { result: undefined, error };
@@ -161,7 +161,7 @@ function inSavepoint<T>(
   connection.savepoint('begin');
   // Full-text tables write internal rows when a savepoint begins or ends. Exclude those rows from the client's
   // counters.
-  connection.continueCounting(before);
+  connection.loadCounters(before);
   let result: T | undefined;
   let failure: SqlError | undefined;
   try {
@@ -180,7 +180,7 @@ function inSavepoint<T>(
     if (guardsForeignKeys && after.totalChanges - before.totalChanges > after.changes) throw foreignKeysStayOn();
     // In autocommit mode, RELEASE commits. The commit fails if a deferred foreign key is violated.
     connection.savepoint('release');
-    connection.continueCounting(after);
+    connection.loadCounters(after);
   } catch (error) {
     // A disk error during RELEASE can end the transaction too.
     if (!(error instanceof SqlError) || connection.autocommit) throw error;
@@ -188,7 +188,7 @@ function inSavepoint<T>(
     connection.savepoint('release');
     // If the statement itself succeeded, SQLite has counted its changes, although they are rolled back here.
     const isCounted = !isRefusedBySqlite || error !== failure;
-    connection.continueCounting(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);
+    connection.loadCounters(isCounted ? { ...after, changes: 0, totalChanges: before.totalChanges } : after);
     throw error;
   }
   if (failure !== undefined) throw failure;
@@ -255,7 +255,7 @@ function editSchema<T>(statement: SqlStatement, step: (statement: SqlStatement) 
   // The statement may have been prepared while edits were allowed.
   if (!connection.mayEditSchema) throw new SqlError(SQLITE_ERROR, 'table sqlite_master may not be modified');
   const cookie = Number(firstValue(connection, 'PRAGMA main.schema_version'));
-  const result = connection.unprotected(() => {
+  const result = connection.withWritableSchema(() => {
     const rows = step(statement);
     statement.reset();
     // Other connections reload the schema only if the cookie changes.

@@ -101,7 +101,7 @@ export class HostedTransaction {
     if (this.#isUnlimited) this.#liftTimeLimit();
     if (action.kind !== 'more') this.#endQuery();
     try {
-      sqlite.limited({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
+      sqlite.withTimeLimits({ maxStepMs: this.#maxMs, refusal: 'pages' }, () => this.#perform(action, reply));
     } catch (error) {
       if (!(error instanceof SqlError)) throw error;
       reply.failure = failureOf(error);
@@ -114,7 +114,9 @@ export class HostedTransaction {
     const flags = connection?.flags ?? 0;
     // The pages of a doomed transaction are never read again, so SQLite need not roll them back.
     if (this.#isDoomed && connection !== undefined) connection.file.doomed = true;
-    const changed = isOpen ? undefined : sqlite.limited({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
+    const changed = isOpen
+      ? undefined
+      : sqlite.withTimeLimits({ maxStepMs: 0 }, () => this.#store.close(!this.#isDoomed));
     // The runner's clock returns Infinity after a step is canceled.
     const ms = clock.monotonicMs() - startMs;
     if (Number.isFinite(ms)) this.#computedMs += ms;
@@ -171,7 +173,7 @@ export class HostedTransaction {
     const kind = statementKind(job.sql, offset);
     beginStatement(this.#meter, offset);
     connection.flags = action.flags;
-    connection.continueCounting(action.counters);
+    connection.loadCounters(action.counters);
     const compiled = compile(connection, job, offset, false);
     let { statement } = compiled;
     if (statement === undefined) return;
@@ -254,7 +256,7 @@ export class HostedTransaction {
     this.#query = { rows, maxMs, wallMs: timeAndSeed.wallMs, computedMs: 0 };
     setQuerying(this.#meter, true);
     bindParameters(statement, requestOf(job, mode));
-    this.#host.sqlite.at(timeAndSeed, () => this.#fill(reply, true));
+    this.#host.sqlite.withTimeAndSeed(timeAndSeed, () => this.#fill(reply, true));
   }
 
   #fill(reply: Reply, isRepeatable: boolean): void {
@@ -267,7 +269,7 @@ export class HostedTransaction {
     try {
       // Stop only by interrupt, because a failed allocation or page read would roll back the transaction.
       const limits = { maxStepMs: query.maxMs, refusal: 'nothing' } as const;
-      reply.hasMore = !sqlite.limited(limits, () => cursor.fill(chunk, CHUNK_SIZE));
+      reply.hasMore = !sqlite.withTimeLimits(limits, () => cursor.fill(chunk, CHUNK_SIZE));
     } finally {
       reply.rows = chunk.copy();
       reply.work = cursor.statement.takeWork();

@@ -92,7 +92,7 @@ class ReadProgram {
     if (start !== undefined) {
       this.#clock.wallMs = start.wallMs;
       const limits = { maxStepMs: maxMs, refusal: 'pages' } as const;
-      this.#sqlite.run(() => this.#sqlite.limited(limits, () => this.#start(number, start, maxMs)));
+      this.#sqlite.run(() => this.#sqlite.withTimeLimits(limits, () => this.#start(number, start, maxMs)));
     }
     const running = this.#jobs.get(number);
     assert(running !== undefined, 'a job that runs was started');
@@ -102,7 +102,7 @@ class ReadProgram {
     const writer = this.#writer;
     writer.clear();
     const limits = { maxStepMs: maxMs, refusal: refusalOf(cursor.statement) };
-    const isLast = this.#sqlite.limited(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
+    const isLast = this.#sqlite.withTimeLimits(limits, () => cursor.fill(writer, CHUNK_SIZE, maxMs));
     const { rows } = cursor;
     const work = cursor.statement.takeWork();
     if (isLast) this.#end(number);
@@ -132,7 +132,9 @@ class ReadProgram {
       const cursor = new RowCursor(statement, rowWriter(statement, this.#maxRowBytes, form), maxMs, storedValues);
       const isRepeatable = (statement.sqlFlags & STMT_RANDOM) === 0;
       this.#jobs.set(number, { job: start, cursor, connection, isRepeatable, readSet });
-      this.#sqlite.limited({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () => cursor.skip(skippedRows, maxMs));
+      this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: refusalOf(statement) }, () =>
+        cursor.skip(skippedRows, maxMs),
+      );
     } catch (error) {
       if (!this.#jobs.has(number)) connection.close();
       throw error;
@@ -150,7 +152,7 @@ class ReadProgram {
       connection.close();
       return JSON.stringify(explanation);
     };
-    const bytes = encodeUtf8(sqlite.run(() => sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, work)));
+    const bytes = encodeUtf8(sqlite.run(() => sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: 'pages' }, work)));
     this.#send({
       kind: 'piece',
       bytes,

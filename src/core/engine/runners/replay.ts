@@ -131,7 +131,7 @@ function openJournal(connection: SqlConnection): void {
     connection.execute('PRAGMA user_version = 0');
   } finally {
     if (!connection.autocommit) connection.execute('ROLLBACK TO dqlite_journal; RELEASE dqlite_journal');
-    connection.continueCounting(counters);
+    connection.loadCounters(counters);
   }
 }
 
@@ -154,7 +154,9 @@ export function runInTransaction(statement: SqlStatement, from: TransactionState
   const parameters = parametersAfter(request.parameters, usedParameters);
   const client = { ...countersOf(from.counters ?? connection), storedValues: job.storedValues };
   const rules = { ...limits, kind: statementKind(job.sql, offset), inTransaction: true, guardsForeignKeys };
-  return connection.sqlite.at(timeAndSeed, () => runRequest(statement, request, parameters, client, rules));
+  return connection.sqlite.withTimeAndSeed(timeAndSeed, () =>
+    runRequest(statement, request, parameters, client, rules),
+  );
 }
 
 /** Runs a recorded statement again. Throws SqlError if it is too slow, or if its result differs from the recorded result. */
@@ -162,12 +164,12 @@ export function replay(connection: SqlConnection, recorded: RecordedStatement, l
   const { sqlite } = connection;
   const { job, offset, rowid, maxRows } = recorded;
   connection.flags = recorded.flags;
-  if (recorded.resultDigest === NO_EFFECT) return sqlite.limited(limits, () => openJournal(connection));
+  if (recorded.resultDigest === NO_EFFECT) return sqlite.withTimeLimits(limits, () => openJournal(connection));
   let statement: SqlStatement | undefined;
   let resultDigest: string;
   let error: SqlError | undefined;
   try {
-    statement = sqlite.limited(limits, () => compile(connection, job, offset, false)).statement!;
+    statement = sqlite.withTimeLimits(limits, () => compile(connection, job, offset, false)).statement!;
     if (maxRows === undefined) {
       const outcome = runInTransaction(statement, recorded, limits);
       error = outcome.error;
@@ -193,7 +195,9 @@ function repeatQuery(statement: SqlStatement, from: TransactionStatement, maxRow
   const bind = (): void => bindParameters(statement, requestOf(job, mode));
   const repeat = (): string => new VerifiableQuery(statement, job, limits).repeat(maxRows);
   const { sqlite } = statement.connection;
-  const { result, error } = sqlite.at(timeAndSeed, () => runStatement(statement, counters, limits, bind, repeat));
+  const { result, error } = sqlite.withTimeAndSeed(timeAndSeed, () =>
+    runStatement(statement, counters, limits, bind, repeat),
+  );
   if (error !== undefined) throw error;
   return result;
 }

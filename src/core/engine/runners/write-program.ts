@@ -86,7 +86,7 @@ class WriteProgram {
     try {
       const result = this.#sqlite.run(() => {
         if ('action' in start) return this.#step(start, maxMs);
-        const done = this.#sqlite.limited({ maxStepMs: maxMs, refusal: 'pages' }, () => this.#run(start, maxMs));
+        const done = this.#sqlite.withTimeLimits({ maxStepMs: maxMs, refusal: 'pages' }, () => this.#run(start, maxMs));
         return { ...done, computedMs: this.#clock.monotonicMs() - startMs };
       });
       const transferred = result.changed === undefined ? [] : [result.changed.pages.buffer as ArrayBuffer];
@@ -160,7 +160,9 @@ class WriteProgram {
     const offset = progress.tail;
     beginStatement(start.meter, offset);
     const kind = statementKind(sql, offset);
-    const compiled = this.#sqlite.limited({ maxStepMs: restMs() }, () => compile(connection, start, offset, false));
+    const compiled = this.#sqlite.withTimeLimits({ maxStepMs: restMs() }, () =>
+      compile(connection, start, offset, false),
+    );
     const { statement, tail } = compiled;
     if (statement === undefined || (isTransaction && needsClient(statement))) return false;
     if (mode !== 'script') rejectTail(start, tail);

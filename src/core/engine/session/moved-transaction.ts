@@ -81,7 +81,7 @@ export class MovedTransaction {
     reloadsStatistics = false,
   ): void {
     try {
-      connection.sqlite.limited({ maxStepMs: 0 }, () => {
+      connection.sqlite.withTimeLimits({ maxStepMs: 0 }, () => {
         connection.rollBack();
         if (reloadsStatistics) connection.forgetSchema();
         connection.selectView('newest');

@@ -95,7 +95,7 @@ export class MovedWrite {
     position.goTo(offset, usedParameters);
     const isTransaction = transaction !== undefined;
     const ended = (): void => client.statementEnded(isTransaction ? 'rollback' : kind, undefined);
-    connection.endAccess();
+    connection.endLeftoverRead();
     if (client.isHalfClosed) {
       ended();
       throw clientClosed();

@@ -222,7 +222,7 @@ export class OptimisticTransaction {
       connection.execute('BEGIN IMMEDIATE');
       // The rollback has reset `defer_foreign_keys`.
       connection.flags = this.#flags;
-      connection.continueCounting(this.#countersAtBegin);
+      connection.loadCounters(this.#countersAtBegin);
       this.#position = 0;
     }
     const endMs = engine.clock.monotonicMs() + SLICE_MS;
@@ -270,7 +270,7 @@ export class OptimisticTransaction {
   runInGroup(statements: GroupStatements): GroupOutcome {
     const { connection } = statements;
     connection.savepoint('begin');
-    connection.continueCounting(this.#countersAtBegin);
+    connection.loadCounters(this.#countersAtBegin);
     const isSame = this.#entries.every((_, position) => this.#replay(connection, position, statements));
     const counters = countersOf(connection);
     // SQLite rolls back the whole group if it runs out of memory or space.
@@ -327,7 +327,7 @@ export class OptimisticTransaction {
     const parameters = parametersAfter(request.parameters, usedParameters);
     const rules = { kind, inTransaction: isAtomic, maxSpoolBytes, maxStepMs, grantedMs };
     const isRead = request.mode === 'query' && statement.isReadOnly && statement.columnCount > 0;
-    const outcome = sqlite.at(timeAndSeed, () => {
+    const outcome = sqlite.withTimeAndSeed(timeAndSeed, () => {
       if (!isRead) return runRequest(statement, request, parameters, client, rules);
       const encoder = rowWriter(statement, maxRowBytes, request.form);
       const cursor = new RowCursor(statement, encoder, maxStepMs, client.storedValues);

@@ -169,7 +169,7 @@ function runAndRecord(
   const { sqlite } = client.engine;
   const timeAndSeed = sqlite.timeAndSeed();
   const flags = (record.flags = connection.flags);
-  const outcome = sqlite.at(timeAndSeed, run);
+  const outcome = sqlite.withTimeAndSeed(timeAndSeed, run);
   const check = checkFor(outcome);
   if (check === undefined) return outcome;
   record.add({

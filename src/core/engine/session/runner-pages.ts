@@ -2,7 +2,7 @@
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
 import { freePages, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
-import { databasesFull, SqlError } from '../../sqlite/index.ts';
+import { databasesFullText, SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
 import { cannotShrink } from '../failure.ts';
@@ -89,7 +89,7 @@ export class RunnerPages {
     if (refusal !== undefined) return refusal;
     if (level < this.#level) return engine.permissions.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
-    if (!store.mayHave(size)) return new SqlError(SQLITE_FULL, databasesFull(store));
+    if (!store.mayHave(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     return admissionRefusal(this.#client, rows);
   }
 

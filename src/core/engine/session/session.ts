@@ -215,7 +215,7 @@ export class Session implements DatabaseSession, ConnectionHolder {
     const connection = client.openConnection;
     if (connection === undefined) return;
     const { file } = connection;
-    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endAccess());
+    if (file.lock !== LOCK_NONE && !client.inTransaction) this.#engine.guard(() => connection.endLeftoverRead());
     if (file.unusable) {
       this.connectionLost(new SqlError(SQLITE_ERROR, 'its connection became unusable'));
     } else if (!client.inTransaction && (file.lock !== LOCK_NONE || file.set !== undefined)) {

@@ -123,7 +123,7 @@ export function stepRead(
       if (tryFastRead(cursor, new Writer(512), limits)) hasRows = cursor.rows > 0;
       else stepRemotely(read, request, client, response);
     } else {
-      const code = sqlite.limited(options, () => statement.step(), statement);
+      const code = sqlite.withTimeLimits(options, () => statement.step(), statement);
       if (code !== SQLITE_ROW && code !== SQLITE_DONE) throw statement.connection.error(code);
       hasRows = code === SQLITE_ROW;
     }

@@ -14,7 +14,7 @@ import {
 } from '../../../base/lib/sqlite-codes.ts';
 import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
 import type { WireRequest } from '../../../protocol/wire/index.ts';
-import { databasesFull, sizeRefusal, SqlError, type MainFile } from '../../sqlite/index.ts';
+import { databasesFullText, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
 import { LEVEL } from '../permissions.ts';
 import type { ClientState } from './client-state.ts';
@@ -45,7 +45,7 @@ export function shipPages(
   const { firstPage } = file.set;
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
-  if (!store.mayHave(request.size)) throw new SqlError(SQLITE_FULL, databasesFull(store));
+  if (!store.mayHave(request.size)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
@@ -65,9 +65,9 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
     const page = reader.safeUint64('page number');
     const content = reader.slice(PAGE_SIZE, 'page');
     if (page === 0 || page === LOCK_BYTE_PAGE) throw new SqlError(SQLITE_NOTADB, `invalid page number ${page}`);
-    const refusal = page === 1 ? file.headerRefusal(content, 0) : undefined;
+    const refusal = page === 1 ? file.validateHeader(content, 0) : undefined;
     if (refusal !== undefined) throw new SqlError(SQLITE_IOERR_WRITE, refusal);
-    const sizeError = set.has(page) ? undefined : sizeRefusal(set, file.store.limits, maxPages);
+    const sizeError = set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages);
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);
     if (page === 1) toStored(set.firstPage!, 0);

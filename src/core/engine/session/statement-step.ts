@@ -159,7 +159,7 @@ function stream(
     client.finish(request.key, compiled);
     client.statementEnded(kind, error);
   };
-  statement.connection.continueCounting(client);
+  statement.connection.loadCounters(client);
   let move: ReturnType<typeof readMoveFor>;
   try {
     bindParameters(statement, request, position.parameters);

@@ -3,7 +3,7 @@
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import { freePages, PAGE_SIZE } from '../../pages/index.ts';
-import { STMT_DEFINES, STMT_MAY_WRITE, OLD_MEMBER, SqlError, type SqlStatement } from '../../sqlite/index.ts';
+import { STMT_DEFINES, STMT_MAY_WRITE, OLD_MEMBER_TEXT, SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
 import { RESIDENT_VACUUM_BYTES } from '../options.ts';
@@ -54,7 +54,7 @@ function vacuumRefusal(client: ClientState): SqlError | undefined {
 
 /** Returns why a VACUUM would need memory in proportion to the database, or undefined. */
 function spillObstacle({ engine, isThreadBound }: ClientState): string | undefined {
-  if (!engine.hasPagedMembers) return OLD_MEMBER;
+  if (!engine.hasPagedMembers) return OLD_MEMBER_TEXT;
   if (engine.writeRunners?.isAvailable !== true) return 'worker threads are not available';
   return isThreadBound
     ? 'this connection has temporary objects or settings that a worker thread cannot use'

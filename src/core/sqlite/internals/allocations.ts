@@ -20,14 +20,11 @@ const METHODS_SIZE = 32;
 const MALLOC_OFFSET = 0;
 const REALLOC_OFFSET = 8;
 
-/** The clock is checked for each allocation of at least this size, and once in `SMALL_COUNT` smaller ones. */
-const LARGE_SIZE = 64 * 1024;
-const SMALL_COUNT = 1000;
+/** The clock is checked for each allocation of at least this size, and once in `SMALL_ALLOCATIONS_PER_CHECK` smaller ones. */
+const LARGE_ALLOCATION_BYTES = 64 * 1024;
+const SMALL_ALLOCATIONS_PER_CHECK = 1000;
 
-/**
- * Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before
- * SQLite is used.
- */
+/** Calls `mayAllocate` for some allocations, and makes an allocation fail if it returns false. Must be called before SQLite is used. */
 export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate: () => boolean): void {
   const { exports } = instance;
   const table = exports.__indirect_function_table;
@@ -38,7 +35,7 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
   const reallocate = table.get(heap.uint32(methods + REALLOC_OFFSET)) as (pointer: Pointer, size: number) => Pointer;
   let count = 0;
   const isRefused = (size: number): boolean => {
-    if (size < LARGE_SIZE && ++count < SMALL_COUNT) return false;
+    if (size < LARGE_ALLOCATION_BYTES && ++count < SMALL_ALLOCATIONS_PER_CHECK) return false;
     count = 0;
     return !mayAllocate();
   };
@@ -51,7 +48,7 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
   heap.setUint32(methods + REALLOC_OFFSET, watchedRealloc);
   assert(exports.sqlite3__wasm_config_i(CONFIG_MALLOC, methods) === SQLITE_OK, 'SQLite refuses an allocator');
   exports.free(methods);
-  allocatePagesSingly(instance, heap);
+  disableBulkPageAllocation(instance, heap);
   assert(exports.sqlite3_initialize() === SQLITE_OK, 'SQLite could not be set up again');
 }
 
@@ -59,7 +56,7 @@ export function watchAllocations(instance: WasmInstance, heap: Heap, mayAllocate
  * Disables bulk allocation of cache pages. The default of 20 pages per cache is over half of a small database's connection
  * memory. The option takes three zeros, but the wrapper passes only one, so the stack is zeroed to supply the other two.
  */
-function allocatePagesSingly({ exports }: WasmInstance, heap: Heap): void {
+function disableBulkPageAllocation({ exports }: WasmInstance, heap: Heap): void {
   const top = exports.emscripten_stack_get_current();
   heap.bytes.fill(0, top - FRAME_BYTES, top);
   assert(exports.sqlite3__wasm_config_i(CONFIG_PAGECACHE, 0) === SQLITE_OK, 'SQLite refuses the page cache option');

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { SQLITE_DONE, SQLITE_INTERRUPT, SQLITE_NOMEM, SQLITE_OK, SQLITE_ROW } from '../../../base/lib/sqlite-codes.ts';
 import { watchAllocations } from './allocations.ts';
-import { limitFullText, replaceBuiltIn, wildcards } from './built-ins.ts';
+import { limitFullText, replaceBuiltIn, readWildcards } from './built-ins.ts';
 import { findCounters, readCounter, writeCounter } from './counters.ts';
 import {
   findValueLayout,
@@ -211,7 +211,7 @@ assumption(7, 'functions that are built in are described in the static data', bu
 assumption(8, 'LIKE and GLOB are registered with their wildcards', build => {
   const found: unknown[] = [];
   replaceBuiltIn(build, build.heap, ['like', 'glob'], original => (context, count, values) => {
-    found.push(Object.values(wildcards(build.heap, build.exports.sqlite3_user_data(context))));
+    found.push(Object.values(readWildcards(build.heap, build.exports.sqlite3_user_data(context))));
     original(context, count, values);
   });
   build.run("SELECT 'a' LIKE 'b', 'a' GLOB 'b'");

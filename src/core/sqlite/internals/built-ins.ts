@@ -18,13 +18,13 @@ export type SqlFunction = (context: Pointer, count: number, values: Pointer) => 
 /** SQLite's static data is below this address. */
 const STATIC_END = 256 * 1024;
 /** Offsets in `FuncDef`, in words, and the flags of built-in functions for UTF-8. */
-const FLAGS = 1;
-const CALL = 4;
-const NAME = 8;
-const BUILT_IN = 0x80_0001;
+const FLAGS_OFFSET = 1;
+const FUNCTION_OFFSET = 4;
+const NAME_OFFSET = 8;
+const BUILT_IN_FLAGS = 0x80_0001;
 
 /** The number of `xInst` calls between checks of `mayContinue`: less than a millisecond of work. */
-const CALLS = 1000;
+const CALLS_PER_CHECK = 1000;
 
 /** Replaces the implementations of these SQL functions by `replace(original)`. */
 export function replaceBuiltIn(
@@ -33,7 +33,7 @@ export function replaceBuiltIn(
   names: readonly string[],
   replace: (original: SqlFunction) => SqlFunction,
 ): void {
-  const [place, ...others] = new Set(names.flatMap(name => implementations(heap, name)));
+  const [place, ...others] = new Set(names.flatMap(name => findImplementations(heap, name)));
   assert(place !== undefined && others.length === 0, `${names.join()}: one implementation expected`);
   const table = instance.exports.__indirect_function_table;
   const replacement = replace(table.get(place) as SqlFunction);
@@ -48,7 +48,7 @@ export interface Wildcards {
 }
 
 /** Returns the wildcard characters of LIKE or GLOB from the function's user data, a four-byte `struct compareInfo` (func.c). */
-export function wildcards(heap: Heap, userData: Pointer): Wildcards {
+export function readWildcards(heap: Heap, userData: Pointer): Wildcards {
   const [matchAll = 0, matchOne = 0, matchSet = 0, noCase] = heap.bytes.subarray(userData, userData + 4);
   return { matchAll, matchOne, matchSet, ignoresCase: noCase !== 0 };
 }
@@ -62,26 +62,26 @@ const FTS5_INST = 9;
  * Makes FTS5's auxiliary functions fail as soon as `mayContinue` returns false. It hooks `xInst`, which `snippet` calls while
  * comparing every pair of occurrences of a phrase.
  */
-export function limitFullText(instance: WasmInstance, heap: Heap, refusal: number, mayContinue: () => boolean): void {
+export function limitFullText(instance: WasmInstance, heap: Heap, errorCode: number, mayContinue: () => boolean): void {
   const words = heap.words.subarray(0, STATIC_END / 4);
   const table = instance.exports.__indirect_function_table;
   const isMethod = (word: number): boolean => word > 0 && word < table.length;
-  const places: number[] = [];
+  const tableIndexes: number[] = [];
   for (let i = words.indexOf(FTS5_VERSION); i >= 0; i = words.indexOf(FTS5_VERSION, i + 1)) {
     const methods = words.subarray(i + 1, i + 2 + FTS5_METHODS);
-    if (methods.findIndex(word => !isMethod(word)) === FTS5_METHODS) places.push(words[i + FTS5_INST]!);
+    if (methods.findIndex(word => !isMethod(word)) === FTS5_METHODS) tableIndexes.push(words[i + FTS5_INST]!);
   }
-  assert(places.length === 1, 'one interface of full-text search expected');
-  const place = places[0]!;
-  const original = table.get(place) as (context: Pointer, index: number, ...out: Pointer[]) => number;
+  assert(tableIndexes.length === 1, 'one interface of full-text search expected');
+  const tableIndex = tableIndexes[0]!;
+  const original = table.get(tableIndex) as (context: Pointer, index: number, ...out: Pointer[]) => number;
   let calls = 0;
   const limited = (context: Pointer, index: number, phrase: Pointer, column: Pointer, offset: Pointer): number =>
-    ++calls % CALLS === 0 && !mayContinue() ? refusal : original(context, index, phrase, column, offset);
-  table.set(place, table.get(instance.install(limited, 'i(pippp)')));
+    ++calls % CALLS_PER_CHECK === 0 && !mayContinue() ? errorCode : original(context, index, phrase, column, offset);
+  table.set(tableIndex, table.get(instance.install(limited, 'i(pippp)')));
 }
 
 /** Returns the implementations of a SQL function, as indexes in the table of functions. */
-function implementations(heap: Heap, name: string): number[] {
+function findImplementations(heap: Heap, name: string): number[] {
   const text = encodeUtf8(`${name}\0`);
   const bytes = heap.bytes.subarray(0, STATIC_END);
   const words = heap.words.subarray(0, STATIC_END / 4);
@@ -89,8 +89,9 @@ function implementations(heap: Heap, name: string): number[] {
   for (let start = bytes.indexOf(text[0]!); start >= 0; start = bytes.indexOf(text[0]!, start + 1)) {
     if (!text.every((byte, i) => bytes[start + i] === byte)) continue;
     for (let i = words.indexOf(start); i >= 0; i = words.indexOf(start, i + 1)) {
-      const definition = i - NAME;
-      if ((words[definition + FLAGS]! & BUILT_IN) === BUILT_IN) found.push(words[definition + CALL]!);
+      const definition = i - NAME_OFFSET;
+      if ((words[definition + FLAGS_OFFSET]! & BUILT_IN_FLAGS) === BUILT_IN_FLAGS)
+        found.push(words[definition + FUNCTION_OFFSET]!);
     }
   }
   return found;

@@ -14,22 +14,22 @@ export interface CounterOffsets {
 }
 
 /** A sentinel value that is unlikely to occur in the connection struct by chance. */
-const PATTERN = 0x5eed_1dea;
+const SENTINEL = 0x5eed_1dea;
 
 /** Finds the offsets of the counters by probing an open connection. They are the same for all connections. */
 export function findCounters(exports: Exports, heap: Heap, db: Pointer): CounterOffsets {
-  const changes = find(exports, heap, db, exports.sqlite3_changes);
-  const totalChanges = find(exports, heap, db, exports.sqlite3_total_changes);
+  const changes = findCounterOffset(exports, heap, db, exports.sqlite3_changes);
+  const totalChanges = findCounterOffset(exports, heap, db, exports.sqlite3_total_changes);
   return { changes, totalChanges };
 }
 
-function find(exports: Exports, heap: Heap, db: Pointer, read: (db: Pointer) => number): number {
+function findCounterOffset(exports: Exports, heap: Heap, db: Pointer, read: (db: Pointer) => number): number {
   const before = read(db);
   const size = Number(exports.sqlite3_msize(db));
   for (let offset = 0; offset < size; offset += 8) {
     const word = heap.uint32(db + offset);
-    heap.setUint32(db + offset, PATTERN);
-    const found = read(db) === PATTERN;
+    heap.setUint32(db + offset, SENTINEL);
+    const found = read(db) === SENTINEL;
     heap.setUint32(db + offset, word);
     if (found) return offset;
   }

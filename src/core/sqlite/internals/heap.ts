@@ -20,17 +20,17 @@ export class Heap {
   }
 
   get bytes(): Uint8Array {
-    if (this.#bytes.length === 0) this.#renew();
+    if (this.#bytes.length === 0) this.#refreshViews();
     return this.#bytes;
   }
 
   get words(): Int32Array {
-    if (this.#words.length === 0) this.#renew();
+    if (this.#words.length === 0) this.#refreshViews();
     return this.#words;
   }
 
   get view(): DataView {
-    if (this.#bytes.length === 0) this.#renew();
+    if (this.#bytes.length === 0) this.#refreshViews();
     return this.#view;
   }
 
@@ -60,7 +60,7 @@ export class Heap {
     return decoder.decode(this.bytes.subarray(pointer, pointer + this.stringLength(pointer)));
   }
 
-  #renew(): void {
+  #refreshViews(): void {
     this.#bytes = new Uint8Array(this.#memory.buffer);
     this.#words = new Int32Array(this.#memory.buffer);
     this.#view = new DataView(this.#memory.buffer);

@@ -12,10 +12,10 @@ import { wasm, type Exports, type Pointer } from './wasm.ts';
 
 /** This project depends on private details of the build, such as the order of callbacks and the layout of the heap. */
 const EXPECTED_VERSION = '3.54.1';
-const FILE = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
+const WASM_SPECIFIER = '@sqlite.org/sqlite-wasm/sqlite3.wasm';
 /** The path at which bundlers emit the WASM file (docs/guides/embedding.md). */
 const BUNDLED_PATH = './sqlite3.wasm';
-const FIRST_PAGES = 128;
+const INITIAL_PAGES = 128;
 
 type Callback = (...values: never[]) => unknown;
 /** The members of a C struct: integers, pointers and methods. */
@@ -32,9 +32,11 @@ let layouts: readonly Layout[] | undefined;
 const adapters = new Map<string, object>();
 
 function compile(): object {
-  const beside = new URL(BUNDLED_PATH, import.meta.url);
+  const bundled = new URL(BUNDLED_PATH, import.meta.url);
   try {
-    return new wasm.Module(readFileSync(existsSync(beside) ? beside : createRequire(import.meta.url).resolve(FILE)));
+    return new wasm.Module(
+      readFileSync(existsSync(bundled) ? bundled : createRequire(import.meta.url).resolve(WASM_SPECIFIER)),
+    );
   } catch (error) {
     throw new DqliteError('CONFIGURATION', `cannot load SQLite: ${messageOf(error)}`, {
       cause: error,
@@ -44,7 +46,7 @@ function compile(): object {
 }
 
 /** Returns a module that imports `e.f` and exports it as `f`. The function table accepts only WebAssembly functions. */
-function adapter(signature: string): object {
+function compileAdapter(signature: string): object {
   const [, result, parameters] = /^(\w)\((\w*)\)$/.exec(signature)!;
   const typesOf = (letters: string): number[] => [
     letters.length,
@@ -71,7 +73,7 @@ export class WasmInstance {
   /** Throws DqliteError if the module is missing or has the wrong version. */
   constructor() {
     module ??= compile();
-    const memory = new wasm.Memory({ initial: FIRST_PAGES, maximum: MAX_PAGES });
+    const memory = new wasm.Memory({ initial: INITIAL_PAGES, maximum: MAX_PAGES });
     this.heap = new Heap(memory);
     this.exports = new wasm.Instance(module, systemCalls(module, memory, this.heap)).exports as Exports;
     this.exports.__wasm_call_ctors();
@@ -103,7 +105,7 @@ export class WasmInstance {
    * types, as in `i(pj)`: `v` is void, `j` is 64 bits, and any other letter is 32 bits.
    */
   install(callback: Callback, signature: string): Pointer {
-    const compiled = adapters.get(signature) ?? adapter(signature);
+    const compiled = adapters.get(signature) ?? compileAdapter(signature);
     adapters.set(signature, compiled);
     const { exports } = new wasm.Instance(compiled, { e: { f: callback } });
     const table = this.exports.__indirect_function_table;

@@ -8,7 +8,7 @@ interface GrowingMemory extends WasmMemory {
   grow(pages: number): number;
 }
 
-const PAGE = 65_536;
+const WASM_PAGE_BYTES = 65_536;
 /** 2 GiB, so that pointers are never negative. */
 export const MAX_PAGES = 32_768;
 const MAX_SPARE_BYTES = 96 * 2 ** 20;
@@ -16,7 +16,7 @@ const MAX_SPARE_BYTES = 96 * 2 ** 20;
 const ENOENT = 44;
 const EBADF = 8;
 /** The descriptor of /dev/urandom. */
-const RANDOM = 100;
+const URANDOM_DESCRIPTOR = 100;
 
 /** Returns the module's imports. All file operations fail, except on /dev/urandom, which seeds SQLite's random numbers. */
 export function systemCalls(module: object, memory: WasmMemory, heap: Heap): object {
@@ -24,7 +24,7 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
     memory,
     emscripten_date_now: () => realClock.wallMs(),
     emscripten_get_now: () => realClock.monotonicMs(),
-    emscripten_get_heap_max: () => MAX_PAGES * PAGE,
+    emscripten_get_heap_max: () => MAX_PAGES * WASM_PAGE_BYTES,
     emscripten_resize_heap: (size: number) => grow(memory, size >>> 0),
     clock_time_get: (clock: number, _precision: bigint, out: Pointer) => {
       heap.view.setBigInt64(
@@ -38,11 +38,12 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
     environ_get: () => 0,
     _tzset_js: () => {},
     _localtime_js: (seconds: bigint, out: Pointer) => writeLocalTime(heap, Number(seconds), out),
-    __syscall_openat: (_directory: number, path: Pointer) => (heap.string(path) === '/dev/urandom' ? RANDOM : -ENOENT),
+    __syscall_openat: (_directory: number, path: Pointer) =>
+      heap.string(path) === '/dev/urandom' ? URANDOM_DESCRIPTOR : -ENOENT,
     __syscall_fcntl64: () => 0,
     fd_close: () => 0,
     fd_read: (descriptor: number, vectors: Pointer, count: number, read: Pointer) =>
-      descriptor === RANDOM ? fillRandom(heap, vectors, count, read) : EBADF,
+      descriptor === URANDOM_DESCRIPTOR ? fillRandom(heap, vectors, count, read) : EBADF,
   };
   const imports: Record<string, Record<string, unknown>> = {};
   for (const { module: from, name } of wasm.Module.imports(module)) {
@@ -52,11 +53,11 @@ export function systemCalls(module: object, memory: WasmMemory, heap: Heap): obj
 }
 
 function grow(memory: WasmMemory, size: number): number {
-  const have = memory.buffer.byteLength;
+  const currentBytes = memory.buffer.byteLength;
   // Growing memory is expensive, so allocate extra if possible.
-  for (const wanted of [Math.max(size, Math.min(have * 1.2, size + MAX_SPARE_BYTES)), size]) {
+  for (const wanted of [Math.max(size, Math.min(currentBytes * 1.2, size + MAX_SPARE_BYTES)), size]) {
     try {
-      (memory as GrowingMemory).grow(Math.ceil((wanted - have) / PAGE));
+      (memory as GrowingMemory).grow(Math.ceil((wanted - currentBytes) / WASM_PAGE_BYTES));
       return 1;
     } catch {
       // If no attempt succeeds, SQLite reports that it is out of memory.

@@ -37,7 +37,6 @@ export interface Exports {
   malloc(size: number): Pointer;
   free(pointer: Pointer): void;
   emscripten_stack_get_current(): Pointer;
-  /** Sets the stack pointer. */
   _emscripten_stack_restore(pointer: Pointer): void;
   /** Returns the size of an allocation. */
   sqlite3_msize(pointer: Pointer): bigint;

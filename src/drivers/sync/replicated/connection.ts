@@ -8,7 +8,7 @@ import { MessageChannel } from 'node:worker_threads';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_ERROR } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { isOn } from '../../../base/sql/pragma.ts';
-import { beginMode, calledCounter } from '../../../base/sql/words.ts';
+import { beginMode, findCounterFunction } from '../../../base/sql/words.ts';
 import {
   isPromise,
   SqlFailure,
@@ -321,7 +321,7 @@ export class ReplicatedConnection implements SyncConnection {
       if (found.thrown !== undefined) throw found.thrown.error;
       return found;
     }
-    if (!text.givesRows) {
+    if (!text.returnsRows) {
       this.#run(sql, text, values);
       return NO_ROWS;
     }
@@ -517,7 +517,7 @@ const MAX_LOCAL_CURSOR_ROWS = 10_000;
 const MAX_BUFFERED_ROWS = 1_000_000;
 
 /** Whether `sql` calls a counter such as `changes()`. Outside a transaction, only the leader connection has current values. */
-const needsCounters = (sql: string): boolean => calledCounter(sql) !== undefined;
+const needsCounters = (sql: string): boolean => findCounterFunction(sql) !== undefined;
 const PLAIN_BEGIN = /^BEGIN(?: DEFERRED| IMMEDIATE| EXCLUSIVE)?$/i;
 
 const mayChangeSchema = ({ kind, isRead }: StatementText): boolean => kind === 'other' && !isRead;

@@ -313,7 +313,7 @@ export class LocalConnection {
       return this.#replica.runInTransaction(connection => {
         if (connection !== this.#preparedConnection) this.#configureConnection(connection);
         if (this.#hasNewCounters) {
-          connection.continueCounting(this.#counters);
+          connection.loadCounters(this.#counters);
           if (this.defersForeignKeys) connection.execute('PRAGMA defer_foreign_keys = ON');
           this.#hasNewCounters = false;
         }

@@ -76,7 +76,7 @@ export class LocalTransaction {
       if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
       throw error;
     }
-    this.#savepoints.ran(sql, text);
+    this.#savepoints.record(sql, text);
     if (!this.#local.isOpen) this.#end();
     return result;
   }
@@ -140,13 +140,13 @@ export class LocalTransaction {
    * succeeds, because applications unwind their savepoints before they send ROLLBACK.
    */
   #controlAfterLockLoss(sql: string, text: StatementText): Changes {
-    const isCommit = this.#savepoints.isEnd(sql, text);
+    const isCommit = this.#savepoints.commitsTransaction(sql, text);
     if (isCommit || text.kind === 'rollback') this.#end(isCommit);
     if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
       throw lockLostError();
     }
     // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
-    this.#savepoints.ran(sql, text);
+    this.#savepoints.record(sql, text);
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 

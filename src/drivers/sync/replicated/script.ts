@@ -35,7 +35,7 @@ function split(sql: string): SqlPart[] {
 /** Whether a statement can be batched with others: it returns no rows, and the driver has nothing to do for it. */
 const isBatchable = ({ statements }: SqlPart): boolean =>
   statements.every(
-    statement => !statement.givesRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
+    statement => !statement.returnsRows && !isTransactionControl(statement) && statement.verb !== 'VACUUM',
   );
 
 export function joinBatchable(parts: readonly SqlPart[]): readonly SqlPart[] {

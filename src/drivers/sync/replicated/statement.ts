@@ -37,7 +37,7 @@ export class ReplicatedStatement implements CompiledStatement {
     this.emulatedColumns = this.pragma && emulatedColumnsOf(this.pragma);
     const compiled = this.#compile();
     this.isReadOnly = compiled?.isReadOnly ?? (text.isRead || text.kind === 'pragma');
-    this.returnsRows = compiled?.returnsRows ?? (text.givesRows && this.emulatedColumns?.length !== 0);
+    this.returnsRows = compiled?.returnsRows ?? (text.returnsRows && this.emulatedColumns?.length !== 0);
     this.parameters = compiled?.parameters ?? parametersOf(sql);
   }
 

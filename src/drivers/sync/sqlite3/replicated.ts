@@ -104,7 +104,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   async #rows(statement: SqlPart, values: readonly RawValue[]): Promise<RowSet> {
-    if (statement.statements[0]!.givesRows)
+    if (statement.statements[0]!.returnsRows)
       return (await this.#emulatePragma(statement)) ?? this.#call('rows', statement.text, values, Infinity);
     await this.#run(statement, values);
     return { names: [], rows: [] };

@@ -74,7 +74,7 @@ export class Mirror implements DriverReplica {
     }
     if (this.#isClosed) return this.#stream.close();
     // Some calls may already be waiting for an index.
-    const { wanted: index } = this.#applied;
+    const { highestAwaited: index } = this.#applied;
     if (index > 0) this.#stream.requestIndex(index);
   }
 
@@ -85,7 +85,7 @@ export class Mirror implements DriverReplica {
     if (!update.isLast) return;
     this.member = update.member;
     this.#index = update.index;
-    this.#applied.advanced();
+    this.#applied.notifyAdvanced();
   }
 
   /** Resolves when the initial transfer completes or fails. After `endMs`, it also resolves if the node has stopped sending. */

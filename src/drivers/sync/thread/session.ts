@@ -133,7 +133,7 @@ export class DriverSession {
   async run(sql: string, values: readonly RawValue[]): Promise<Changes> {
     const part = toSqlPart(sql);
     const [statement] = part.statements;
-    if (statement!.givesRows) {
+    if (statement!.returnsRows) {
       const { rows } = await this.#query(part, values);
       if (this.#areCountersStale) await this.#fetchCounters(statement!, rows.length);
       return this.#changesResult(statement!.returning ? this.#latestChanges : 0);

@@ -5,7 +5,7 @@
 
 import { hostOfClient, nodeHost, Rpc, type ThreadHost, type ThreadPort } from '../../../base/host/index.ts';
 import { delayOf } from '../../../base/lib/backoff.ts';
-import { optional } from '../../../base/lib/environment.ts';
+import { optionalVariable } from '../../../base/lib/environment.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { connect, type Client } from '../../../client/index.ts';
 import { fencingOptions, LeaderAccess } from '../../../client/internal.ts';
@@ -47,7 +47,7 @@ class SyncThread implements NodeAccess {
   readonly random: ThreadHost['random'];
   readonly databases: OpenDatabases;
   /** Whether this process runs under `dqlite-node run`. If so, the supervisor runs the node and bootstraps the cluster. */
-  readonly #isSupervised = optional(process.env, 'DQLITE_SUPERVISED') === '1';
+  readonly #isSupervised = optionalVariable(process.env, 'DQLITE_SUPERVISED') === '1';
   readonly #application: Rpc<ThreadCallbacks>;
   readonly #threadStatus: Int32Array;
   readonly #options: ThreadNodeOptions;

@@ -38,11 +38,11 @@ export class TransactionState {
     const { kind } = statement;
     if (kind === 'rollback' || this.isEnd(text, statement)) return this.markEnded();
     if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
-    this.#savepoints.ran(text, statement);
+    this.#savepoints.record(text, statement);
   }
 
   isEnd(text: string, statement: StatementText): boolean {
-    return this.#savepoints.isEnd(text, statement);
+    return this.#savepoints.commitsTransaction(text, statement);
   }
 
   markEnded(): void {

@@ -4,7 +4,7 @@ import { Writer } from '../../../base/lib/bytes.ts';
 import { UnreadResponse, type UnreadResponses } from '../../../core/engine/index.ts';
 import { Failure } from '../failure.ts';
 import { toErrorBody, type HranaStream } from './requests.ts';
-import { ascii, json } from '../../../base/lib/json-text.ts';
+import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import type { StreamState } from './loss.ts';
 import { BufferedOutput } from '../buffered.ts';
 import { READ_TOKEN_HEADER, sendJson, sendChunk, type Exchange } from '../exchange.ts';
@@ -46,35 +46,35 @@ export async function pipeline(
   const output = BufferedOutput.for(exchange, holder.unread);
   const { writer } = output;
   let isClosed = false;
-  ascii(writer, '{"results":[');
+  writeAscii(writer, '{"results":[');
   for (const [position, value] of requests.entries()) {
     await holder.slicer.next();
-    if (position > 0) ascii(writer, ',');
+    if (position > 0) writeAscii(writer, ',');
     const start = writer.offset;
     try {
       const request = object(value, 'requests');
       if (isClosed) throw new Failure('STREAM_EXPIRED', 'the stream was closed by an earlier request');
-      ascii(writer, '{"type":"ok","response":');
+      writeAscii(writer, '{"type":"ok","response":');
       if (isClose(request)) {
         isClosed = true;
         // The `libsql` package misses a BEGIN if the statement was prepared before that BEGIN, and closes the
         // stream right after the write. That rolls the write back, so the client must get an error.
         if (position > 0 && stream.ownsWriteLock) throw new Failure('STREAM_EXPIRED', CLOSED_IN_TRANSACTION);
-        ascii(writer, '{"type":"close"}');
+        writeAscii(writer, '{"type":"close"}');
       } else await stream.serve(request, output);
-      ascii(writer, '}');
+      writeAscii(writer, '}');
     } catch (error) {
       const report = toErrorBody(error);
       writer.offset = start;
-      json(writer, { type: 'error', error: report });
+      writeJson(writer, { type: 'error', error: report });
     }
     if (exchange.response.destroyed) return;
   }
-  ascii(writer, '],"baton":');
-  json(writer, closes || stream.isFinished ? null : holder.keep(stream.state));
-  ascii(writer, ',"base_url":');
-  json(writer, holder.baseUrl ?? null);
-  ascii(writer, '}');
+  writeAscii(writer, '],"baton":');
+  writeJson(writer, closes || stream.isFinished ? null : holder.keep(stream.state));
+  writeAscii(writer, ',"base_url":');
+  writeJson(writer, holder.baseUrl ?? null);
+  writeAscii(writer, '}');
   sendJson(exchange, writer);
 }
 

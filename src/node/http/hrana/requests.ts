@@ -20,7 +20,7 @@ import { Failure, failureOf, Misdirected, needsLeader, type ErrorBody } from '..
 import { StreamLost, lostStreamAction, type StreamLoss, type StreamState } from './loss.ts';
 import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './style.ts';
 import { decodeBase64 } from '../base64.ts';
-import { ascii, json } from '../../../base/lib/json-text.ts';
+import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
 import {
   NO_PARAMETERS,
@@ -156,13 +156,13 @@ export class HranaStream {
     const { type } = request;
     switch (type) {
       case 'execute':
-        ascii(writer, '{"type":"execute","result":');
+        writeAscii(writer, '{"type":"execute","result":');
         await this.#execute(object(request['stmt'], 'stmt'), output);
-        return ascii(writer, '}');
+        return writeAscii(writer, '}');
       case 'batch':
-        ascii(writer, '{"type":"batch","result":');
+        writeAscii(writer, '{"type":"batch","result":');
         await this.#batch(object(request['batch'], 'batch'), output);
-        return ascii(writer, '}');
+        return writeAscii(writer, '}');
       case 'sequence':
         await this.#run({ mode: 'script', sql: this.#sqlOf(request), style: RESULT_WITHOUT_ROWS }, output);
         break;
@@ -175,11 +175,11 @@ export class HranaStream {
         this.#storedSql.close(request);
         break;
       case 'get_autocommit':
-        return json(writer, { type, is_autocommit: this.#isAutocommit });
+        return writeJson(writer, { type, is_autocommit: this.#isAutocommit });
       default:
         throw new Failure('REQUEST_INVALID', `unknown request type ${describeName(type)}`);
     }
-    return json(writer, { type });
+    return writeJson(writer, { type });
   }
 
   /** Runs a batch and writes its results as entries of a cursor, one per line. */
@@ -190,14 +190,14 @@ export class HranaStream {
       let hasFailed = false;
       try {
         const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
-        if (!hasRows) ascii(writer, headOf(style, []));
+        if (!hasRows) writeAscii(writer, headOf(style, []));
         const counters = { affected_row_count: affectedRows, last_insert_rowid: String(lastInsertId) };
-        json(writer, { type: 'step_end', ...counters });
+        writeJson(writer, { type: 'step_end', ...counters });
       } catch (error) {
-        json(writer, { type: 'step_error', step, error: toErrorBody(error) });
+        writeJson(writer, { type: 'step_error', step, error: toErrorBody(error) });
         hasFailed = true;
       }
-      ascii(writer, '\n');
+      writeAscii(writer, '\n');
       await output.flush();
       return !hasFailed;
     });
@@ -224,22 +224,22 @@ export class HranaStream {
   /** Runs a statement and writes a StmtResult. */
   async #execute(statement: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
-    ascii(writer, '{');
+    writeAscii(writer, '{');
     const style = wantsRows(statement) ? this.#style : RESULT_WITHOUT_ROWS;
     const { hasRows, affectedRows, lastInsertId } = await this.#statement(statement, style, output);
-    if (!hasRows) ascii(writer, NO_COLUMNS);
-    ascii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
+    if (!hasRows) writeAscii(writer, NO_COLUMNS);
+    writeAscii(writer, `,"affected_row_count":${affectedRows},"last_insert_rowid":"${lastInsertId}"}`);
   }
 
   /** Runs a batch and writes a BatchResult. */
   async #batch(batch: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
     const errors: unknown[] = [];
-    ascii(writer, '{"step_results":[');
+    writeAscii(writer, '{"step_results":[');
     await this.#steps(
       batch,
       async (step, statement) => {
-        if (step > 0) ascii(writer, ',');
+        if (step > 0) writeAscii(writer, ',');
         const start = writer.offset;
         try {
           await this.#execute(statement, output);
@@ -248,18 +248,18 @@ export class HranaStream {
         } catch (error) {
           errors.push(toErrorBody(error));
           writer.offset = start;
-          ascii(writer, 'null');
+          writeAscii(writer, 'null');
           return false;
         }
       },
       step => {
-        ascii(writer, step > 0 ? ',null' : 'null');
+        writeAscii(writer, step > 0 ? ',null' : 'null');
         errors.push(null);
       },
     );
-    ascii(writer, '],"step_errors":');
-    json(writer, errors);
-    ascii(writer, '}');
+    writeAscii(writer, '],"step_errors":');
+    writeJson(writer, errors);
+    writeAscii(writer, '}');
   }
 
   /** Runs the steps whose conditions hold. `runStep` returns whether the step succeeded. */
@@ -316,7 +316,7 @@ export class HranaStream {
       result = { params, cols: columns, is_explain: isExplain, is_readonly: isReadOnly };
     };
     await this.#run({ mode: 'prepare', sql, style: RESULT_WITHOUT_ROWS, compiled }, output);
-    json(output.writer, { type: 'describe', result });
+    writeJson(output.writer, { type: 'describe', result });
   }
 
   #statement(statement: Fields, style: RowStyle, output: JsonOutput): Promise<StatementEffect> {

@@ -10,7 +10,7 @@ import { BufferedOutput } from '../buffered.ts';
 import { CursorBuffer } from './entries.ts';
 import { Failure, failureOf, Misdirected } from '../failure.ts';
 import { HranaStream, type HranaStreamOptions } from './requests.ts';
-import { ascii, json } from '../../../base/lib/json-text.ts';
+import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integer, object, type Fields } from '../shape.ts';
 import type { JsonOutput } from '../statement.ts';
 import { StoredSql } from './stored-texts.ts';
@@ -141,10 +141,10 @@ export class HranaSocket {
 
   async #respond(id: number, request: Fields, output: BufferedOutput): Promise<void> {
     const { writer } = output;
-    ascii(writer, `{"type":"response_ok","request_id":${id},"response":`);
+    writeAscii(writer, `{"type":"response_ok","request_id":${id},"response":`);
     try {
       await this.#serve(request, output);
-      ascii(writer, '}');
+      writeAscii(writer, '}');
     } catch (error) {
       writer.clear();
       let failure: Failure;
@@ -154,7 +154,7 @@ export class HranaSocket {
         this.#host.logInternalError(error);
         return this.#socket.close(INTERNAL_ERROR, "internal error: see the node's log");
       }
-      json(writer, { type: 'response_error', request_id: id, error: failure.report });
+      writeJson(writer, { type: 'response_error', request_id: id, error: failure.report });
       if (error instanceof Misdirected) {
         // Close the socket, so that the client reconnects and reaches the new leader.
         this.#socket.send(writer.written(), { binary: false });
@@ -175,24 +175,24 @@ export class HranaSocket {
     switch (type) {
       case 'open_stream':
         this.#open(integer(request, 'stream_id'));
-        return json(writer, { type });
+        return writeJson(writer, { type });
       case 'close_stream': {
         const id = integer(request, 'stream_id');
         const stream = this.#streams.get(id);
         this.#streams.delete(id);
         for (const [cursorId, cursor] of this.#cursors) if (cursor.stream === stream) void this.#closeCursor(cursorId);
         if (stream !== undefined) await this.#close(stream);
-        return json(writer, { type });
+        return writeJson(writer, { type });
       }
       case 'store_sql':
         this.#storedSql.store(request);
-        return json(writer, { type });
+        return writeJson(writer, { type });
       case 'close_sql':
         this.#storedSql.close(request);
-        return json(writer, { type });
+        return writeJson(writer, { type });
       case 'open_cursor':
         this.#openCursor(request);
-        return json(writer, { type });
+        return writeJson(writer, { type });
       case 'fetch_cursor': {
         const cursor = this.#cursors.get(integer(request, 'cursor_id'));
         if (cursor === undefined) throw new Failure('REQUEST_INVALID', 'no such cursor');
@@ -201,7 +201,7 @@ export class HranaSocket {
       }
       case 'close_cursor': {
         await this.#closeCursor(integer(request, 'cursor_id'));
-        return json(writer, { type });
+        return writeJson(writer, { type });
       }
       default: {
         const stream = this.#streamOf(request);

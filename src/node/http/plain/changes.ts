@@ -3,7 +3,7 @@
 import { SqlError, UnreadResponse, type Engine } from '../../../core/engine/index.ts';
 import type { Feeds, FeedSink } from '../../../core/feed/index.ts';
 import { realClock } from '../../../base/host/index.ts';
-import { feedOptionsDefect, type FeedOptions } from '../../../protocol/feed-position.ts';
+import { feedOptionsError, type FeedOptions } from '../../../protocol/feed-position.ts';
 import { SQLITE_IOERR_NOT_LEADER } from '../../../base/lib/sqlite-codes.ts';
 import type { Exchange } from '../exchange.ts';
 import { Failure, failureOf } from '../failure.ts';
@@ -107,7 +107,7 @@ function parseFeedOptions({ request }: Exchange): FeedOptions {
     after: request.headers['last-event-id'] || (query.get('after') ?? undefined),
     initial: initial === 'true' || initial === 'false' ? initial === 'true' : initial,
   };
-  const problem = feedOptionsDefect(options) ?? feedOptionsDefect({ after: query.get('after') ?? undefined });
+  const problem = feedOptionsError(options) ?? feedOptionsError({ after: query.get('after') ?? undefined });
   if (problem !== undefined) throw new Failure('REQUEST_INVALID', problem);
   return options as FeedOptions;
 }

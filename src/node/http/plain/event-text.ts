@@ -10,7 +10,7 @@ import {
   type TableChanges,
 } from '../../../core/feed/index.ts';
 import { encodeUtf8, Writer } from '../../../base/lib/bytes.ts';
-import { ascii, json, real } from '../../../base/lib/json-text.ts';
+import { writeAscii, writeJson, writeReal } from '../../../base/lib/json-text.ts';
 
 /** The slice size for large values. It is a multiple of 3, so that base64 slices need no padding between them. */
 const SLICE_BYTES = 3 * 64 * 1024;
@@ -40,15 +40,15 @@ class EventText {
 export const encodeEvent: (event: FeedEvent) => Pick<EventText, 'pieces' | 'largeBytes'> = memoize(
   ({ tables, ...event }: FeedEvent) => {
     const text = new EventText();
-    ascii(text.writer, `id: ${event.position}\ndata: `);
-    json(text.writer, event);
+    writeAscii(text.writer, `id: ${event.position}\ndata: `);
+    writeJson(text.writer, event);
     text.writer.offset--; // Remove the closing brace, to add more fields.
-    ascii(text.writer, ',"changes":[');
+    writeAscii(text.writer, ',"changes":[');
     for (const [i, table] of tables.entries()) {
-      if (i > 0) ascii(text.writer, ',');
+      if (i > 0) writeAscii(text.writer, ',');
       for (const piece of tableChunks(table)) text.add(piece);
     }
-    ascii(text.writer, ']}\n\n');
+    writeAscii(text.writer, ']}\n\n');
     return text.finish();
   },
 );
@@ -69,44 +69,44 @@ const base64 = ({ buffer, byteOffset, length }: Uint8Array): string =>
 const tableChunks = memoize(({ before, after, changes }: TableChanges) => {
   const text = new EventText();
   for (const [i, change] of changes.entries()) {
-    ascii(text.writer, i === 0 ? '{"table":' : ',{"table":');
-    json(text.writer, after.name);
-    ascii(text.writer, `,"kind":"${change.kind}","key":[`);
+    writeAscii(text.writer, i === 0 ? '{"table":' : ',{"table":');
+    writeJson(text.writer, after.name);
+    writeAscii(text.writer, `,"kind":"${change.kind}","key":[`);
     for (const [column, value] of change.key.entries()) {
-      if (column > 0) ascii(text.writer, ',');
+      if (column > 0) writeAscii(text.writer, ',');
       writeValue(text, value);
     }
-    ascii(text.writer, '],"before":');
+    writeAscii(text.writer, '],"before":');
     writeRow(text, before, change.before);
-    ascii(text.writer, ',"after":');
+    writeAscii(text.writer, ',"after":');
     writeRow(text, after, change.after);
-    ascii(text.writer, '}');
+    writeAscii(text.writer, '}');
   }
   return text.finish().pieces;
 });
 
 function writeRow(text: EventText, { columns }: DiffTable, values: readonly FeedValue[] | undefined): void {
-  if (values === undefined) return ascii(text.writer, 'null');
+  if (values === undefined) return writeAscii(text.writer, 'null');
   for (const [column, value] of values.entries()) {
-    ascii(text.writer, column === 0 ? '{' : ',');
-    json(text.writer, columns[column]!.name);
-    ascii(text.writer, ':');
+    writeAscii(text.writer, column === 0 ? '{' : ',');
+    writeJson(text.writer, columns[column]!.name);
+    writeAscii(text.writer, ':');
     writeValue(text, value);
   }
-  return ascii(text.writer, '}');
+  return writeAscii(text.writer, '}');
 }
 
 /** Writes a value as `/query` does. */
 function writeValue(text: EventText, value: FeedValue): void {
   const { writer } = text;
-  if (typeof value === 'number') real(writer, value);
+  if (typeof value === 'number') writeReal(writer, value);
   else if (typeof value === 'bigint')
-    ascii(writer, Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`);
+    writeAscii(writer, Number.isSafeInteger(Number(value)) ? `${value}` : `{"integer":"${value}"}`);
   else if (value instanceof LargeValue || (value !== null && value.length > SLICE_BYTES)) {
     const isText = value instanceof LargeValue ? value.isText : typeof value === 'string';
-    ascii(writer, isText ? '"' : '{"base64":"');
+    writeAscii(writer, isText ? '"' : '{"base64":"');
     text.add({ large: value });
-    ascii(text.writer, isText ? '"' : '"}');
-  } else if (value === null || typeof value === 'string') json(writer, value);
-  else json(writer, { base64: base64(value) });
+    writeAscii(text.writer, isText ? '"' : '"}');
+  } else if (value === null || typeof value === 'string') writeJson(writer, value);
+  else writeJson(writer, { base64: base64(value) });
 }

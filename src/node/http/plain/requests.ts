@@ -12,7 +12,7 @@ import {
   type BoundValue,
 } from '../../../core/engine/index.ts';
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
-import { ascii } from '../../../base/lib/json-text.ts';
+import { writeAscii } from '../../../base/lib/json-text.ts';
 import { list, object, text, wellFormed, type Fields } from '../shape.ts';
 import { NO_PARAMETERS, runStatement, type JsonOutput } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
@@ -86,11 +86,11 @@ export class PlainSql {
 
   async #runStatements(fields: Fields, output: JsonOutput): Promise<void> {
     const { writer } = output;
-    ascii(writer, '{"results":[');
+    writeAscii(writer, '{"results":[');
     const slicer = new TimeSlicer(this.#clock);
     for (const [position, statement] of list(fields, 'statements').entries()) {
       await slicer.next();
-      if (position > 0) ascii(writer, ',');
+      if (position > 0) writeAscii(writer, ',');
       try {
         await this.step(statement, output);
       } catch (error) {
@@ -102,7 +102,7 @@ export class PlainSql {
         throw new Failure('REQUEST_INVALID', message);
       }
     }
-    ascii(writer, ']}');
+    writeAscii(writer, ']}');
   }
 
   /** Fails if `work` leaves a transaction open: it will be rolled back, so the response must not report success. */
@@ -117,11 +117,11 @@ export class PlainSql {
 
   async #run(sql: string, mode: ExecutionMode, parameters: Parameters, output: JsonOutput): Promise<void> {
     const { writer } = output;
-    ascii(writer, '{');
+    writeAscii(writer, '{');
     try {
       const request = { sql, mode, parameters, style: mode === 'query' ? ROWS : { ...ROWS, isWithoutRows: true } };
       const { affectedRows, lastInsertId } = await runStatement(this.#session, this.#clock, request, output);
-      ascii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
+      writeAscii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
       this.#hasRun = true;
     } catch (error) {
       throw !this.#hasRun && needsLeader(error, this.#session.isLocal) ? new Misdirected() : error;

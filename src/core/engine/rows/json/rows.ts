@@ -1,7 +1,7 @@
 /** Writes the rows of a statement as JSON, directly from SQLite's memory, without JavaScript values in between. */
 
 import { decodeUtf8, encodeUtf8, type Writer } from '../../../../base/lib/bytes.ts';
-import { ascii, digits, real, short, textLiteral } from '../../../../base/lib/json-text.ts';
+import { writeAscii, writeInteger, writeReal, writeShortBytes, writeString } from '../../../../base/lib/json-text.ts';
 import { SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../../base/lib/sqlite-codes.ts';
 import { SqlError, TYPE_BLOB, TYPE_FLOAT, TYPE_INTEGER, TYPE_TEXT } from '../../../sqlite/index.ts';
 import type { Sqlite, SqlStatement } from '../../../sqlite/index.ts';
@@ -100,24 +100,24 @@ export class JsonRows implements RowWriter {
   }
 
   end(writer: Writer, _start: number, isLast: boolean): void {
-    if (isLast) ascii(writer, this.#style.end);
+    if (isLast) writeAscii(writer, this.#style.end);
   }
 
   writeRow(writer: Writer): void {
     const { beforeRow, afterRow, betweenRows, isWithoutRows } = this.#style;
     if (isWithoutRows === true) return;
     const start = writer.offset;
-    if (this.#hasRows) short(writer, betweenRows);
+    if (this.#hasRows) writeShortBytes(writer, betweenRows);
     this.#hasRows = true;
-    short(writer, beforeRow);
+    writeShortBytes(writer, beforeRow);
     for (let column = 0; column < this.columnCount; column++) {
-      if (column > 0) short(writer, COMMA);
+      if (column > 0) writeShortBytes(writer, COMMA);
       this.#writeValue(writer, column);
       if (writer.offset - start > this.#maxRowBytes) {
         throw new SqlError(SQLITE_TOOBIG, `a result row is larger than ${this.#maxRowBytes} bytes`);
       }
     }
-    short(writer, afterRow);
+    writeShortBytes(writer, afterRow);
   }
 
   #writeValue(writer: Writer, column: number): void {
@@ -128,41 +128,41 @@ export class JsonRows implements RowWriter {
       case TYPE_INTEGER: {
         const value = exports.sqlite3_column_double(pointer, column);
         if (Number.isSafeInteger(value)) {
-          short(writer, values.integer[0]);
-          digits(writer, value);
-          return short(writer, values.integer[1]);
+          writeShortBytes(writer, values.integer[0]);
+          writeInteger(writer, value);
+          return writeShortBytes(writer, values.integer[1]);
         }
-        short(writer, values.largeInteger[0]);
-        ascii(writer, String(exports.sqlite3_column_int64(pointer, column)));
-        return short(writer, values.largeInteger[1]);
+        writeShortBytes(writer, values.largeInteger[0]);
+        writeAscii(writer, String(exports.sqlite3_column_int64(pointer, column)));
+        return writeShortBytes(writer, values.largeInteger[1]);
       }
       case TYPE_FLOAT: {
         const value = exports.sqlite3_column_double(pointer, column);
-        if (values.infinite !== undefined && !Number.isFinite(value)) return short(writer, values.infinite);
-        short(writer, values.float[0]);
-        real(writer, value);
-        return short(writer, values.float[1]);
+        if (values.infinite !== undefined && !Number.isFinite(value)) return writeShortBytes(writer, values.infinite);
+        writeShortBytes(writer, values.float[0]);
+        writeReal(writer, value);
+        return writeShortBytes(writer, values.float[1]);
       }
       case TYPE_TEXT: {
         const text = exports.sqlite3_column_text(pointer, column);
         if (text === 0) throw connection.error(SQLITE_NOMEM);
-        short(writer, values.text[0]);
-        textLiteral(writer, heap.bytes, text, text + exports.sqlite3_column_bytes(pointer, column));
-        return short(writer, values.text[1]);
+        writeShortBytes(writer, values.text[0]);
+        writeString(writer, heap.bytes, text, text + exports.sqlite3_column_bytes(pointer, column));
+        return writeShortBytes(writer, values.text[1]);
       }
       case TYPE_BLOB: {
         const blob = exports.sqlite3_column_blob(pointer, column);
         const size = exports.sqlite3_column_bytes(pointer, column);
         if (blob === 0 && size > 0) throw connection.error(SQLITE_NOMEM);
         const { buffer, byteOffset } = heap.bytes;
-        short(writer, values.blob[0]);
+        writeShortBytes(writer, values.blob[0]);
         const bytes = Buffer.from(buffer, byteOffset + blob, size);
         const base64 = bytes.toString('base64');
-        ascii(writer, values.isUnpadded === true ? base64.slice(0, Math.ceil((size * 4) / 3)) : base64);
-        return short(writer, values.blob[1]);
+        writeAscii(writer, values.isUnpadded === true ? base64.slice(0, Math.ceil((size * 4) / 3)) : base64);
+        return writeShortBytes(writer, values.blob[1]);
       }
       default:
-        return short(writer, values.null);
+        return writeShortBytes(writer, values.null);
     }
   }
 }
