@@ -29,12 +29,12 @@ export function joiningNode({ raft, idFile, engine }: NodeParts, replica: Replic
     async onAdmitted(clusterId) {
       if (clusterId !== undefined) replica.identity.learn(clusterId);
       await idFile.write(self, { state: undefined, former: undefined });
-      replica.admitted();
+      replica.markAdmitted();
     },
     async bootstrap() {
       // If the node crashes during the next step, its log shows whether the cluster was bootstrapped.
       await idFile.write(self, { state: 'founding' });
-      replica.found();
+      replica.bootstrap();
       await new Promise<void>(resolve => engine.whenReady(resolve));
       await idFile.write(self, { state: undefined });
     },

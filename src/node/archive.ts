@@ -70,7 +70,7 @@ function archivedNode(parts: NodeParts, replica: Replica, report: () => NodeRepo
     get appliedIndex() {
       return replica.appliedIndex;
     },
-    keepProvisionalId: id => identity.keepProvisionalId(id),
+    keepProvisionalId: id => identity.saveProvisionalId(id),
     confirmLeadership: () => new Promise(resolve => replica.confirmLeadership(resolve)),
     askMembers: () => askMembers(parts, report()),
     termAt: index => raft.log.termAt(index),

@@ -92,7 +92,7 @@ export class LocalNode implements RunningNode {
     replica.start();
     try {
       if (raft.isOnlyVoter) {
-        await Promise.race([replica.witness.checked, startRefused]);
+        await Promise.race([replica.witness.stalenessChecked, startRefused]);
         await Promise.race([new Promise<void>(resolve => engine.whenReady(resolve)), startRefused]);
       }
       const boundAddress = await acceptor.listen(options.bind ?? options.address);
@@ -215,7 +215,7 @@ export class LocalNode implements RunningNode {
     const { clock } = this.#services.replica;
     const { progress, configuration } = this.#parts.raft;
     const heardMs = clock.monotonicMs() - SUCCESSOR_SILENCE_MS;
-    const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.heardMs ?? -Infinity) > heardMs;
+    const isUp = ({ id }: RaftPeer): boolean => (progress?.get(id)?.lastReplyMs ?? -Infinity) > heardMs;
     const voters = configuration.servers.filter(({ role }) => role === 'voter');
     // A handover needs a majority of the voters, counting this node.
     if (1 + voters.filter(isUp).length > voters.length / 2) await within(clock, HANDOVER_TIMEOUT_MS, this.handover());

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ChangeEvent, Client } from '../../src/client/index.ts';
-import { PAGES } from '../../src/core/log/index.ts';
+import { PAGE_FILE } from '../../src/core/log/index.ts';
 import { FeedCopy } from '../support/client/feed-copy.ts';
 import type { ClusterWorld, ClusterWorldOptions } from './cluster-world.ts';
 import { clientOf, feedWorld, fillSegment, simulateFeed } from './feed-simulation.ts';
@@ -107,7 +107,7 @@ test('a change feed listener switches to another node if its node cannot read th
     await world.sleep(2000);
     const member = world.members[1]!;
     member.hasFaults = true;
-    member.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGES });
+    member.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGE_FILE });
     const copy = new FeedCopy();
     await copy.readTo((await member.node!.connect('app')).changes({ initial: true }), await db.token());
     await copy.assertEqual(db, ['t']);

@@ -13,7 +13,7 @@ import {
   SQLITE_IOERR_READ,
   SQLITE_IOERR_NOT_LEADER,
 } from '../../src/base/lib/sqlite-codes.ts';
-import { PAGES } from '../../src/core/log/index.ts';
+import { PAGE_FILE } from '../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import type { DiskFault, OperationKind, SimulatedFiles } from '../../src/base/simulation/index.ts';
 import { History, INSERT, SCHEMA, SUMMARY, Violation } from './history.ts';
@@ -196,7 +196,7 @@ export async function sweepColdReads({ stride }: SweepOptions): Promise<number> 
   for (let at = 1; ; at += stride) {
     const life = new Life(at, true);
     const { world, files } = life;
-    files.inject({ code: 'EIO', at, kinds: ['read'], file: PAGES });
+    files.inject({ code: 'EIO', at, kinds: ['read'], file: PAGE_FILE });
     const retried = async (work: () => Promise<void>): Promise<void> =>
       work().catch((error: unknown) => {
         if (!(error instanceof DqliteError) || error.sqliteCode !== SQLITE_IOERR_READ) throw error;

@@ -1,7 +1,7 @@
 /** Counts the page deltas of a simulated cluster, and damages their bases in some runs. */
 
 import type { SeededRandom } from '../../src/base/lib/random.ts';
-import { Bases } from '../../src/core/peers/protocol/index.ts';
+import { BasePages } from '../../src/core/peers/protocol/index.ts';
 
 export const DELTA_MISMATCH = 'a page delta failed verification: this node requests full pages for 10 minutes';
 /** The probability that a base is damaged when it is used. */
@@ -9,8 +9,8 @@ const DAMAGE_RATE = 0.005;
 
 /** Watches all nodes in this thread, until the returned function is called. With `random`, it flips bits in bases. */
 export function watchPageDeltas(count: (what: string) => void, random: SeededRandom | undefined): () => void {
-  const { at } = Bases.prototype;
-  Bases.prototype.at = function (slot) {
+  const { at } = BasePages.prototype;
+  BasePages.prototype.at = function (slot) {
     const base = at.call(this, slot);
     count('bases of page deltas');
     if (random?.chance(DAMAGE_RATE) === true) {
@@ -19,5 +19,5 @@ export function watchPageDeltas(count: (what: string) => void, random: SeededRan
     }
     return base;
   };
-  return () => (Bases.prototype.at = at);
+  return () => (BasePages.prototype.at = at);
 }

@@ -4,7 +4,7 @@
  */
 
 import type { SeededRandom } from '../../src/base/lib/random.ts';
-import { PAGES } from '../../src/core/log/index.ts';
+import { PAGE_FILE } from '../../src/core/log/index.ts';
 import type { NodeOptions } from '../../src/node/index.ts';
 import { PAGE_SIZE } from '../../src/core/pages/index.ts';
 import { streamOf, type SimulatedFiles } from '../../src/base/simulation/index.ts';
@@ -93,7 +93,7 @@ export class Paging {
     }
     const kind = random.pick(['read', 'read', 'read', 'write', 'write', 'sync'] as const);
     const code = kind === 'write' && random.chance(0.5) ? 'ENOSPC' : 'EIO';
-    files.inject({ code, at, repeat, kinds: [kind], file: PAGES });
+    files.inject({ code, at, repeat, kinds: [kind], file: PAGE_FILE });
     return `${code} in page file ${kind}s`;
   }
 

@@ -31,7 +31,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   [
     'a finished page is overwritten in place',
     'core/pages/version-writer',
-    'this.#exclusive = new PageSet();\n        return',
+    'this.#exclusivePages = new PageSet();\n        return',
     'return',
     'stays intact',
   ],
@@ -71,7 +71,7 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   ['a hold does not retain its base version', STORE, '            retainBase();\n', '', MODEL],
   ['a pin does not retain its base version', STORE, '|| images.hasPinIn(from, end)', '|| end > this.committed', MODEL],
   ['old base versions are never released', STORE, 'images.hasPinIn(from, end)', 'true', MODEL],
-  ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES, 1);', '', MODEL],
+  ['an eviction is counted only once', 'core/pages/shared-table', 'Atomics.add(cells, NOTICES_CELL, 1);', '', MODEL],
   ['a spilled commit keeps the shared table', 'core/pages/shared-table', '|| hasSpilled', '', MODEL],
   [
     'a dormant database is not retained',
@@ -108,8 +108,8 @@ export const PAGE_FILE_MUTANTS: readonly Mutant[] = [
   [
     'a failed sync is retried',
     'core/log/page-storage',
-    'this.#synced.then(',
-    'this.#synced.catch(() => {}).then(',
+    'this.#lastSync.then(',
+    'this.#lastSync.catch(() => {}).then(',
     'no sync succeeds',
   ],
   ['a failed sync does not stop the node', UPKEEP, 'failure !== undefined', 'false', 'a failed sync'],
@@ -161,7 +161,7 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
   [
     'a writer does not keep the pages that it links',
     'core/pages/version-writer',
-    '        this.#use(source);\n',
+    '        this.#retainSource(source);\n',
     '',
     MODEL,
   ],
@@ -179,7 +179,13 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
     'false',
     'is not sent',
   ],
-  ['startup ignores that the pages are suspect', SNAPSHOTS, '|| names.includes(PAGES_SUSPECT)', '', 'suspect pages'],
+  [
+    'startup ignores that the pages are suspect',
+    SNAPSHOTS,
+    '|| names.includes(PAGES_SUSPECT_FILE)',
+    '',
+    'suspect pages',
+  ],
   [
     'an installed snapshot keeps dormant databases',
     'core/engine/engine',
@@ -190,7 +196,7 @@ export const SLOW_MUTANTS: readonly Mutant[] = [
   [
     'an idle node takes no snapshots to shrink the file',
     'core/replica/snapshots',
-    'this.#replacements = KEPT_SNAPSHOTS;',
+    'this.#forcedSnapshots = KEPT_SNAPSHOTS;',
     '',
     'after a VACUUM on the main',
   ],

@@ -141,7 +141,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'a leader keeps the bases of page deltas when it reconnects',
-    edits: [{ file: 'core/peers/peer-link', find: 'this.#bases = new Bases();', replace: '' }],
+    edits: [{ file: 'core/peers/peer-link', find: 'this.#bases = new BasePages();', replace: '' }],
     seed: 3,
     failure: /Violation: .*a page delta failed verification/,
   },

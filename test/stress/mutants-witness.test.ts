@@ -47,7 +47,7 @@ const MUTANTS: Readonly<Record<string, readonly [string, ...Patch[]]>> = {
   ],
   'a voter claims before it has been in step with its peer': [
     'old copy',
-    { file: 'core/raft/witness', find: 'this.isArmed && this.isInStep', replace: 'this.isArmed' },
+    { file: 'core/raft/witness', find: 'this.isArmed && this.hasCaughtUp', replace: 'this.isArmed' },
   ],
   'a sole voter leads without checking whether it is an old copy': [
     'old copy',

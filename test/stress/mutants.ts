@@ -32,8 +32,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a candidate counts its vote for itself before it is durable',
     file: 'election',
-    find: 'this.#request(disruptLeader);',
-    replace: 'this.#request(disruptLeader); this.#countVote(core.id);',
+    find: 'this.#requestVotes(disruptLeader);',
+    replace: 'this.#requestVotes(disruptLeader); this.#countVote(core.id);',
   },
   {
     what: 'an entry of an older term is committed by counting replicas',
@@ -57,13 +57,13 @@ export const MUTANTS: readonly Mutant[] = [
     what: 'a follower acknowledges entries that are not durable',
     file: 'follower',
     find: 'this.#unacknowledged.push(this.#matchIndex);',
-    replace: 'this.#answer(from, 0, this.#matchIndex);',
+    replace: 'this.#sendResult(from, 0, this.#matchIndex);',
   },
   {
     what: 'a follower acknowledges entries that it has not matched with the leader',
     file: 'follower',
-    find: 'this.#answer(from, 0, Math.min(core.storedIndex, this.#matchIndex));\n    }',
-    replace: 'this.#answer(from, 0, core.storedIndex);\n    }',
+    find: 'this.#sendResult(from, 0, Math.min(core.storedIndex, this.#matchIndex));\n    }',
+    replace: 'this.#sendResult(from, 0, core.storedIndex);\n    }',
   },
   {
     what: 'a follower commits entries that it has not matched with the leader',
@@ -104,7 +104,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a truncated membership change stays in effect',
     file: 'membership',
-    find: 'this.#uncommitted = this.#uncommitted.filter(placed => placed.index < index);',
+    find: 'this.#uncommitted = this.#uncommitted.filter(entry => entry.index < index);',
     replace: '',
   },
   {
@@ -147,7 +147,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'entries that shrink a database are sent to members that run old versions',
     file: 'replicator',
-    find: 'const needsSnapshot = next <= this.#unsafeIndex(progress);',
+    find: 'const needsSnapshot = next <= this.#lastWithheldIndex(progress);',
     replace: 'const needsSnapshot = false;',
   },
   {
@@ -165,7 +165,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     what: 'a node votes soon after it has heard from the leader',
     file: 'election',
-    find: 'leader !== undefined || nowMs - followed.atMs < settings.electionTimeoutMs',
+    find: 'leader !== undefined || nowMs - lastLeader.atMs < settings.electionTimeoutMs',
     replace: 'leader !== undefined',
   },
   {

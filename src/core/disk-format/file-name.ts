@@ -24,9 +24,9 @@ export interface SnapshotFileName {
 }
 
 const INDEX_DIGITS = 16;
-const CLOSED = /^(\d{16,})-(\d{16,})$/;
-const OPEN = /^open-(\d+)$/;
-const SNAPSHOT = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/;
+const CLOSED_PATTERN = /^(\d{16,})-(\d{16,})$/;
+const OPEN_PATTERN = /^open-(\d+)$/;
+const SNAPSHOT_PATTERN = /^snapshot-(\d+)-(\d+)-(\d+)(\.meta)?$/;
 const TEMPORARY_PREFIX = 'tmp-';
 
 export function formatFileName(name: FileName): string {
@@ -55,18 +55,18 @@ export function parseFileName(text: string): FileName | undefined {
 
 function readFileName(text: string): FileName | undefined {
   if (text.startsWith(TEMPORARY_PREFIX)) return { kind: 'temporary', of: text.slice(TEMPORARY_PREFIX.length) };
-  const open = OPEN.exec(text);
+  const open = OPEN_PATTERN.exec(text);
   if (open !== null) {
     const counter = safeNumber(open[1]);
     return counter >= 1 ? { kind: 'open', counter } : undefined;
   }
-  const closed = CLOSED.exec(text);
+  const closed = CLOSED_PATTERN.exec(text);
   if (closed !== null) {
     const first = safeNumber(closed[1]);
     const last = safeNumber(closed[2]);
     return first >= 1 && first <= last ? { kind: 'closed', first, last } : undefined;
   }
-  const snapshot = SNAPSHOT.exec(text);
+  const snapshot = SNAPSHOT_PATTERN.exec(text);
   if (snapshot !== null) {
     return {
       kind: snapshot[4] === undefined ? 'snapshot' : 'snapshotMeta',

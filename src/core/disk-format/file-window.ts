@@ -30,13 +30,13 @@ export class FileWindow {
   }
 
   /** Returns the `size` bytes at `offset`, which must be in the file. */
-  *exactly(offset: number, size: number): FileScan<Uint8Array> {
+  *readExactly(offset: number, size: number): FileScan<Uint8Array> {
     if (!this.#holds(offset, size)) yield* this.#load(offset, Math.max(size, WINDOW_SIZE));
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + size);
   }
 
   /** Returns between 1 and `sizeMax` bytes starting at `offset`. Reads from the file only if the window has none of them. */
-  *some(offset: number, sizeMax: number): FileScan<Uint8Array> {
+  *readSome(offset: number, sizeMax: number): FileScan<Uint8Array> {
     if (!this.#holds(offset, 1)) yield* this.#load(offset, WINDOW_SIZE);
     return this.#bytes.subarray(offset - this.#start, offset - this.#start + sizeMax);
   }

@@ -26,7 +26,7 @@ const FLAG_CONTENT_CHECKSUM = 0x04;
 const FLAG_DICTIONARY_ID = 0x01;
 
 /** This bit in the size of a block means that the block is not compressed. */
-const STORED = 0x80000000;
+const UNCOMPRESSED_BIT = 0x80000000;
 /** The largest size of a block is 4 ** (code + 4), from 64 KiB to 4 MiB. The code is in the upper half of its byte. */
 const BLOCK_CODES: readonly number[] = [4, 5, 6, 7];
 /** The maximum distance of an LZ4 match. */
@@ -39,8 +39,8 @@ const NATIVE_COPY_MIN_SIZE = 32;
 const STORED_BLOCK_CODE = 4;
 const STORED_BLOCK_SIZE = 65536;
 
-const CUT_LENGTH = 'truncated length';
-const TOO_MUCH = 'content exceeds the size limit';
+const TRUNCATED_LENGTH_ERROR = 'truncated length';
+const SIZE_LIMIT_ERROR = 'content exceeds the size limit';
 
 /** Returns whether a file with this beginning is an LZ4 frame. */
 export function isLz4Frame(bytes: Uint8Array): boolean {
@@ -63,12 +63,12 @@ export class Lz4FrameDecoder {
   readonly #output: (content: Uint8Array) => void;
   readonly #checksum = new XxHash32();
   #state: 'header' | 'blockSize' | 'block' | 'contentChecksum' | 'end' = 'header';
-  readonly #pieces = new StreamSplitter(HEADER_SIZE, HEADER_SIZE, piece => this.#consume(piece));
+  readonly #splitter = new StreamSplitter(HEADER_SIZE, HEADER_SIZE, piece => this.#consume(piece));
   #flags = 0;
   #blockSizeMax = 0;
   #isBlockStored = false;
   #contentSize = 0;
-  #produced = 0;
+  #outputBytes = 0;
   /** The output buffer: the last 64 KiB of content, which linked blocks refer to, followed by room for one block. */
   #window = new Uint8Array(0);
 
@@ -82,12 +82,12 @@ export class Lz4FrameDecoder {
   }
 
   push(chunk: Uint8Array): void {
-    this.#pieces.push(chunk);
+    this.#splitter.push(chunk);
   }
 
   /** Must be called after the last chunk. Throws DecodeError if the frame is not complete. */
   finish(): void {
-    if (this.#state !== 'end') this.#fail('unexpected end of data', this.#pieces.gathered);
+    if (this.#state !== 'end') this.#fail('unexpected end of data', this.#splitter.bufferedBytes);
   }
 
   #consume(piece: Uint8Array): void {
@@ -108,10 +108,10 @@ export class Lz4FrameDecoder {
 
   #expect(state: 'blockSize' | 'block' | 'contentChecksum' | 'end', size: number): void {
     this.#state = state;
-    this.#pieces.wanted = size;
+    this.#splitter.pieceSize = size;
   }
 
-  #has(flag: number): boolean {
+  #hasFlag(flag: number): boolean {
     return (this.#flags & flag) !== 0;
   }
 
@@ -120,50 +120,50 @@ export class Lz4FrameDecoder {
     if (reader.uint32('magic') !== MAGIC) this.#fail('invalid magic number');
     this.#flags = reader.uint8('flags');
     if ((this.#flags & VERSION_MASK) !== VERSION) this.#fail('unknown version', 4);
-    if (this.#has(FLAG_DICTIONARY_ID)) this.#fail('dictionaries are not supported', 4);
-    if (!this.#has(FLAG_CONTENT_SIZE)) this.#fail('missing content size', 4);
+    if (this.#hasFlag(FLAG_DICTIONARY_ID)) this.#fail('dictionaries are not supported', 4);
+    if (!this.#hasFlag(FLAG_CONTENT_SIZE)) this.#fail('missing content size', 4);
     const blockCode = reader.uint8('block descriptor') / 16;
     if (!BLOCK_CODES.includes(blockCode)) this.#fail('unknown block size', 5);
     this.#contentSize = reader.safeUint64('LZ4 frame: content size');
     if (reader.uint8('checksum') !== headerChecksum(header)) this.#fail('header checksum mismatch', HEADER_SIZE - 1);
     this.#blockSizeMax = 4 ** (blockCode + 4);
-    this.#pieces.grow(this.#blockSizeMax + WORD_SIZE);
+    this.#splitter.grow(this.#blockSizeMax + WORD_SIZE);
     this.#window = new Uint8Array(HISTORY_SIZE + this.#blockSizeMax);
     this.#expect('blockSize', WORD_SIZE);
   }
 
   #readBlockSize(word: number): void {
     if (word === 0) {
-      const missing = this.#contentSize - this.#produced;
+      const missing = this.#contentSize - this.#outputBytes;
       if (missing > 0) this.#fail(`content is ${missing} bytes shorter than declared`);
-      if (this.#has(FLAG_CONTENT_CHECKSUM)) this.#expect('contentChecksum', WORD_SIZE);
+      if (this.#hasFlag(FLAG_CONTENT_CHECKSUM)) this.#expect('contentChecksum', WORD_SIZE);
       else this.#expect('end', 0);
       return;
     }
-    this.#isBlockStored = word >= STORED;
-    const size = word % STORED;
+    this.#isBlockStored = word >= UNCOMPRESSED_BIT;
+    const size = word % UNCOMPRESSED_BIT;
     if (size > this.#blockSizeMax) this.#fail(`oversized block (${size} bytes)`);
-    this.#expect('block', size + (this.#has(FLAG_BLOCK_CHECKSUM) ? WORD_SIZE : 0));
+    this.#expect('block', size + (this.#hasFlag(FLAG_BLOCK_CHECKSUM) ? WORD_SIZE : 0));
   }
 
   #readBlock(piece: Uint8Array): void {
     let block = piece;
-    if (this.#has(FLAG_BLOCK_CHECKSUM)) {
+    if (this.#hasFlag(FLAG_BLOCK_CHECKSUM)) {
       block = piece.subarray(0, piece.length - WORD_SIZE);
       this.#check(xxhash32(block), piece, block.length, 'block');
     }
-    const isLinked = !this.#has(FLAG_INDEPENDENT_BLOCKS);
-    const sizeMax = Math.min(this.#blockSizeMax, this.#contentSize - this.#produced);
+    const isLinked = !this.#hasFlag(FLAG_INDEPENDENT_BLOCKS);
+    const sizeMax = Math.min(this.#blockSizeMax, this.#contentSize - this.#outputBytes);
     let content = block;
     if (!this.#isBlockStored) {
-      const oldest = HISTORY_SIZE - (isLinked ? Math.min(HISTORY_SIZE, this.#produced) : 0);
-      const end = decompress(block, this.#window, oldest, HISTORY_SIZE + sizeMax, this.#pieces.offset);
+      const oldest = HISTORY_SIZE - (isLinked ? Math.min(HISTORY_SIZE, this.#outputBytes) : 0);
+      const end = decompress(block, this.#window, oldest, HISTORY_SIZE + sizeMax, this.#splitter.offset);
       content = this.#window.subarray(HISTORY_SIZE, end);
     } else {
       if (block.length > sizeMax) this.#fail('content exceeds the declared size');
       if (isLinked) this.#window.set(block, HISTORY_SIZE);
     }
-    this.#produced += content.length;
+    this.#outputBytes += content.length;
     this.#checksum.update(content);
     this.#output(content);
     if (isLinked) this.#window.copyWithin(0, content.length, content.length + HISTORY_SIZE);
@@ -176,7 +176,7 @@ export class Lz4FrameDecoder {
 
   /** Throws DecodeError. `position` is the offset in the current piece. */
   #fail(what: string, position = 0): never {
-    throw new DecodeError(`LZ4 frame: ${what}`, this.#pieces.offset + position);
+    throw new DecodeError(`LZ4 frame: ${what}`, this.#splitter.offset + position);
   }
 }
 
@@ -191,10 +191,11 @@ function decompress(block: Uint8Array, window: Uint8Array, oldest: number, limit
     const token = block[from++] ?? failAt(blockOffset + from, 'missing final literals');
     let size = token >>> 4;
     if (size === 15) {
-      for (let more = 255; more === 255; size += more) more = block[from++] ?? failAt(blockOffset + from, CUT_LENGTH);
+      for (let more = 255; more === 255; size += more)
+        more = block[from++] ?? failAt(blockOffset + from, TRUNCATED_LENGTH_ERROR);
     }
     if (size > block.length - from) failAt(blockOffset + from, 'truncated literals');
-    if (size > limit - to) failAt(blockOffset + from, TOO_MUCH);
+    if (size > limit - to) failAt(blockOffset + from, SIZE_LIMIT_ERROR);
     if (size < NATIVE_COPY_MIN_SIZE) {
       for (let i = 0; i < size; i++) window[to + i] = block[from + i]!;
     } else {
@@ -210,10 +211,11 @@ function decompress(block: Uint8Array, window: Uint8Array, oldest: number, limit
     from += 2;
     size = token & 15;
     if (size === 15) {
-      for (let more = 255; more === 255; size += more) more = block[from++] ?? failAt(blockOffset + from, CUT_LENGTH);
+      for (let more = 255; more === 255; size += more)
+        more = block[from++] ?? failAt(blockOffset + from, TRUNCATED_LENGTH_ERROR);
     }
     size += MIN_MATCH_SIZE;
-    if (size > limit - to) failAt(blockOffset + from, TOO_MUCH);
+    if (size > limit - to) failAt(blockOffset + from, SIZE_LIMIT_ERROR);
     copyMatch(window, to, distance, size);
     to += size;
   }
@@ -279,7 +281,7 @@ export class StoredFrameWriter {
     for (let position = 0; position < chunk.length;) {
       if (this.#blockLeft === 0) {
         this.#blockLeft = Math.min(STORED_BLOCK_SIZE, this.#contentLeft);
-        emit(word(STORED + this.#blockLeft));
+        emit(word(UNCOMPRESSED_BIT + this.#blockLeft));
       }
       const whole = position === 0 && chunk.length <= this.#blockLeft;
       const piece = whole ? chunk : chunk.subarray(position, position + this.#blockLeft);

@@ -63,10 +63,10 @@ export function chooseMetadata(metadata1: Uint8Array | undefined, metadata2: Uin
 
   // Writes overwrite in place, so only the first write to a file can leave it short. C dqlite accepts any short file.
   // Here it is damage if the other file shows that the short file was once complete, because a vote may have been lost.
-  if (first.kind === 'short') return second.kind === 'brandNew' ? first : shortened('metadata1');
+  if (first.kind === 'short') return second.kind === 'brandNew' ? first : truncatedFile('metadata1');
   if (second.kind === 'short') {
     const created = first.kind === 'current' && first.metadata.version === 1;
-    return created ? second : shortened('metadata2');
+    return created ? second : truncatedFile('metadata2');
   }
 
   if (first.kind === 'brandNew') return second;
@@ -89,6 +89,6 @@ function chooseFrom(file: MetadataFile, bytes: Uint8Array | undefined): Metadata
   }
 }
 
-function shortened(file: MetadataFile): MetadataChoice {
+function truncatedFile(file: MetadataFile): MetadataChoice {
   return { kind: 'damaged', file, reason: `the file was truncated to less than ${METADATA_SIZE} bytes` };
 }

@@ -63,7 +63,7 @@ export function* scanSegment(fileSize: number, onBatch: (batch: SegmentBatch) =>
   if (fileSize < SEGMENT_HEADER_SIZE) {
     return (yield* isZeroFrom(file, 0)) ? { kind: 'unused' } : { kind: 'truncated', end: 0, resumeOffset: fileSize };
   }
-  const format = new Reader(yield* file.exactly(0, SEGMENT_HEADER_SIZE)).uint64('format');
+  const format = new Reader(yield* file.readExactly(0, SEGMENT_HEADER_SIZE)).uint64('format');
   if (format === 0n && (yield* isZeroFrom(file, SEGMENT_HEADER_SIZE))) return { kind: 'unused' };
   if (format !== SEGMENT_FORMAT) return { kind: 'wrongFormat', format };
 
@@ -87,8 +87,8 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
   const sizeMin = batchHeaderSize(1);
   let offset = start;
   while (offset + sizeMin <= fileSize) {
-    let bytes = yield* file.some(offset, fileSize);
-    if (bytes.length < sizeMin) bytes = yield* file.exactly(offset, sizeMin);
+    let bytes = yield* file.readSome(offset, fileSize);
+    if (bytes.length < sizeMin) bytes = yield* file.readExactly(offset, sizeMin);
     const distance = findCandidate(bytes, fileSize - offset);
     if (distance === undefined) {
       // Positions whose header did not fit into `bytes` are examined again, with the bytes that follow.
@@ -126,7 +126,7 @@ function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | B
     if (yield* isZeroFrom(file, offset)) return { kind: 'zeroTail', end: offset };
     return { kind: 'truncated', end: offset, resumeOffset: file.fileSize };
   }
-  const count = new Reader(yield* file.exactly(offset, BATCH_PREFIX_SIZE), CRCS_SIZE).uint64('entry count');
+  const count = new Reader(yield* file.readExactly(offset, BATCH_PREFIX_SIZE), CRCS_SIZE).uint64('entry count');
   // Check the count first: the CRC of zeros is 0, so a header of zeros would look intact.
   if (count === 0n && (yield* isZeroFrom(file, offset))) return { kind: 'zeroTail', end: offset };
   // The size of the batch is known only if its header is intact. Until then, a later batch can begin at any word.
@@ -136,11 +136,11 @@ function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | B
   }
   const headerSize = batchHeaderSize(Number(count));
   if (headerSize > sizeLeft) return { kind: 'truncated', end: offset, resumeOffset };
-  const header = yield* file.exactly(offset, headerSize);
+  const header = yield* file.readExactly(offset, headerSize);
   if (!isBatchHeaderIntact(header)) return { kind: 'invalid', end: offset, check: 'header checksum', resumeOffset };
 
   const expectedCrc = batchDataCrc(header);
-  const entries = describedEntries(header, offset + headerSize);
+  const entries = tryDecodeDescriptors(header, offset + headerSize);
   if (entries instanceof DecodeError) return { kind: 'malformed', end: offset, reason: entries.message };
   const end = entries.reduce((sum, entry) => sum + entry.dataSize, offset + headerSize);
   if (end > file.fileSize) return { kind: 'truncated', end: offset, resumeOffset: file.fileSize };
@@ -149,7 +149,7 @@ function* readBatch(file: FileWindow, offset: number): FileScan<SegmentBatch | B
   return { kind: 'batch', offset, end, entries };
 }
 
-function describedEntries(header: Uint8Array, dataOffset: number): StoredEntry[] | DecodeError {
+function tryDecodeDescriptors(header: Uint8Array, dataOffset: number): StoredEntry[] | DecodeError {
   try {
     return decodeDescriptors(header, dataOffset);
   } catch (error) {
@@ -161,7 +161,7 @@ function describedEntries(header: Uint8Array, dataOffset: number): StoredEntry[]
 function* rangeCrc(file: FileWindow, start: number, end: number): FileScan<number> {
   let crc = 0;
   for (let offset = start; offset < end;) {
-    const bytes = yield* file.some(offset, end - offset);
+    const bytes = yield* file.readSome(offset, end - offset);
     crc = crc32(bytes, crc);
     offset += bytes.length;
   }
@@ -170,7 +170,7 @@ function* rangeCrc(file: FileWindow, start: number, end: number): FileScan<numbe
 
 function* isZeroFrom(file: FileWindow, start: number): FileScan<boolean> {
   for (let offset = start; offset < file.fileSize;) {
-    const bytes = yield* file.some(offset, file.fileSize - offset);
+    const bytes = yield* file.readSome(offset, file.fileSize - offset);
     for (let i = 0; i < bytes.length; i++) if (bytes[i] !== 0) return false;
     offset += bytes.length;
   }

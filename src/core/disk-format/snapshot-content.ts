@@ -16,7 +16,7 @@ const SHARED_FORMAT = 0xd7n;
 const GROUP_PAGES = 512;
 const HEADER_SIZE = 16;
 /** The size of the two fields after a database's name: the sizes of its main file and of its WAL. */
-const SIZES_SIZE = 16;
+const SIZE_FIELDS_BYTES = 16;
 const WAL_FRAME_SIZE = WAL_FRAME_HEADER_SIZE + PAGE_SIZE;
 /** SQLite's limit for the pages of a database. */
 const PAGES_MAX = 4_294_967_294;
@@ -62,7 +62,7 @@ export function encodePageSources(sources: Int32Array): Uint8Array {
 export function snapshotContentSize(databases: readonly DatabaseExtent[]): number {
   let size = HEADER_SIZE;
   for (const { name, pageCount } of databases) {
-    size += pad8(name.length + 1) + SIZES_SIZE + pageCount * PAGE_SIZE;
+    size += pad8(name.length + 1) + SIZE_FIELDS_BYTES + pageCount * PAGE_SIZE;
   }
   return size;
 }
@@ -93,7 +93,7 @@ export class SnapshotContentReader {
   readonly #sink: SnapshotSink;
   readonly #parser: Parser<void>;
   /** Splits the input into the pieces that the parser requests. The requested size is 0 once the snapshot is complete. */
-  readonly #pieces: StreamSplitter;
+  readonly #splitter: StreamSplitter;
   /** The names of all databases so far, as byte strings. */
   readonly #names = new Set<string>();
   /** The sizes of all complete databases in pages; undefined unless shared pages are left out. */
@@ -101,45 +101,45 @@ export class SnapshotContentReader {
 
   constructor(sink: SnapshotSink) {
     this.#sink = sink;
-    this.#parser = this.#content();
-    this.#pieces = new StreamSplitter(this.#parser.next().value ?? 0, WAL_FRAME_SIZE, piece => this.#consume(piece));
+    this.#parser = this.#parseContent();
+    this.#splitter = new StreamSplitter(this.#parser.next().value ?? 0, WAL_FRAME_SIZE, piece => this.#consume(piece));
   }
 
   push(chunk: Uint8Array): void {
-    this.#pieces.push(chunk);
+    this.#splitter.push(chunk);
   }
 
   #consume(piece: Uint8Array): void {
-    if (this.#pieces.wanted === 0) throw new DecodeError('unexpected bytes after the snapshot', this.#offset);
-    this.#pieces.wanted = this.#parser.next(piece).value ?? 0;
+    if (this.#splitter.pieceSize === 0) throw new DecodeError('unexpected bytes after the snapshot', this.#offset);
+    this.#splitter.pieceSize = this.#parser.next(piece).value ?? 0;
   }
 
   /** The content offset of the piece being parsed. */
   get #offset(): number {
-    return this.#pieces.offset;
+    return this.#splitter.offset;
   }
 
   /** Must be called after the last chunk. Throws DecodeError if the snapshot is not complete. */
   finish(): void {
-    const { wanted, gathered } = this.#pieces;
-    if (wanted !== 0) throw new DecodeError('truncated snapshot', this.#offset + gathered);
+    const { pieceSize, bufferedBytes } = this.#splitter;
+    if (pieceSize !== 0) throw new DecodeError('truncated snapshot', this.#offset + bufferedBytes);
   }
 
-  *#content(): Parser<void> {
+  *#parseContent(): Parser<void> {
     const header = new Reader(yield HEADER_SIZE);
     const format = header.uint64('format');
     if (format === SHARED_FORMAT && this.#sink.sharedPage !== undefined) this.#sizes = [];
     else if (format !== FORMAT) throw new DecodeError(`unsupported snapshot format ${format}`, 0);
     const databaseCount = header.uint64('database count');
-    for (let i = 0n; i < databaseCount; i++) yield* this.#database();
+    for (let i = 0n; i < databaseCount; i++) yield* this.#parseDatabase();
   }
 
-  *#database(): Parser<void> {
-    const name = yield* this.#name();
+  *#parseDatabase(): Parser<void> {
+    const name = yield* this.#parseName();
     const key = String.fromCharCode(...name);
     if (this.#names.has(key)) throw new DecodeError('duplicate database name', this.#offset);
     this.#names.add(key);
-    const sizes = new Reader(yield SIZES_SIZE);
+    const sizes = new Reader(yield SIZE_FIELDS_BYTES);
     const mainSize = sizes.uint64('database file size');
     const walSize = sizes.uint64('WAL size');
     if (mainSize === 0n || mainSize % BigInt(PAGE_SIZE) !== 0n || mainSize > PAGES_MAX * PAGE_SIZE) {
@@ -155,14 +155,14 @@ export class SnapshotContentReader {
 
     const mainPages = Number(mainSize) / PAGE_SIZE;
     this.#sink.beginDatabase(name, mainPages);
-    if (this.#sizes !== undefined) yield* this.#sharedPages(mainPages, this.#sizes);
+    if (this.#sizes !== undefined) yield* this.#parseSharedPages(mainPages, this.#sizes);
     else for (let pageNumber = 1; pageNumber <= mainPages; pageNumber++) this.#sink.page(pageNumber, yield PAGE_SIZE);
     this.#sink.endDatabase(
-      walSize === 0n ? mainPages : yield* this.#wal(Number(framesSize) / WAL_FRAME_SIZE, mainPages),
+      walSize === 0n ? mainPages : yield* this.#parseWal(Number(framesSize) / WAL_FRAME_SIZE, mainPages),
     );
   }
 
-  *#sharedPages(pageCount: number, sizes: number[]): Parser<void> {
+  *#parseSharedPages(pageCount: number, sizes: number[]): Parser<void> {
     for (let before = 0; before < pageCount; before += GROUP_PAGES) {
       const length = Math.min(GROUP_PAGES, pageCount - before);
       const reader = new Reader(yield pageSourcesSize(length));
@@ -177,7 +177,7 @@ export class SnapshotContentReader {
     sizes.push(pageCount);
   }
 
-  *#name(): Parser<Uint8Array> {
+  *#parseName(): Parser<Uint8Array> {
     const text = new Uint8Array(NAME_SIZE_MAX + 1);
     for (let size = 0; size < text.length; size += WORD_SIZE) {
       text.set(yield WORD_SIZE, size);
@@ -188,7 +188,7 @@ export class SnapshotContentReader {
   }
 
   /** Passes the pages of the WAL to the sink. Returns the size of the database in pages. */
-  *#wal(frameCount: number, mainPages: number): Parser<number> {
+  *#parseWal(frameCount: number, mainPages: number): Parser<number> {
     const wal = new WalReader(yield WAL_HEADER_SIZE, PAGE_SIZE, this.#offset);
     let pageCount = mainPages;
     let isInTransaction = false;

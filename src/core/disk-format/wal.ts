@@ -41,7 +41,7 @@ export class WalReader {
       throw new DecodeError(`unexpected WAL page size ${view.getUint32(8)}`, offset + 8);
     this.#salts = view.getBigUint64(16);
     this.#littleEndian = magic === MAGIC_LITTLE_ENDIAN;
-    this.#sum(view, 0, 24);
+    this.#updateChecksum(view, 0, 24);
     if (!this.#matches(view, 24)) throw new DecodeError('WAL header checksum mismatch', offset + 24);
   }
 
@@ -50,14 +50,14 @@ export class WalReader {
     const pageNumber = view.getUint32(0);
     if (pageNumber === 0) throw new DecodeError('WAL frame has the invalid page number 0', offset);
     if (view.getBigUint64(8) !== this.#salts) throw new DecodeError('WAL frame with mismatched salts', offset + 8);
-    this.#sum(view, 0, 8);
-    this.#sum(view, WAL_FRAME_HEADER_SIZE, frame.length);
+    this.#updateChecksum(view, 0, 8);
+    this.#updateChecksum(view, WAL_FRAME_HEADER_SIZE, frame.length);
     if (!this.#matches(view, 16)) throw new DecodeError('WAL frame checksum mismatch', offset + 16);
     return { pageNumber, commitPages: view.getUint32(4), page: frame.subarray(WAL_FRAME_HEADER_SIZE) };
   }
 
   /** Adds bytes to the checksum, which continues from frame to frame. */
-  #sum(view: DataView, start: number, end: number): void {
+  #updateChecksum(view: DataView, start: number, end: number): void {
     let sum1 = this.#sum1;
     let sum2 = this.#sum2;
     for (let offset = start; offset < end; offset += 8) {

@@ -30,10 +30,10 @@ export class XxHash32 {
       this.#tail.set(bytes.subarray(0, start), this.#tailSize);
       this.#tailSize += start;
       if (this.#tailSize < STRIPE_SIZE) return;
-      this.#stripes(this.#tail, 0, STRIPE_SIZE);
+      this.#processStripes(this.#tail, 0, STRIPE_SIZE);
     }
     const end = bytes.length - ((bytes.length - start) % STRIPE_SIZE);
-    this.#stripes(bytes, start, end);
+    this.#processStripes(bytes, start, end);
     this.#tail.set(bytes.subarray(end));
     this.#tailSize = bytes.length - end;
   }
@@ -60,7 +60,7 @@ export class XxHash32 {
     return (hash ^ (hash >>> 16)) >>> 0;
   }
 
-  #stripes(bytes: Uint8Array, start: number, end: number): void {
+  #processStripes(bytes: Uint8Array, start: number, end: number): void {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let lane1 = this.#lane1;
     let lane2 = this.#lane2;

@@ -47,5 +47,5 @@ test('a database written several times in one event loop iteration gets only one
   }
   assert.equal(turns.length, 1);
   while (turns.length > 0) turns.shift()!();
-  assert.equal(store.hasPending, false);
+  assert.equal(store.hasImagesToRecycle, false);
 });

@@ -88,7 +88,7 @@ export class Maintenance {
 
   /** Recycles the pages of versions that no longer have readers, in later event loop turns. */
   recycle(store: PageStore): void {
-    if (!store.hasPending) return;
+    if (!store.hasImagesToRecycle) return;
     this.#storesToRecycle.add(store);
     this.#recycleSoon();
   }
@@ -102,7 +102,7 @@ export class Maintenance {
       if (store === undefined) return;
       store.recycle(RECYCLE_SLICE);
       this.#storesToRecycle.delete(store);
-      if (store.hasPending) this.#storesToRecycle.add(store);
+      if (store.hasImagesToRecycle) this.#storesToRecycle.add(store);
       if (this.#storesToRecycle.size > 0) this.#recycleSoon();
     });
   }

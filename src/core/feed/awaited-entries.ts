@@ -8,14 +8,14 @@ import { SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
 import type { FeedNode } from './interfaces.ts';
 
 /** After waiting this many election timeouts, this node asks the leader for its commit index. */
-const PATIENCE_TIMEOUTS = 3;
+const ASK_AFTER_TIMEOUTS = 3;
 const ASK_INTERVAL_MS = 1000;
 
 type Source = Pick<FeedNode, 'clock' | 'electionTimeoutMs' | 'appliedIndex' | 'leaderCommit' | 'confirmCommit'>;
 
 export class AwaitedEntries {
   readonly #node: Source;
-  #answer: { readonly askedMs: number; readonly index: number | 'unsupported' } | undefined = undefined;
+  #leaderResponse: { readonly askedMs: number; readonly index: number | 'unsupported' } | undefined = undefined;
   #nextAskMs = -Infinity;
 
   constructor(node: Source) {
@@ -29,9 +29,12 @@ export class AwaitedEntries {
   isLost(index: number, sinceMs: number): boolean {
     const node = this.#node;
     const applied = node.appliedIndex();
-    const isLate = node.clock.monotonicMs() - sinceMs > PATIENCE_TIMEOUTS * node.electionTimeoutMs;
+    const isLate = node.clock.monotonicMs() - sinceMs > ASK_AFTER_TIMEOUTS * node.electionTimeoutMs;
     if (!isLate || applied >= index || applied < (node.leaderCommit() ?? Infinity)) return false;
-    const committed = this.#answer !== undefined && this.#answer.askedMs > sinceMs ? this.#answer.index : undefined;
+    const committed =
+      this.#leaderResponse !== undefined && this.#leaderResponse.askedMs > sinceMs
+        ? this.#leaderResponse.index
+        : undefined;
     if (committed === 'unsupported') {
       throw new SqlError(
         SQLITE_ERROR,
@@ -40,17 +43,17 @@ export class AwaitedEntries {
       );
     }
     if (committed !== undefined && committed < index) return applied >= committed;
-    this.#ask();
+    this.#askLeader();
     return false;
   }
 
-  #ask(): void {
+  #askLeader(): void {
     const askedMs = this.#node.clock.monotonicMs();
     if (askedMs < this.#nextAskMs) return;
     this.#nextAskMs = Infinity;
     void this.#node.confirmCommit().then(index => {
       this.#nextAskMs = askedMs + ASK_INTERVAL_MS;
-      if (index !== undefined) this.#answer = { askedMs, index };
+      if (index !== undefined) this.#leaderResponse = { askedMs, index };
     });
   }
 }

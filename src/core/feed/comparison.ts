@@ -39,53 +39,55 @@ export class StepComparison {
   readonly #source: Generator<FeedPart | undefined, void>;
   readonly #parts: SharedPart[] = [];
   /** The number of the first part that is still cached. */
-  #first = 0;
-  readonly #kept: RetainedParts;
+  #firstPartNumber = 0;
+  readonly #retainedParts: RetainedParts;
   #isComplete = false;
   #failure: { readonly error: unknown } | undefined = undefined;
   #users = 1;
 
   constructor(key: ComparisonKey, source: Generator<FeedPart | undefined, void>, kept: RetainedParts) {
-    this.#kept = kept;
+    this.#retainedParts = kept;
     this.key = key;
     this.#source = source;
   }
 
   hasDropped(number: number): boolean {
-    return number < this.#first;
+    return number < this.#firstPartNumber;
   }
 
   /** Returns a batch of changed rows, or undefined if the time slice ends first. Throws if a page is unreadable. */
   part(number: number): SharedPart | undefined {
     if (this.#failure !== undefined) throw this.#failure.error;
     const parts = this.#parts;
-    while (number >= this.#first + parts.length) {
+    while (number >= this.#firstPartNumber + parts.length) {
       if (this.#isComplete) throw new RangeError('the position is beyond the end of its commit');
       const part = this.#next();
       if (part === undefined) return undefined;
       parts.push({ ...part, events: new Map() });
       this.#isComplete = part.isLast;
       if (part.isLast) this.#source.return();
-      else this.#keep(part);
+      else this.#retainPart(part);
     }
-    return parts[number - this.#first];
+    return parts[number - this.#firstPartNumber];
   }
 
   /** Returns the event for a filter if the step has a single part, and another listener has already received it. */
-  onlyEvent(filter: TableFilter): FeedEvent | undefined {
+  singlePartEvent(filter: TableFilter): FeedEvent | undefined {
     const part = this.#parts[0];
-    return this.#first === 0 && part?.isLast === true && !part.needsPages ? part.events.get(filter) : undefined;
+    return this.#firstPartNumber === 0 && part?.isLast === true && !part.needsPages
+      ? part.events.get(filter)
+      : undefined;
   }
 
   /** Adds a part to the shared cache, evicting the oldest parts of any comparison to make room. */
-  #keep({ bytes }: FeedPart): void {
-    const kept = this.#kept;
+  #retainPart({ bytes }: FeedPart): void {
+    const kept = this.#retainedParts;
     kept.bytes += bytes;
     while (kept.parts.length >= KEPT_PARTS || (kept.parts.length > 0 && kept.bytes > KEPT_BYTES)) {
       const oldest = kept.parts.shift()!;
       kept.bytes -= oldest.bytes;
       oldest.comparison.#parts.shift();
-      oldest.comparison.#first++;
+      oldest.comparison.#firstPartNumber++;
     }
     kept.parts.push({ comparison: this, bytes });
   }
@@ -115,20 +117,20 @@ export class Comparisons {
   readonly #slice: TimeSlice;
   /** The comparisons that other listeners can join, newest first. */
   readonly #shared: StepComparison[] = [];
-  readonly #kept: RetainedParts = { parts: new Queue(), bytes: 0 };
+  readonly #retainedParts: RetainedParts = { parts: new Queue(), bytes: 0 };
 
   constructor(slice: TimeSlice) {
     this.#slice = slice;
   }
 
   /** Returns a comparison that other listeners may share. The caller must retain both versions and call `unuse` afterwards. */
-  shared(key: ComparisonKey, hints: PageHints): StepComparison {
+  acquireShared(key: ComparisonKey, hints: PageHints): StepComparison {
     const { from, to, filter } = key;
     const found = this.#shared.find(
       ({ key: other }) => other.to === to && other.from === from && other.filter === filter,
     );
     if (found !== undefined) return found.use();
-    const comparison = this.separate(key, hints);
+    const comparison = this.createPrivate(key, hints);
     if (this.#shared.unshift(comparison) > MAX_SHARED) this.#shared.pop()!.unuse();
     return comparison.use();
   }
@@ -136,12 +138,12 @@ export class Comparisons {
   /** Returns the cached event for the latest step, if any. This is the fast path for all but the first listener at that step. */
   latestEvent(from: RetainedVersion, filter: TableFilter): FeedEvent | undefined {
     const latest = this.#shared[0];
-    return latest?.key.from === from && latest.key.to === from.next ? latest.onlyEvent(filter) : undefined;
+    return latest?.key.from === from && latest.key.to === from.next ? latest.singlePartEvent(filter) : undefined;
   }
 
-  /** Like `shared`, for a single listener. */
-  separate(key: ComparisonKey, hints: PageHints): StepComparison {
-    return new StepComparison(key, compare(key, hints, this.#slice), this.#kept);
+  /** Creates a comparison that is not shared with other listeners. */
+  createPrivate(key: ComparisonKey, hints: PageHints): StepComparison {
+    return new StepComparison(key, compare(key, hints, this.#slice), this.#retainedParts);
   }
 
   /** Stops sharing the current comparisons, which frees those without listeners. */

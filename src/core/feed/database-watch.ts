@@ -30,16 +30,16 @@ export class DatabaseWatch {
   readonly #user: string;
   readonly #matches: (name: string) => boolean;
   readonly #sink: DatabaseWatchSink;
-  readonly #ends: (() => void)[];
+  readonly #cleanups: (() => void)[];
   readonly #startMs: number;
   /** The subscriber's position, until the first event has been sent. */
   #after: FeedPosition | undefined;
   /** The first event waits until this node has applied this entry. */
   #notBefore: number;
   /** The entry that the last event covered, and the subscriber's permissions at that time. */
-  #sent: { readonly index: number; readonly grants: string } | undefined = undefined;
+  #lastSent: { readonly index: number; readonly grants: string } | undefined = undefined;
   /** The databases changed since the last event; undefined if they must be looked up in the change index. */
-  #pending: Set<string> | undefined = undefined;
+  #pendingKeys: Set<string> | undefined = undefined;
   #isScheduled = false;
   #isClosed = false;
 
@@ -53,11 +53,11 @@ export class DatabaseWatch {
     const position = after === undefined ? undefined : parsePosition(after);
     this.#after = position === undefined || isForeign(position, node.clusterId()) ? undefined : position;
     this.#notBefore = this.#after?.index ?? Infinity;
-    this.#ends = [
+    this.#cleanups = [
       feeds.addHeartbeatStream(this),
       node.addLocalReader(),
       node.whenApplied(() => this.wake()),
-      node.engine.changeIndex.listen(key => this.#pending?.add(key)),
+      node.engine.changeIndex.listen(key => this.#pendingKeys?.add(key)),
     ];
     if (this.#after === undefined) void this.#startAtLeader();
     else this.wake();
@@ -77,7 +77,7 @@ export class DatabaseWatch {
     this.#isScheduled = true;
     this.#feeds.node.clock.defer(() => {
       this.#isScheduled = false;
-      const event = this.#next();
+      const event = this.#nextEvent();
       if (event !== undefined) this.#sink.send(event);
     });
   }
@@ -94,24 +94,24 @@ export class DatabaseWatch {
       return this.end(error);
     }
     if (this.#sink.isFull) return;
-    const event = this.#next();
+    const event = this.#nextEvent();
     // Send an empty event to keep an idle subscriber's position recent enough to resume from on other nodes.
-    const position = this.#sent && positionAt(node, this.#sent.index);
+    const position = this.#lastSent && positionAt(node, this.#lastSent.index);
     this.#sink.send(event ?? (position === undefined ? undefined : { ...NO_CHANGES, position }));
   }
 
   /** Returns the next event, and counts it as sent. */
-  #next(): DatabaseChanges | undefined {
+  #nextEvent(): DatabaseChanges | undefined {
     const { node } = this.#feeds;
     const { engine } = node;
     const index = node.appliedIndex();
-    if (this.#sink.isFull || engine.isInstalling) this.#pending = undefined;
+    if (this.#sink.isFull || engine.isInstalling) this.#pendingKeys = undefined;
     if (this.#isClosed || this.#sink.isFull || engine.isInstalling || index < this.#notBefore) return undefined;
-    const isFirst = this.#sent === undefined;
+    const isFirst = this.#lastSent === undefined;
     const grants = engine.permissions.fingerprintOf(this.#user);
     const keys = this.#changedKeys(grants);
-    this.#sent = { index, grants };
-    this.#pending = new Set();
+    this.#lastSent = { index, grants };
+    this.#pendingKeys = new Set();
     const [changed, deleted]: [string[], string[]] = [[], []];
     for (const key of keys ?? engine.readableBy(this.#user).map(database => database.key)) {
       const name = nameOf(key);
@@ -126,10 +126,10 @@ export class DatabaseWatch {
   #changedKeys(grants: string): Iterable<string> | undefined {
     const { node, terms } = this.#feeds;
     const { changeIndex } = node.engine;
-    const [sent, after] = [this.#sent, this.#after];
+    const [sent, after] = [this.#lastSent, this.#after];
     if (sent !== undefined) {
       if (sent.grants !== grants || sent.index < changeIndex.horizon) return undefined;
-      return this.#pending ?? changeIndex.changedSince(sent.index);
+      return this.#pendingKeys ?? changeIndex.changedSince(sent.index);
     }
     if (after === undefined || (after.term !== undefined && terms.matches(after.index, after.term) !== true))
       return undefined;
@@ -145,6 +145,6 @@ export class DatabaseWatch {
 
   close(): void {
     this.#isClosed = true;
-    for (const end of this.#ends.splice(0)) end();
+    for (const end of this.#cleanups.splice(0)) end();
   }
 }

@@ -26,7 +26,7 @@ const MAX_LISTENERS = 10_000;
 /** Maximum number of databases whose versions are retained for other nodes. Further requests are ignored. */
 const MAX_DATABASES = 30_000;
 
-const useAnotherNode = (reason: string): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, reason);
+const failoverError = (reason: string): SqlError => new SqlError(SQLITE_IOERR_NOT_LEADER, reason);
 
 /** A stream that gets a heartbeat each second, and ends when its client should use another node. */
 interface HeartbeatStream {
@@ -52,7 +52,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /** The subscriptions that wait for this node to catch up. */
   readonly #waitingForLog = new Set<FeedSubscription>();
   readonly #replayQueue = new Set<FeedSubscription>();
-  #replays = 0;
+  #replayCount = 0;
   #lastReplayId = 0;
   #isScheduled = false;
   #timer: Timer | undefined = undefined;
@@ -78,35 +78,35 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Returns why a listener should use another node now, or undefined. */
-  unavailable(): SqlError | undefined {
-    if (this.#isClosed) return useAnotherNode('this node is shutting down');
-    if (!this.node.receivesLog()) return useAnotherNode('this node does not have a replica of the data');
-    if (this.node.leaderCommit() === undefined) return useAnotherNode('this node has no contact with a leader');
+  unavailableError(): SqlError | undefined {
+    if (this.#isClosed) return failoverError('this node is shutting down');
+    if (!this.node.receivesLog()) return failoverError('this node does not have a replica of the data');
+    if (this.node.leaderCommit() === undefined) return failoverError('this node has no contact with a leader');
     return this.#progress.stuckTicks < STUCK_TICKS
       ? undefined
-      : useAnotherNode('this node has fallen behind the leader');
+      : failoverError('this node has fallen behind the leader');
   }
 
   /** Returns why this node accepts no further listener now, or undefined. */
-  refusal(): SqlError | undefined {
+  admissionError(): SqlError | undefined {
     const isFull = this.#subscriptions.size + this.#heartbeatStreams.size >= MAX_LISTENERS;
-    return isFull ? useAnotherNode(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailable();
+    return isFull ? failoverError(`this node already has ${MAX_LISTENERS} listeners`) : this.unavailableError();
   }
 
   /** Throws SqlError if the request is invalid or not permitted, or if this node cannot serve it now. */
   subscribe(request: FeedRequest, sink: FeedSink): FeedSubscription {
-    const defect = feedOptionsError(request);
-    if (defect !== undefined) throw new SqlError(SQLITE_MISUSE, defect);
-    const refusal = this.refusal();
+    const problem = feedOptionsError(request);
+    if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, problem);
+    const refusal = this.admissionError();
     if (refusal !== undefined) throw refusal;
     const database = this.#watch(request.key, request.user);
     const subscription = new FeedSubscription(this, database, request, sink);
     this.#subscriptions.add(subscription);
     this.#removeLocalReader ??= this.node.addLocalReader();
-    if (database.notice === 'none') {
-      database.notice = 'sent';
+    if (database.retainRequest === 'none') {
+      database.retainRequest = 'sent';
       void this.node.askToRetain([request.key]).then(() => {
-        database.notice = 'done';
+        database.retainRequest = 'done';
         database.wake();
       });
     }
@@ -124,11 +124,11 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     engine.permissions.check(user, key, 'read');
     let database = this.#databases.get(key);
     if (database === undefined) {
-      const defect = nameError(keyBytes(key));
-      if (defect !== undefined) throw new SqlError(SQLITE_CANTOPEN, defect);
+      const problem = nameError(keyBytes(key));
+      if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
       this.#databases.set(key, (database = new WatchedDatabase(engine.catalog.open(key), this)));
     }
-    database.wantedMs = clock.monotonicMs();
+    database.lastListenerMs = clock.monotonicMs();
     this.#observe();
     return database;
   }
@@ -142,14 +142,14 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
 
   #observe(): void {
     if (this.#stopObserving !== undefined) return;
-    this.#stopObserving = this.node.whenApplied(() => this.#applied());
-    this.#applied();
+    this.#stopObserving = this.node.whenApplied(() => this.#onApplied());
+    this.#onApplied();
     this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
   }
 
-  #applied(): void {
+  #onApplied(): void {
     this.indexBeforeSnapshot = this.node.appliedIndex();
-    this.terms.applied(this.indexBeforeSnapshot);
+    this.terms.onApplied(this.indexBeforeSnapshot);
     for (const subscription of this.#waitingForLog) subscription.wake();
     this.#waitingForLog.clear();
   }
@@ -166,18 +166,18 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   beginReplay(subscription: FeedSubscription): number | undefined {
-    if (this.#replays >= MAX_REPLAYS) return void this.#replayQueue.add(subscription);
+    if (this.#replayCount >= MAX_REPLAYS) return void this.#replayQueue.add(subscription);
     this.#replayQueue.delete(subscription);
-    this.#replays++;
+    this.#replayCount++;
     return ++this.#lastReplayId;
   }
 
   endReplay(): void {
-    this.#replays--;
+    this.#replayCount--;
     for (const subscription of this.#replayQueue) subscription.wake();
   }
 
-  closed(subscription: FeedSubscription): void {
+  onSubscriptionClosed(subscription: FeedSubscription): void {
     for (const set of [this.#subscriptions, this.#waitingForLog, this.#replayQueue]) set.delete(subscription);
     if (this.#subscriptions.size > 0) return;
     this.#removeLocalReader?.();
@@ -199,22 +199,23 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   // --- Maintenance ----------------------------------------------------------------------------------------------
 
   #tick(): void {
-    this.#noteProgress();
-    const refusal = this.#progress.stuckTicks < STUCK_TICKS && this.node.receivesLog() ? undefined : this.unavailable();
+    this.#trackProgress();
+    const refusal =
+      this.#progress.stuckTicks < STUCK_TICKS && this.node.receivesLog() ? undefined : this.unavailableError();
     for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams]) {
       if (refusal === undefined) subscription.beat();
       else subscription.end(refusal);
     }
     this.comparisons.clear();
     this.recent.expire();
-    this.#limitHeld();
+    this.#limitHeldVersions();
     this.largeSteps.tick();
-    this.#renew();
-    if (this.#databases.size + this.#heartbeatStreams.size === 0) this.#rest();
+    this.#renewRetention();
+    if (this.#databases.size + this.#heartbeatStreams.size === 0) this.#stopTicking();
     else this.#timer = this.node.clock.setTimer(TICK_MS, () => this.#tick());
   }
 
-  #noteProgress(): void {
+  #trackProgress(): void {
     const last = this.#progress;
     const applied = this.node.appliedIndex();
     const leaderCommit = this.node.leaderCommit();
@@ -223,7 +224,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   }
 
   /** Releases the oldest versions of listeners that keep too much memory or disk space in use. */
-  #limitHeld(): void {
+  #limitHeldVersions(): void {
     const { held, maxBytes } = this.recent;
     let heldBytes = 0;
     for (const version of held) heldBytes += version.bytes;
@@ -238,14 +239,14 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     const isUrgent = usedBytes > 0.75 * engine.options.maxOldVersionBytes;
     // Wait longer if only disk space is affected. Each old version can still keep a full copy of its database in the
     // page file.
-    const patienceMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
-    const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - patienceMs;
+    const stallLimitMs = usedBytes > maxBytes ? STALL_MS : Math.max(STALL_MS, engine.options.changeHistoryMs);
+    const stalledMs = isUrgent ? Infinity : clock.monotonicMs() - stallLimitMs;
     const candidates = [...this.#subscriptions].filter(({ stalledSinceMs }) => stalledSinceMs <= stalledMs);
     if (candidates.length === 0) return;
     for (const version of held) {
       const { bytes } = version;
       for (const subscription of candidates) if (subscription.needs(version)) subscription.release();
-      if (version.users === 0) heldBytes -= bytes;
+      if (version.listenerCount === 0) heldBytes -= bytes;
       if (heldBytes <= maxBytes) break;
     }
     this.comparisons.clear();
@@ -254,15 +255,15 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   /**
    * Notifies the other members which databases have listeners here, and drops the databases that have none anywhere.
    */
-  #renew(): void {
+  #renewRetention(): void {
     const nowMs = this.node.clock.monotonicMs();
     const keepMs = Math.max(this.node.engine.options.changeHistoryMs, 2 * TICK_MS);
     const wanted: string[] = [];
     for (const [key, database] of this.#databases) {
       if (database.hasListeners) {
-        database.wantedMs = nowMs;
+        database.lastListenerMs = nowMs;
         wanted.push(key);
-      } else if (nowMs - database.wantedMs > keepMs) {
+      } else if (nowMs - database.lastListenerMs > keepMs) {
         database.history.close();
         this.#databases.delete(key);
       }
@@ -270,7 +271,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     void this.node.askToRetain(wanted);
   }
 
-  #rest(): void {
+  #stopTicking(): void {
     this.#timer?.cancel();
     this.#stopObserving?.();
     this.#stopObserving = undefined;
@@ -281,11 +282,11 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
   close(): void {
     this.#isClosed = true;
     for (const subscription of [...this.#subscriptions, ...this.#heartbeatStreams])
-      subscription.end(this.unavailable()!);
+      subscription.end(this.unavailableError()!);
     this.comparisons.clear();
     for (const { history } of this.#databases.values()) history.close();
     this.#databases.clear();
-    this.#rest();
+    this.#stopTicking();
     this.node.close();
   }
 }

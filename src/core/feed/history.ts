@@ -28,9 +28,9 @@ export class RetainedVersion {
   /** The pages that may differ in `next`. */
   readonly changed: ChangedPageSet = new ChangedPageSet();
   /** The number of pages that later versions have truncated, as a deletion or VACUUM does. */
-  truncated = 0;
+  truncatedPages = 0;
   /** The number of listeners that need this version. */
-  users = 0;
+  listenerCount = 0;
   /** When a newer version was committed. */
   replacedMs: number = Infinity;
   isRecent = true;
@@ -45,16 +45,16 @@ export class RetainedVersion {
 
   /** An upper bound on the memory that this version keeps in use. */
   get bytes(): number {
-    return Math.max(1, this.changed.size + this.truncated) * PAGE_SIZE;
+    return Math.max(1, this.changed.size + this.truncatedPages) * PAGE_SIZE;
   }
 
   use(): this {
-    this.users++;
+    this.listenerCount++;
     return this;
   }
 
   unuse(): void {
-    if (--this.users === 0 && !this.isRecent) this.history.remove(this);
+    if (--this.listenerCount === 0 && !this.isRecent) this.history.remove(this);
   }
 }
 
@@ -98,7 +98,7 @@ export class RecentVersions {
     const version = this.#versions.shift()!;
     this.#bytes -= version.bytes;
     version.isRecent = false;
-    if (version.users === 0) version.history.remove(version);
+    if (version.listenerCount === 0) version.history.remove(version);
     else this.held.add(version);
   }
 }
@@ -114,16 +114,16 @@ export interface HistoryOwner {
 export class VersionHistory implements ChangeListener {
   readonly database: ReplicatedDatabase;
   readonly #owner: HistoryOwner;
-  readonly #grown: () => void;
+  readonly #onVersionAdded: () => void;
   /** The newest version. Undefined if the history began during a snapshot install, until the install is complete. */
   newest: RetainedVersion | undefined = undefined;
   #hasNewSchema = false;
 
   /** `onVersionAdded` is called after each new version. */
-  constructor(database: ReplicatedDatabase, owner: HistoryOwner, grown: () => void) {
+  constructor(database: ReplicatedDatabase, owner: HistoryOwner, onVersionAdded: () => void) {
     this.database = database;
     this.#owner = owner;
-    this.#grown = grown;
+    this.#onVersionAdded = onVersionAdded;
     database.addUse();
     database.changes.listen(this);
     if (!owner.isInstalling) this.newest = new RetainedVersion(this, database.changedIndex, { schema: undefined });
@@ -156,21 +156,21 @@ export class VersionHistory implements ChangeListener {
   #append(index: number, until: number): void {
     const { newest: previous, database } = this;
     const { store } = database;
-    const isSame =
+    const hasSameSchema =
       previous !== undefined &&
       !this.#hasNewSchema &&
       store.schemaCookieAt(previous.pin.version) === store.schemaCookieAt(store.committed);
     this.#hasNewSchema = false;
-    const version = new RetainedVersion(this, index, isSame ? previous.schemaSlot : { schema: undefined });
+    const version = new RetainedVersion(this, index, hasSameSchema ? previous.schemaSlot : { schema: undefined });
     this.newest = version;
     if (previous !== undefined) {
       version.previous = previous;
       previous.next = version;
       previous.until = until;
-      previous.truncated = Math.max(0, store.sizeAt(previous.pin.version) - store.sizeAt(store.committed));
+      previous.truncatedPages = Math.max(0, store.sizeAt(previous.pin.version) - store.sizeAt(store.committed));
       this.#owner.recent.add(previous);
     }
-    this.#grown();
+    this.#onVersionAdded();
   }
 
   /** Releases a version that is neither recent nor needed. */
@@ -180,7 +180,7 @@ export class VersionHistory implements ChangeListener {
     if (previous !== undefined) {
       previous.next = next;
       previous.changed.addAll(version.changed);
-      previous.truncated += version.truncated;
+      previous.truncatedPages += version.truncatedPages;
     }
     // Unlink the version, so that stale references to it do not keep the rest of the chain in memory.
     version.previous = version.next = undefined;

@@ -20,19 +20,19 @@ export class KnownTerms {
   }
 
   /** Must be called when entries were applied. */
-  applied(index: number): void {
+  onApplied(index: number): void {
     const term = this.#node.termAt(index);
     // On a term change, scan the skipped entries: a leader's last entries are often applied together with its
     // successor's first.
     if (this.#last !== undefined && this.#last.term !== term) {
       for (let earlier = Math.max(this.#last.index + 1, index - MAX_BATCH); earlier < index; earlier++)
-        this.#note(earlier, this.#node.termAt(earlier));
+        this.#record(earlier, this.#node.termAt(earlier));
     }
-    this.#note(index, term);
+    this.#record(index, term);
     this.#last = { index, term };
   }
 
-  #note(index: number, term: number | undefined): void {
+  #record(index: number, term: number | undefined): void {
     if (term !== undefined) this.#lastIndexes.set(term, index);
     if (this.#lastIndexes.size > MAX_TERMS) this.#lastIndexes.delete(this.#lastIndexes.keys().next().value!);
   }

@@ -10,7 +10,7 @@ import type { FeedValue, TableChanges } from './events.ts';
 import type { TableFilter } from './table-filter.ts';
 
 /** A step up to this size is a single part. */
-export const WHOLE_BYTES: number = 512 * 1024;
+export const SINGLE_PART_BYTES: number = 512 * 1024;
 /** The size of each part of a step that is too large for a single part. */
 const PART_BYTES = 64 * 1024;
 /** The overhead counted for each change, so that a part cannot hold too many tiny rows. */
@@ -46,7 +46,7 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
   const partOf = (changes: readonly RowDelta[], isLast: boolean): FeedPart => {
     const bytes = changes.reduce((sum, change) => sum + sizeOf(change), 0);
     const needsPages = changes.some(change => (change.before?.large ?? change.after?.large) !== undefined);
-    return { tables: grouped(changes, step), schema, isLast, bytes, needsPages };
+    return { tables: groupByTable(changes, step), schema, isLast, bytes, needsPages };
   };
 
   // Rows can be paired by primary key only while all of them are in memory.
@@ -74,9 +74,9 @@ export function* partsOf(step: FeedStep): Generator<FeedPart | undefined, void> 
 const bytesOf = (row: DiffRow | undefined): number => row?.large?.recordBytes ?? row?.record.length ?? 0;
 const sizeOf = ({ before, after }: RowDelta): number => CHANGE_BYTES + bytesOf(before) + bytesOf(after);
 
-/** Moves changes to `taken` until they exceed `WHOLE_BYTES`. Returns whether that was all of them. */
+/** Moves changes to `taken` until they exceed `SINGLE_PART_BYTES`. Returns whether that was all of them. */
 function* takeAll(changes: Iterator<RowDelta | undefined, void>, taken: RowDelta[]): Generator<undefined, boolean> {
-  for (let bytes = 0; bytes <= WHOLE_BYTES;) {
+  for (let bytes = 0; bytes <= SINGLE_PART_BYTES;) {
     const { done, value: change } = changes.next();
     if (done === true) return true;
     if (change === undefined) yield;
@@ -91,7 +91,7 @@ interface PausedDiff {
   readonly rest: Iterable<RowDelta | undefined>;
 }
 
-function* continued({ taken, rest }: PausedDiff): Generator<RowDelta | undefined, void> {
+function* resumeDiff({ taken, rest }: PausedDiff): Generator<RowDelta | undefined, void> {
   while (taken.length > 0) yield taken.shift();
   yield* rest;
 }
@@ -104,25 +104,25 @@ function* continued({ taken, rest }: PausedDiff): Generator<RowDelta | undefined
 function* deletionsFirst(
   { before, after, filter }: FeedStep,
   diff: (tables: (table: DiffTable) => boolean) => Iterable<RowDelta | undefined>,
-  begun: PausedDiff,
+  paused: PausedDiff,
 ): Generator<RowDelta | undefined, void> {
   const movable = new Set<string>();
   for (const [name, old] of before.schema.tables) {
     const table = after.schema.tables.get(name);
     if (table !== undefined && filter.has(old) && mayMoveKeys(old, table)) movable.add(name);
   }
-  const leavesKey = (change: RowDelta): boolean =>
+  const vacatesKey = (change: RowDelta): boolean =>
     change.before !== undefined &&
     movable.has(change.before.table.name) &&
     (change.after === undefined || byPrimaryKey([change]).length > 1);
   if (movable.size > 0) {
     for (const change of diff(({ name }) => movable.has(name))) {
       if (change === undefined) yield;
-      else if (leavesKey(change)) yield { before: change.before, after: undefined };
+      else if (vacatesKey(change)) yield { before: change.before, after: undefined };
     }
   }
-  for (const change of continued(begun)) {
-    if (change === undefined || !leavesKey(change)) yield change;
+  for (const change of resumeDiff(paused)) {
+    if (change === undefined || !vacatesKey(change)) yield change;
     else if (change.after !== undefined) yield { before: undefined, after: change.after };
   }
 }
@@ -132,7 +132,7 @@ function mayMoveKeys(old: DiffTable, table: DiffTable): boolean {
   return old.sql !== table.sql || !(table.withoutRowid || isRowid);
 }
 
-function grouped(rows: readonly RowDelta[], { before, after }: FeedStep): TableChanges[] {
+function groupByTable(rows: readonly RowDelta[], { before, after }: FeedStep): TableChanges[] {
   const tables = new Map<string, TableChanges>();
   for (const change of byPrimaryKey(rows)) {
     let group = tables.get(change.table);
@@ -144,7 +144,7 @@ function grouped(rows: readonly RowDelta[], { before, after }: FeedStep): TableC
     const { kind, key } = change;
     group.changes.push({
       kind,
-      key: key.map(detach),
+      key: key.map(copyIfPageView),
       before: detachValues(change.before),
       after: detachValues(change.after),
     });
@@ -153,8 +153,8 @@ function grouped(rows: readonly RowDelta[], { before, after }: FeedStep): TableC
 }
 
 /** Copies a blob that may be a view of a page, which is reused after its version is released. Larger blobs are already copies. */
-const detach = (value: FieldValue): FieldValue =>
+const copyIfPageView = (value: FieldValue): FieldValue =>
   value instanceof Uint8Array && value.length <= PAGE_SIZE ? new Uint8Array(value) : value;
 
 const detachValues = (row: DiffRow | undefined): FeedValue[] | undefined =>
-  row && valuesOf(row).map((value, column) => row.large?.values[column] ?? detach(value));
+  row && valuesOf(row).map((value, column) => row.large?.values[column] ?? copyIfPageView(value));

@@ -78,14 +78,14 @@ export class Replay {
     this.#state = 'reading';
     void this.#read(this.#task)
       .then(
-        batch => this.#take(batch),
+        batch => this.#enqueueBatch(batch),
         () => (this.#state = 'failed'),
       )
       .finally(this.#wake);
     return 'reading';
   }
 
-  #take({ parts, end }: ReplayBatch): void {
+  #enqueueBatch({ parts, end }: ReplayBatch): void {
     for (const { entry, term, number, tables, schema, isLast } of parts) {
       const inside = isLast ? undefined : { isInitial: false, to: entry, parts: number + 1, filter: this.#filter.hash };
       const after = isLast ? entry : entry - 1;

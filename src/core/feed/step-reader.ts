@@ -4,7 +4,7 @@ import type { StepComparison, ComparisonKey, Comparisons, SharedPart } from './c
 import type { FeedEvent } from './events.ts';
 import type { RetainedVersion } from './history.ts';
 import { positionAt, type FeedNode } from './interfaces.ts';
-import { WHOLE_BYTES } from './parts.ts';
+import { SINGLE_PART_BYTES } from './parts.ts';
 import type { WatchedDatabase } from './watched-database.ts';
 
 export class StepReader {
@@ -14,7 +14,7 @@ export class StepReader {
   readonly #database: WatchedDatabase;
   #comparison: StepComparison;
   /** The number of the next part. */
-  #number: number;
+  #partNumber: number;
   /** Whether the sink reads this step's pages while it sends the latest event. */
   needsPages = false;
 
@@ -25,10 +25,10 @@ export class StepReader {
     this.#key = key;
     this.to = key.to.use();
     key.from?.use();
-    this.#number = parts;
+    this.#partNumber = parts;
     // Most steps have one part, so a single comparison over the union of all filters serves every listener.
     const isCommon = parts === 0 && key.from !== undefined;
-    this.#comparison = comparisons.shared(isCommon ? { ...key, filter: database.union } : key, database.hints);
+    this.#comparison = comparisons.acquireShared(isCommon ? { ...key, filter: database.union } : key, database.hints);
   }
 
   get isInitial(): boolean {
@@ -37,42 +37,43 @@ export class StepReader {
 
   /** Whether the step has the initial rows, many pages or several parts. */
   get isLarge(): boolean {
-    return this.#number > 0 || (this.#key.from?.bytes ?? Infinity) > WHOLE_BYTES;
+    return this.#partNumber > 0 || (this.#key.from?.bytes ?? Infinity) > SINGLE_PART_BYTES;
   }
 
   /** Returns the next event, or undefined if the time slice ended first. Throws like `StepComparison.part`. */
   read(node: FeedNode): FeedEvent | undefined {
     const key = this.#key;
     const { hints } = this.#database;
-    if (this.#comparison.hasDropped(this.#number)) this.#use(this.#comparisons.separate(key, hints));
-    const part = this.#comparison.part(this.#number);
+    if (this.#comparison.hasDropped(this.#partNumber))
+      this.#switchComparison(this.#comparisons.createPrivate(key, hints));
+    const part = this.#comparison.part(this.#partNumber);
     if (part === undefined) return undefined;
     if (!part.isLast && this.#comparison.key.filter !== key.filter) {
-      this.#use(this.#comparisons.shared(key, hints));
+      this.#switchComparison(this.#comparisons.acquireShared(key, hints));
       return this.read(node);
     }
     let event = part.events.get(key.filter);
-    if (event === undefined) part.events.set(key.filter, (event = this.#eventOf(part, node)));
-    this.#number++;
+    if (event === undefined) part.events.set(key.filter, (event = this.#buildEvent(part, node)));
+    this.#partNumber++;
     this.needsPages = part.needsPages;
     return event;
   }
 
-  #use(comparison: StepComparison): void {
+  #switchComparison(comparison: StepComparison): void {
     this.#comparison.unuse();
     this.#comparison = comparison;
   }
 
-  #eventOf({ tables, schema, isLast }: SharedPart, node: FeedNode): FeedEvent {
+  #buildEvent({ tables, schema, isLast }: SharedPart, node: FeedNode): FeedEvent {
     const { from, to, filter } = this.#key;
     const isInitial = from === undefined;
-    const inside = { isInitial, to: to.index, parts: this.#number + 1, filter: filter.hash };
+    const inside = { isInitial, to: to.index, parts: this.#partNumber + 1, filter: filter.hash };
     // Use the last index at which the old version was current, because another node is most likely to still retain that
     // index.
     const start = isInitial ? to.index : from.until - 1;
     return {
       position: isLast ? positionAt(node, to.index) : positionAt(node, start, inside),
-      reset: isInitial && this.#number === 0,
+      reset: isInitial && this.#partNumber === 0,
       partial: !isLast,
       merged: !isInitial && from.until !== to.index,
       schema: schema.filter(filter.has).map(({ name }) => name),

@@ -32,7 +32,7 @@ export interface SubscriptionOwner {
   /** Returns the id of a new replay. If too many are running, returns undefined, and calls `advance` when a replay ends. */
   beginReplay(subscription: FeedSubscription): number | undefined;
   endReplay(): void;
-  closed(subscription: FeedSubscription): void;
+  onSubscriptionClosed(subscription: FeedSubscription): void;
 }
 
 /** A replay is canceled, and restarted later, if its listener has not read for this long. */
@@ -47,7 +47,7 @@ export class FeedSubscription implements FeedListener {
   readonly #sink: FeedSink;
   readonly #filter: TableFilter;
   /** When the listener connected. */
-  readonly #sinceMs: number;
+  readonly #connectedMs: number;
   /** The leader's commit index when the listener connected. A node that is catching up must not start before it. */
   readonly #leaderCommit: number;
   /** The position up to which the listener has received everything; undefined if it has no position yet. */
@@ -57,7 +57,7 @@ export class FeedSubscription implements FeedListener {
   #step: StepReader | undefined = undefined;
   #replay: Replay | undefined = undefined;
   /** The step whose pages the sink is reading for its current event. */
-  #sending: StepReader | undefined = undefined;
+  #sendingStep: StepReader | undefined = undefined;
   #hasReplayFailed = false;
   /** The last position from a replay. The archive has confirmed its term, which this node may not know. */
   #replayedPosition: string | undefined = undefined;
@@ -76,7 +76,7 @@ export class FeedSubscription implements FeedListener {
     this.#sink = sink;
     this.#filter = database.add(this, request.tables);
     this.#position = request.after;
-    this.#sinceMs = node.clock.monotonicMs();
+    this.#connectedMs = node.clock.monotonicMs();
     this.#leaderCommit = node.leaderCommit() ?? 0;
   }
 
@@ -123,32 +123,33 @@ export class FeedSubscription implements FeedListener {
   #start(): void {
     const { node } = this.#owner;
     const { newest } = this.#database.history;
-    const given = this.#position === undefined ? undefined : parsePosition(this.#position);
-    if (newest === undefined || !this.#isCaughtUp(given)) return this.#owner.awaitEntries(this);
-    const isUsable = given !== undefined && this.#isUsable(given);
-    const after = isUsable === false ? undefined : given;
+    const position = this.#position === undefined ? undefined : parsePosition(this.#position);
+    if (newest === undefined || !this.#isCaughtUp(position)) return this.#owner.awaitEntries(this);
+    const isUsable = position !== undefined && this.#isUsable(position);
+    const after = isUsable === false ? undefined : position;
     if (after !== undefined && isUsable === true && this.#resume(after)) {
       if (after.inside === undefined) this.#send(emptyEvent(this.#position!, false));
     } else if (after !== undefined && this.#mayReplay(after)) {
       if (!this.#beginReplay(after, isUsable === true ? newest.index : node.appliedIndex())) return;
     } else if (this.#request.initial === true) {
-      this.#step = this.#stepOf(undefined, newest);
+      this.#step = this.#openStep(undefined, newest);
     } else {
       this.#version = newest.use();
-      this.#send(emptyEvent(positionAt(node, node.appliedIndex()), given !== undefined));
+      this.#send(emptyEvent(positionAt(node, node.appliedIndex()), position !== undefined));
     }
     this.#hasReplayFailed = false;
     this.wake();
   }
 
   /** Whether this node has everything that the listener may have seen or written. */
-  #isCaughtUp(given: FeedPosition | undefined): boolean {
+  #isCaughtUp(position: FeedPosition | undefined): boolean {
     const { node } = this.#owner;
     const applied = node.appliedIndex();
-    if (node.engine.isInstalling || this.#database.notice !== 'done' || applied < this.#leaderCommit) return false;
-    const seen = given === undefined || isForeign(given, node.clusterId()) ? 0 : lastIndexOf(given);
+    if (node.engine.isInstalling || this.#database.retainRequest !== 'done' || applied < this.#leaderCommit)
+      return false;
+    const seen = position === undefined || isForeign(position, node.clusterId()) ? 0 : lastIndexOf(position);
     const index = Math.max(seen, this.#request.notBefore ?? 0);
-    return applied >= index || this.#owner.awaited.isLost(index, this.#sinceMs);
+    return applied >= index || this.#owner.awaited.isLost(index, this.#connectedMs);
   }
 
   /** Whether a position belongs to this cluster's log, and to the listener's tables. Undefined if only the archive knows. */
@@ -191,13 +192,13 @@ export class FeedSubscription implements FeedListener {
 
   /** Records an event's position and sends the event, unless it only advances the position. */
   #send(event: FeedEvent): void {
-    const isNews = event.tables.length + event.schema.length > 0 || event.reset;
+    const hasChanges = event.tables.length + event.schema.length > 0 || event.reset;
     // The last part of a step may be empty, but a listener that has seen earlier parts is waiting for it.
     const isAwaited = !this.#hasSent || this.#isInsideStep;
     this.#position = event.position;
     this.#hasSent = true;
     this.#isInsideStep = event.partial;
-    if (isNews || isAwaited) this.#sink.send(event);
+    if (hasChanges || isAwaited) this.#sink.send(event);
   }
 
   /** Resumes at a position from the retained versions. Returns false if the versions that it needs are not retained. */
@@ -211,11 +212,11 @@ export class FeedSubscription implements FeedListener {
     }
     const to = history.at(inside.to);
     if (to === undefined || (to === from) !== inside.isInitial) return false;
-    this.#step = this.#stepOf(inside.isInitial ? undefined : from, to, inside.parts);
+    this.#step = this.#openStep(inside.isInitial ? undefined : from, to, inside.parts);
     return true;
   }
 
-  #stepOf(from: RetainedVersion | undefined, to: RetainedVersion, parts = 0): StepReader {
+  #openStep(from: RetainedVersion | undefined, to: RetainedVersion, parts = 0): StepReader {
     return new StepReader(this.#owner.comparisons, this.#database, { from, to, filter: this.#filter }, parts);
   }
 
@@ -224,13 +225,13 @@ export class FeedSubscription implements FeedListener {
     if (version !== undefined) {
       const { next } = version;
       if (next === undefined) return;
-      const known = this.#owner.comparisons.latestEvent(version, this.#filter);
-      this.#step = known === undefined ? this.#stepOf(version, next) : undefined;
-      this.#version = known === undefined ? undefined : next.use();
+      const cachedEvent = this.#owner.comparisons.latestEvent(version, this.#filter);
+      this.#step = cachedEvent === undefined ? this.#openStep(version, next) : undefined;
+      this.#version = cachedEvent === undefined ? undefined : next.use();
       version.unuse();
-      if (known !== undefined) {
+      if (cachedEvent !== undefined) {
         if (next.next !== undefined) this.wake();
-        return this.#send(known);
+        return this.#send(cachedEvent);
       }
     }
     const step = this.#step!;
@@ -239,7 +240,7 @@ export class FeedSubscription implements FeedListener {
     const event = step.read(node);
     if (event === undefined) return this.wake();
     largeSteps.leave(this);
-    if (step.needsPages) this.#sending = step;
+    if (step.needsPages) this.#sendingStep = step;
     if (!event.partial) {
       this.#version = step.to.use();
       this.#step = undefined;
@@ -250,8 +251,8 @@ export class FeedSubscription implements FeedListener {
   }
 
   #endSending(): void {
-    if (this.#sending !== this.#step) this.#sending?.close();
-    this.#sending = undefined;
+    if (this.#sendingStep !== this.#step) this.#sendingStep?.close();
+    this.#sendingStep = undefined;
   }
 
   /** Must be called every second. */
@@ -268,12 +269,12 @@ export class FeedSubscription implements FeedListener {
   }
 
   needs(version: RetainedVersion): boolean {
-    return version === this.#version || (this.#sending ?? this.#step)?.needs(version) === true;
+    return version === this.#version || (this.#sendingStep ?? this.#step)?.needs(version) === true;
   }
 
   /** Releases the listener's versions. It then starts again at its position, as after a reconnect. */
   release(): void {
-    if (this.#sending !== undefined && this.#sink.isFull && !this.#isClosed)
+    if (this.#sendingStep !== undefined && this.#sink.isFull && !this.#isClosed)
       return this.end(new SqlError(SQLITE_IOERR_NOT_LEADER, 'the listener has stopped reading a large row'));
     this.#endSending();
     this.#version?.unuse();
@@ -297,6 +298,6 @@ export class FeedSubscription implements FeedListener {
     this.#isClosed = true;
     this.release();
     this.#database.remove(this, this.#filter);
-    this.#owner.closed(this);
+    this.#owner.onSubscriptionClosed(this);
   }
 }

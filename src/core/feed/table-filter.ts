@@ -9,7 +9,7 @@ export class TableFilter {
   /** A hash of `key`, which is embedded in feed positions. */
   readonly hash: number;
   /** Whether the filter selects all of the application's tables. */
-  readonly #isWide: boolean;
+  readonly #selectsAll: boolean;
   readonly #names: ReadonlySet<string>;
 
   /** Without `names`, selects all ordinary tables except those that this package creates for itself. */
@@ -19,21 +19,21 @@ export class TableFilter {
 
   static union(filters: readonly TableFilter[]): TableFilter {
     return new TableFilter(
-      filters.some(filter => filter.#isWide),
+      filters.some(filter => filter.#selectsAll),
       filters.flatMap(filter => [...filter.#names]),
     );
   }
 
-  private constructor(isWide: boolean, names: readonly string[]) {
-    this.#isWide = isWide;
+  private constructor(selectsAll: boolean, names: readonly string[]) {
+    this.#selectsAll = selectsAll;
     this.#names = new Set(names.toSorted());
-    this.key = JSON.stringify([isWide, ...this.#names]);
+    this.key = JSON.stringify([selectsAll, ...this.#names]);
     let hash = 0x811c9dc5; // FNV-1a
     for (let i = 0; i < this.key.length; i++) hash = Math.imul(hash ^ this.key.charCodeAt(i), 0x01000193);
     this.hash = hash >>> 0;
   }
 
   readonly has = ({ name, kind }: DiffTable): boolean =>
-    (this.#isWide && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
+    (this.#selectsAll && kind === 'ordinary' && !name.startsWith('dqlite_')) ||
     (this.#names.size > 0 && this.#names.has(fold(name)));
 }

@@ -5,12 +5,12 @@ import type { Clock } from '../../base/host/types.ts';
 const SLICE_MS = 4;
 /** A slice also ends after this much work, so that it does not depend on the clock's resolution. */
 const SLICE_UNITS = 4096;
-const EVENTS_PER_READING = 8;
+const EVENTS_PER_CLOCK_CHECK = 8;
 
 export class TimeSlice {
   readonly #clock: Clock;
   #endMs = 0;
-  #units = 0;
+  #unitsLeft = 0;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -18,17 +18,17 @@ export class TimeSlice {
 
   begin(): void {
     this.#endMs = this.#clock.monotonicMs() + SLICE_MS;
-    this.#units = SLICE_UNITS;
+    this.#unitsLeft = SLICE_UNITS;
   }
 
   /** Counts a page read. Returns false if the slice is over. The first read of a slice always succeeds. */
   takePage(): boolean {
-    if (this.#units < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#units = 0;
-    return this.#units-- > 0;
+    if (this.#unitsLeft < SLICE_UNITS - 1 && this.#clock.monotonicMs() >= this.#endMs) this.#unitsLeft = 0;
+    return this.#unitsLeft-- > 0;
   }
 
   /** Like `takePage`, for a listener's turn. Checks the clock only occasionally, because most turns cost less than that check. */
   takeEvent(): boolean {
-    return this.#units % EVENTS_PER_READING === 0 ? this.takePage() : this.#units-- > 0;
+    return this.#unitsLeft % EVENTS_PER_CLOCK_CHECK === 0 ? this.takePage() : this.#unitsLeft-- > 0;
   }
 }

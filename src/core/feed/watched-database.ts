@@ -14,9 +14,9 @@ export class WatchedDatabase {
   readonly history: VersionHistory;
   readonly hints: PageHints = new PageHints();
   /** When the database last had a listener on any node. */
-  wantedMs = 0;
+  lastListenerMs = 0;
   /** The state of the request that asks the other members to retain this database's versions. */
-  notice: 'none' | 'sent' | 'done' = 'none';
+  retainRequest: 'none' | 'sent' | 'done' = 'none';
   readonly #listeners = new Set<FeedListener>();
   readonly #filters = new Map<string, { readonly filter: TableFilter; users: number }>();
   #union: TableFilter | undefined = undefined;

@@ -125,7 +125,7 @@ export class InProcessReplica {
     const mailbox = openMailbox(
       this.#send,
       notice => {
-        if (this.#mailbox === mailbox) this.#pages.received(notice as TableNotice);
+        if (this.#mailbox === mailbox) this.#pages.handleNotice(notice as TableNotice);
       },
       () => {
         if (this.#mailbox === mailbox) this.#pages.close();

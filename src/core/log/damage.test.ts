@@ -11,7 +11,7 @@ import { SeededRandom } from '../../base/lib/random.ts';
 import type { SnapshotSink } from '../disk-format/index.ts';
 import type { RaftEntry } from '../raft/index.ts';
 import { SimulatedFiles } from '../../base/simulation/index.ts';
-import { checkOnly } from './snapshot-store.ts';
+import { discardingSink } from './snapshot-store.ts';
 import {
   assertDamaged,
   assertEntries,
@@ -295,13 +295,13 @@ test('startup can be retried after it fails while moving a damaged snapshot asid
     const files = killed(example.files);
     await writeFile(files, data!, Buffer.from('damaged'));
     files.inject({ code: 'EIO', at: operation, repeat: true });
-    const opened = await openLog(files, { restore: checkOnly }).then(
+    const opened = await openLog(files, { restore: discardingSink }).then(
       () => true,
       (error: unknown) => assert.ok(error instanceof DqliteError && error.code === 'IO', String(error)),
     );
     isReached = files.failureCount > 0;
     assert.ok(isReached || opened === true);
-    const log = await openLog(files.crash(new SeededRandom(operation)), { restore: checkOnly });
+    const log = await openLog(files.crash(new SeededRandom(operation)), { restore: discardingSink });
     assert.equal(log.snapshot?.index, 4, `operation ${operation}`);
     assertEntries(await readAll(log), example.entries, `operation ${operation}`);
   }

@@ -9,14 +9,14 @@ export interface Damage {
   readonly directory: string;
   readonly file: string;
   readonly offset?: number | undefined;
-  readonly what: string;
+  readonly problem: string;
   /** Which data is lost or uncertain. */
-  readonly lost: string;
+  readonly impact: string;
 }
 
-export function damaged({ directory, file, offset, what, lost }: Damage, cause?: unknown): DqliteError {
+export function damageError({ directory, file, offset, problem, impact }: Damage, cause?: unknown): DqliteError {
   const where = offset === undefined ? file : `${file} at offset ${offset}`;
-  return new DqliteError('DAMAGED', `${directory}: ${where}: ${what}; ${lost}`, {
+  return new DqliteError('DAMAGED', `${directory}: ${where}: ${problem}; ${impact}`, {
     hint:
       'in a cluster, start this node with --join and the addresses of the other nodes: it will move the ' +
       'damaged files aside and fetch its data from the cluster. Otherwise restore the directory from a backup, ' +

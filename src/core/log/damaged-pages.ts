@@ -25,7 +25,10 @@ export function addDamagedPage(list: DamagedPages[], database: string, page: num
 }
 
 /** Returns the databases of a snapshot, or undefined unless it is a valid root file. Rejects with `FileError`. */
-export async function rootsOf(files: FrozenFiles, snapshot: SnapshotFileName): Promise<StoredDatabase[] | undefined> {
+export async function readRootFile(
+  files: FrozenFiles,
+  snapshot: SnapshotFileName,
+): Promise<StoredDatabase[] | undefined> {
   try {
     const data = await openSnapshotData(files, files.join(files.directory, dataFileOf(snapshot)));
     if (Array.isArray(data)) return data;
@@ -40,7 +43,7 @@ export async function rootsOf(files: FrozenFiles, snapshot: SnapshotFileName): P
  * Passes the databases of a root file to a sink, with zeros in place of damaged pages, and returns the damaged ranges. Rejects
  * with DqliteError LOCKED, with DecodeError if the page file is missing, or with `FileError`.
  */
-export async function readPastDamage(
+export async function readSkippingDamage(
   files: FrozenFiles,
   snapshot: SnapshotFileName,
   databases: readonly StoredDatabase[],

@@ -2,21 +2,23 @@
 
 import { parseFileName } from '../disk-format/index.ts';
 
-export const METADATA: ReadonlySet<string> = new Set(['metadata1', 'metadata2']);
+export const METADATA_FILES: ReadonlySet<string> = new Set(['metadata1', 'metadata2']);
 
 /** The page file (raft and disk spec section 5.11). */
-export const PAGES = 'pages';
+export const PAGE_FILE = 'pages';
 /** An empty marker file, created when a running node finds a damaged page. It makes the next startup verify all pages. */
-export const PAGES_SUSPECT = 'pages-suspect';
+export const PAGES_SUSPECT_FILE = 'pages-suspect';
 
 /** Returns whether the log reads this file at startup. `info.yaml`, locks and other files do not belong to the log. */
 export function isDirectoryFile(name: string): boolean {
-  return METADATA.has(name) || name === PAGES || name === PAGES_SUSPECT || parseFileName(name) !== undefined;
+  return (
+    METADATA_FILES.has(name) || name === PAGE_FILE || name === PAGES_SUSPECT_FILE || parseFileName(name) !== undefined
+  );
 }
 
 /** Whether the file is a segment, a part of a snapshot, or holds the term and vote. */
 export function isLogFile(name: string): boolean {
-  return METADATA.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';
+  return METADATA_FILES.has(name) || (parseFileName(name)?.kind ?? 'temporary') !== 'temporary';
 }
 
 /** The node renames damaged and unexpected files with these prefixes, so that startup ignores them. */
@@ -39,4 +41,4 @@ export function isNodeFile(name: string): boolean {
 }
 
 /** A marker file that exists during a restore. Without it, a partly restored directory would look like an empty cluster. */
-export const UNFINISHED = 'dqlite-node-unfinished';
+export const UNFINISHED_FILE = 'dqlite-node-unfinished';

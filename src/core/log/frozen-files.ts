@@ -11,7 +11,7 @@ import { dataFileOf } from './snapshot-inventory.ts';
 import { FileError, type DirectoryLock, type File, type Files, type OpenOptions } from '../../base/host/types.ts';
 
 /** Maximum attempts to open a consistent set of files. Enough, because a node renames or removes one only every few ms. */
-const ATTEMPTS = 100;
+const MAX_ATTEMPTS = 100;
 
 /** Returns whether a read failed because a running node removed a root file and reused its slots. This is not damage. */
 export const isSnapshotReplaced = (error: unknown): boolean => error instanceof DqliteError && error.code === 'LOCKED';
@@ -19,7 +19,7 @@ export const isSnapshotReplaced = (error: unknown): boolean => error instanceof 
 export class FrozenFiles implements Files {
   readonly #files: Files;
   readonly directory: string;
-  #open = new Map<string, File>();
+  #openFiles = new Map<string, File>();
 
   private constructor(files: Files, directory: string) {
     this.#files = files;
@@ -27,7 +27,7 @@ export class FrozenFiles implements Files {
   }
 
   /** Opens the files whose names satisfy `isWanted`. Rejects with `FileError`. */
-  static async of(files: Files, directory: string, isWanted: (name: string) => boolean): Promise<FrozenFiles> {
+  static async capture(files: Files, directory: string, isWanted: (name: string) => boolean): Promise<FrozenFiles> {
     const frozen = new FrozenFiles(files, directory);
     for (let attempt = 1; ; attempt++) {
       const names = (await files.list(directory)).filter(isWanted);
@@ -36,7 +36,7 @@ export class FrozenFiles implements Files {
       // A directory listing can miss a file that is renamed meanwhile. Two equal listings rule that out.
       if (opened === undefined && sameNames(names, after)) return frozen;
       await frozen.release();
-      if (attempt < ATTEMPTS) continue;
+      if (attempt < MAX_ATTEMPTS) continue;
       throw opened ?? new FileError('OTHER', directory, `${directory} is changing faster than it can be read`);
     }
   }
@@ -45,7 +45,7 @@ export class FrozenFiles implements Files {
   async #openAll(names: readonly string[]): Promise<FileError | undefined> {
     for (const name of names) {
       try {
-        this.#open.set(name, await this.#files.open(this.#files.join(this.directory, name), { mode: 'read' }));
+        this.#openFiles.set(name, await this.#files.open(this.#files.join(this.directory, name), { mode: 'read' }));
       } catch (error) {
         if (error instanceof FileError && error.code === 'ENOENT') return error;
         await this.release();
@@ -66,19 +66,19 @@ export class FrozenFiles implements Files {
   }
 
   async release(): Promise<void> {
-    const files = [...this.#open.values()];
-    this.#open = new Map();
+    const files = [...this.#openFiles.values()];
+    this.#openFiles = new Map();
     for (const file of files) await file.close();
   }
 
   list(directory: string): Promise<string[]> {
     assert(directory === this.directory, `${directory} is not what was frozen`);
-    return Promise.resolve([...this.#open.keys()]);
+    return Promise.resolve([...this.#openFiles.keys()]);
   }
 
   open(path: string, { mode }: OpenOptions): Promise<File> {
     assert(mode === 'read', `${path} is for reading only`);
-    for (const [name, file] of this.#open) {
+    for (const [name, file] of this.#openFiles) {
       if (this.#files.join(this.directory, name) === path) return Promise.resolve(new SharedFile(file));
     }
     return Promise.reject(new FileError('ENOENT', path, `${path} does not exist`));
@@ -89,23 +89,23 @@ export class FrozenFiles implements Files {
   }
 
   makeDirectory(path: string): Promise<void> {
-    return refuse(path);
+    return failReadOnly(path);
   }
 
   rename(from: string, _to: string): Promise<void> {
-    return refuse(from);
+    return failReadOnly(from);
   }
 
   remove(path: string): Promise<void> {
-    return refuse(path);
+    return failReadOnly(path);
   }
 
   syncDirectory(path: string): Promise<void> {
-    return refuse(path);
+    return failReadOnly(path);
   }
 
   lock(path: string): Promise<DirectoryLock> {
-    return refuse(path);
+    return failReadOnly(path);
   }
 }
 
@@ -136,23 +136,23 @@ class SharedFile implements File {
   }
 
   blocking(): never {
-    return refuse(this.path);
+    return failReadOnly(this.path);
   }
 
   write(): Promise<void> {
-    return refuse(this.path);
+    return failReadOnly(this.path);
   }
 
   sync(): Promise<void> {
-    return refuse(this.path);
+    return failReadOnly(this.path);
   }
 
   truncate(): Promise<void> {
-    return refuse(this.path);
+    return failReadOnly(this.path);
   }
 }
 
-function refuse(path: string): never {
+function failReadOnly(path: string): never {
   assert(false, `${path} is for reading only`);
 }
 

@@ -1,9 +1,9 @@
 export { isSharedContent } from '../disk-format/index.ts';
-export { addDamagedPage, readPastDamage, rootsOf, type DamagedPages } from './damaged-pages.ts';
+export { addDamagedPage, readSkippingDamage, readRootFile, type DamagedPages } from './damaged-pages.ts';
 export { FrozenFiles, isSnapshotReplaced } from './frozen-files.ts';
-export { describe } from './load-segments.ts';
+export { describeVerdict } from './load-segments.ts';
 export { type ExistingLog, Log, type LogOptions } from './log.ts';
-export { isDirectoryFile, PAGES, PAGES_SUSPECT, UNFINISHED } from './file-names.ts';
+export { isDirectoryFile, PAGE_FILE, PAGES_SUSPECT_FILE, UNFINISHED_FILE } from './file-names.ts';
 export { runScan } from './read.ts';
 export { ReadOnlyLog, type LogContent } from './read-only-log.ts';
 export type { LogRetention } from './retention.ts';
@@ -11,11 +11,11 @@ export { SegmentIndex } from './segment-index.ts';
 export { SegmentReader } from './segment-reader.ts';
 export { DatabaseSizes, findObstacle } from './obstacles.ts';
 export {
-  checkOnly,
+  discardingSink,
   KEPT_SNAPSHOTS,
   SnapshotStore,
   type ReceivedSnapshot,
-  type Restore,
+  type RestoreSinkFactory,
   type Snapshot,
   type SnapshotContent,
 } from './snapshot-store.ts';

@@ -2,15 +2,21 @@
 
 import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import { SegmentLoader } from './load-segments.ts';
 import { MetadataStore } from './metadata-store.ts';
-import { PAGES } from './file-names.ts';
+import { PAGE_FILE } from './file-names.ts';
 import type { PageStorageOptions } from './page-storage.ts';
 import type { DamagedSnapshot } from './snapshot-inventory.ts';
-import { checkOnly, SnapshotStore, type Latest, type Restore, type Snapshot } from './snapshot-store.ts';
+import {
+  discardingSink,
+  SnapshotStore,
+  type LatestSnapshot,
+  type RestoreSinkFactory,
+  type Snapshot,
+} from './snapshot-store.ts';
 
-export interface LoadedDirectory extends Latest {
+export interface LoadedDirectory extends LatestSnapshot {
   /** All file names in the directory. */
   readonly names: readonly string[];
   readonly metadata: MetadataStore;
@@ -24,7 +30,7 @@ export interface LoadOptions {
   readonly directory: string;
   readonly logger: Logger;
   /** Receives the content of the newest readable snapshot. Without this option the content is not read yet. */
-  readonly restore?: Restore | undefined;
+  readonly restore?: RestoreSinkFactory | undefined;
   /** If set, opens the page file for writing. A large full snapshot is then restored into the page file. */
   readonly pages?: PageStorageOptions | undefined;
   /** If true, a page file without a snapshot or log is an error. Otherwise it counts as the remains of an interrupted transfer. */
@@ -40,7 +46,7 @@ export async function loadDirectory(options: LoadOptions, approve?: Approve): Pr
   const names = await files.list(directory);
   const metadata = await MetadataStore.load(files, directory);
   const snapshots = new SnapshotStore(files, directory, clock, logger);
-  const isEmptied = pages !== undefined && names.includes(PAGES) && !(await snapshots.mayNeedPages(names));
+  const isEmptied = pages !== undefined && names.includes(PAGE_FILE) && !(await snapshots.mayNeedPages(names));
   const checked = isEmptied ? await checkWithoutPages(options, { names, metadata, snapshots }) : undefined;
   if (checked !== undefined) await approve?.(checked);
   const isPageFileUsed = pages !== undefined && (await snapshots.openPages(names, pages));
@@ -50,7 +56,7 @@ export async function loadDirectory(options: LoadOptions, approve?: Approve): Pr
     return loaded;
   } catch (error) {
     await snapshots.pages?.revert().catch(() => {});
-    await snapshots.closePages(isPageFileUsed || names.includes(PAGES)).catch(() => {});
+    await snapshots.closePages(isPageFileUsed || names.includes(PAGE_FILE)).catch(() => {});
     throw error;
   }
 }
@@ -64,16 +70,16 @@ async function checkWithoutPages(
   found: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
 ): Promise<LoadedDirectory | undefined> {
   const { files, directory, mustHaveData = false } = options;
-  const file = await files.open(files.join(directory, PAGES), { mode: 'read' });
+  const file = await files.open(files.join(directory, PAGE_FILE), { mode: 'read' });
   const size = await file.size().finally(() => file.close());
   if (size === 0) return undefined;
-  const loaded = await loadContent({ ...options, restore: checkOnly }, found);
+  const loaded = await loadContent({ ...options, restore: discardingSink }, found);
   if (!mustHaveData || loaded.snapshot !== undefined || loaded.segments.segments.length > 0) return loaded;
-  throw damaged({
+  throw damageError({
     directory,
-    file: PAGES,
-    what: `it has ${size} bytes, but the directory has no snapshot and no log`,
-    lost: 'all databases are affected unless the files "snapshot-*" are put back',
+    file: PAGE_FILE,
+    problem: `it has ${size} bytes, but the directory has no snapshot and no log`,
+    impact: 'all databases are affected unless the files "snapshot-*" are put back',
   });
 }
 
@@ -81,7 +87,7 @@ async function loadContent(
   { files, directory, logger, restore }: LoadOptions,
   { names, metadata, snapshots }: Pick<LoadedDirectory, 'names' | 'metadata' | 'snapshots'>,
 ): Promise<LoadedDirectory> {
-  const latest = await snapshots.latest(names, restore);
+  const latest = await snapshots.findLatest(names, restore);
   const segments = new SegmentLoader(files, directory, logger);
   const neededIndex = Math.max(latest.unfinishedIndex, ...latest.damaged.map(({ index }) => index));
   try {
@@ -113,10 +119,10 @@ function checkTerm(
 ): void {
   const newest = segments.reduce((max, segment) => Math.max(max, segment.newestTerm), snapshot?.term ?? 0);
   if (newest <= term) return;
-  throw damaged({
+  throw damageError({
     directory,
     file: 'metadata1 and metadata2',
-    what: `the stored term is ${term}, but the log has entries from term ${newest}`,
-    lost: 'the current term and vote are unknown, and voting again could elect two leaders',
+    problem: `the stored term is ${term}, but the log has entries from term ${newest}`,
+    impact: 'the current term and vote are unknown, and voting again could elect two leaders',
   });
 }

@@ -4,7 +4,7 @@
  * only after the previous batch is synced, so an invalid batch is a torn write only if no valid batch follows it. A damaged last
  * write looks the same, so the removed bytes are saved in a separate file.
  *
- * `load` checks all segments before `settle` changes any file, so a refused startup changes nothing.
+ * `load` checks all segments before `finishRecovery` changes any file, so a refused startup changes nothing.
  */
 
 import {
@@ -18,7 +18,7 @@ import {
 import { readExactly, type File, type Files, type Logger } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Index, Term } from '../raft/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import { lowestFirstIndex } from './next-segment.ts';
 import { DAMAGED_PREFIX } from './file-names.ts';
 import { runScan } from './read.ts';
@@ -29,7 +29,7 @@ const TORN_PREFIX = 'torn-';
 const COPY_SIZE = 256 * 1024;
 
 /** The file name of a closed segment, and the index range that the name states. */
-export interface ClosedName {
+export interface ClosedSegmentName {
   readonly name: string;
   readonly first: Index;
   readonly last: Index;
@@ -45,20 +45,20 @@ export class SegmentLoader {
   readonly #files: Files;
   readonly #directory: string;
   readonly #logger: Logger;
-  /** The open segments, which `settle` closes in this order. */
-  readonly #open: OpenSegment[] = [];
+  /** The open segments, which `finishRecovery` closes in this order. */
+  readonly #openSegments: OpenSegment[] = [];
   /** The segments that are kept and have entries, in order. */
   readonly segments: SegmentIndex[] = [];
   /** The first open segment that does not start where the previous files end, which means that a segment is missing. */
-  #misplaced: SegmentIndex | undefined = undefined;
+  #segmentAfterGap: SegmentIndex | undefined = undefined;
   /** Closed segments that an interrupted truncation has not removed yet, in order. */
-  #stale: readonly ClosedName[] = [];
+  #staleSegments: readonly ClosedSegmentName[] = [];
   /** Closed segments whose entries the snapshot covers, and which are not connected to the segments that are kept. */
-  readonly superseded: ClosedName[] = [];
-  /** Damaged closed segments whose entries the snapshot covers. `settle` moves them aside. */
-  readonly #unusable: { readonly name: string; readonly error: string }[] = [];
-  /** The end offset of each closed segment that has trailing zeros. `settle` cuts the zeros off, because C dqlite rejects them. */
-  readonly #padded = new Map<string, number>();
+  readonly superseded: ClosedSegmentName[] = [];
+  /** Damaged closed segments whose entries the snapshot covers. `finishRecovery` moves them aside. */
+  readonly #damagedSegments: { readonly name: string; readonly error: string }[] = [];
+  /** The end offset of each closed segment that has trailing zeros. `finishRecovery` cuts the zeros off, because C dqlite rejects them. */
+  readonly #paddedSegments = new Map<string, number>();
   /** The index of the log's first entry, or of the next entry to append if the log is empty. */
   firstIndex: Index = 1;
 
@@ -73,7 +73,7 @@ export class SegmentLoader {
    * `neededIndex` is the highest index of an unfinished or damaged snapshot.
    */
   async load(names: readonly string[], snapshotIndex: Index, neededIndex: Index): Promise<void> {
-    const found: ClosedName[] = [];
+    const found: ClosedSegmentName[] = [];
     const open: { name: string; counter: number }[] = [];
     for (const name of names) {
       const parsed = parseFileName(name);
@@ -84,14 +84,14 @@ export class SegmentLoader {
     open.sort((a, b) => a.counter - b.counter);
     const closed = await this.#withoutStale(found);
 
-    const kept = this.#relevant(closed, snapshotIndex);
+    const kept = this.#contiguousTail(closed, snapshotIndex);
     this.firstIndex = kept[0]?.first ?? snapshotIndex + 1;
     let next = this.firstIndex;
     for (const segment of kept) {
       if (segment.first !== next) {
-        const what =
+        const problem =
           segment.first < next ? 'it overlaps with another segment' : `entry ${next} is missing from all segments`;
-        throw this.#damage(segment.name, undefined, what, next);
+        throw this.#damageError(segment.name, undefined, problem, next);
       }
       await this.#addClosed(segment, snapshotIndex);
       next = segment.last + 1;
@@ -99,30 +99,30 @@ export class SegmentLoader {
     for (const { name, counter } of open) {
       const segment = await this.#loadOpen(name, next);
       if (segment.isEmpty) continue;
-      if (next < lowestFirstIndex(counter)) this.#misplaced ??= segment;
+      if (next < lowestFirstIndex(counter)) this.#segmentAfterGap ??= segment;
       if (await this.#isOldCopy(segment, counter)) {
-        const what = 'it is an old copy of a segment that was closed later, so move it out of the directory';
-        throw this.#damage(name, undefined, what, next);
+        const problem = 'it is an old copy of a segment that was closed later, so move it out of the directory';
+        throw this.#damageError(name, undefined, problem, next);
       }
       next = segment.lastIndex + 1;
       this.segments.push(segment);
     }
-    const stale = this.#stale[0];
-    if (stale !== undefined && this.#open.some(({ segment }) => !segment.isEmpty)) {
+    const stale = this.#staleSegments[0];
+    if (stale !== undefined && this.#openSegments.some(({ segment }) => !segment.isEmpty)) {
       // A truncation is always finished before the next append, so no open segment can follow it.
-      const what = 'it overlaps with another segment and is followed by an open segment';
-      throw this.#damage(stale.name, undefined, what, stale.first);
+      const problem = 'it overlaps with another segment and is followed by an open segment';
+      throw this.#damageError(stale.name, undefined, problem, stale.first);
     }
-    this.#checkNumbers(closed[closed.length - 1]?.last ?? 0, snapshotIndex, neededIndex);
+    this.#checkOpenIndexes(closed[closed.length - 1]?.last ?? 0, snapshotIndex, neededIndex);
   }
 
   /** Adds a closed segment to the log. If it is damaged and the snapshot covers it, the log begins after it instead. */
-  async #addClosed(closed: ClosedName, snapshotIndex: Index): Promise<void> {
+  async #addClosed(closed: ClosedSegmentName, snapshotIndex: Index): Promise<void> {
     try {
       this.segments.push(await this.#loadClosed(closed));
     } catch (error) {
       if (!(error instanceof DqliteError) || error.code !== 'DAMAGED' || closed.last > snapshotIndex) throw error;
-      this.#unusable.push({ name: closed.name, error: error.message });
+      this.#damagedSegments.push({ name: closed.name, error: error.message });
       for (const { name, firstIndex: first, lastIndex: last } of this.segments.splice(0)) {
         this.superseded.push({ name, first, last });
       }
@@ -134,16 +134,16 @@ export class SegmentLoader {
    * Returns the closed segments, except those that an interrupted truncation failed to remove. Two segments that begin at the
    * same entry indicate such a truncation (`truncation.ts`): the shorter segment is valid, and all later segments are stale.
    */
-  async #withoutStale(closed: readonly ClosedName[]): Promise<readonly ClosedName[]> {
+  async #withoutStale(closed: readonly ClosedSegmentName[]): Promise<readonly ClosedSegmentName[]> {
     const at = closed.findIndex(({ first }, position) => first === closed[position + 1]?.first);
     if (at === -1) return closed;
     const [short, long] = [closed[at]!, closed[at + 1]!];
-    const isLater = ({ first }: ClosedName): boolean => first === short.first || first > long.last;
+    const isLater = ({ first }: ClosedSegmentName): boolean => first === short.first || first > long.last;
     const later = closed.slice(at + 1);
     if (!later.every(isLater) || !(await this.#isPrefix(await this.#loadClosed(short), await this.#loadClosed(long)))) {
-      throw this.#damage(long.name, undefined, `it overlaps with ${short.name}`, short.first, long.last);
+      throw this.#damageError(long.name, undefined, `it overlaps with ${short.name}`, short.first, long.last);
     }
-    this.#stale = later;
+    this.#staleSegments = later;
     return closed.slice(0, at + 1);
   }
 
@@ -189,18 +189,18 @@ export class SegmentLoader {
    * Finishes an interrupted truncation and closes the open segments. Saves the bytes of a torn write in a separate file, which is
    * removed at the next startup that finds no torn write.
    */
-  async settle(names: readonly string[]): Promise<void> {
-    if (this.#stale.length > 0) {
-      const files = this.#stale.map(({ name }) => name);
+  async finishRecovery(names: readonly string[]): Promise<void> {
+    if (this.#staleSegments.length > 0) {
+      const files = this.#staleSegments.map(({ name }) => name);
       this.#logger.warn({ files }, 'completed an interrupted removal of uncommitted entries');
       await removeFromEnd(this.#files, this.#directory, files);
     }
-    for (const { segment, torn } of this.#open) {
-      if (torn) await this.#keepTorn(segment);
+    for (const { segment, torn } of this.#openSegments) {
+      if (torn) await this.#saveTornBytes(segment);
       await this.#close(segment);
     }
-    await this.#settleDamaged();
-    if (this.#open.some(({ torn }) => torn)) return;
+    await this.#repairClosedSegments();
+    if (this.#openSegments.some(({ torn }) => torn)) return;
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
   }
 
@@ -208,15 +208,15 @@ export class SegmentLoader {
    * Moves damaged segments aside and trims padded ones. Call only after closing the open segments, whose indexes follow the last
    * closed one.
    */
-  async #settleDamaged(): Promise<void> {
-    for (const { name, error } of this.#unusable) {
+  async #repairClosedSegments(): Promise<void> {
+    for (const { name, error } of this.#damagedSegments) {
       await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));
       await this.#files.syncDirectory(this.#directory);
       const fields = { file: DAMAGED_PREFIX + name, error };
       this.#logger.warn(fields, 'a damaged segment was moved aside; nothing is lost, because a snapshot covers it');
     }
-    for (const [name, end] of this.#padded) {
-      if (this.#stale.some(stale => stale.name === name)) continue;
+    for (const [name, end] of this.#paddedSegments) {
+      if (this.#staleSegments.some(stale => stale.name === name)) continue;
       const file = await this.#files.open(this.#path(name), { mode: 'write' });
       try {
         await file.truncate(end);
@@ -229,10 +229,15 @@ export class SegmentLoader {
   }
 
   /** Returns the newest closed segments without a gap between them (raft and disk spec section 5.6, step 5). */
-  #relevant(closed: readonly ClosedName[], snapshotIndex: Index): readonly ClosedName[] {
+  #contiguousTail(closed: readonly ClosedSegmentName[], snapshotIndex: Index): readonly ClosedSegmentName[] {
     if (snapshotIndex === 0) {
       if (closed[0] !== undefined && closed[0].first !== 1) {
-        throw this.#damage(closed[0].name, undefined, 'the log does not begin at entry 1 and there is no snapshot', 1);
+        throw this.#damageError(
+          closed[0].name,
+          undefined,
+          'the log does not begin at entry 1 and there is no snapshot',
+          1,
+        );
       }
       return closed;
     }
@@ -243,8 +248,8 @@ export class SegmentLoader {
       while (start > 0 && closed[start - 1]!.last + 1 === closed[start]!.first) start--;
       const first = closed[start]!;
       if (first.first > snapshotIndex + 1) {
-        const what = `entries ${snapshotIndex + 1} to ${first.first - 1} are missing`;
-        throw this.#damage(first.name, undefined, what, snapshotIndex + 1);
+        const problem = `entries ${snapshotIndex + 1} to ${first.first - 1} are missing`;
+        throw this.#damageError(first.name, undefined, problem, snapshotIndex + 1);
       }
     }
     this.superseded.push(...closed.slice(0, start).filter(({ last }) => last <= snapshotIndex));
@@ -256,41 +261,41 @@ export class SegmentLoader {
    * is closed before a snapshot of its entries is written. So an open segment must either follow a closed segment that ends at or
    * after the snapshot, or follow the snapshot directly when there is no closed segment.
    */
-  #checkNumbers(lastClosed: Index, snapshotIndex: Index, neededIndex: Index): void {
-    const firstOpen = this.#open.find(({ segment }) => !segment.isEmpty)?.segment;
+  #checkOpenIndexes(lastClosed: Index, snapshotIndex: Index, neededIndex: Index): void {
+    const firstOpen = this.#openSegments.find(({ segment }) => !segment.isEmpty)?.segment;
     if (firstOpen !== undefined) {
-      const reaches = lastClosed === 0 ? snapshotIndex : lastClosed;
+      const coveredIndex = lastClosed === 0 ? snapshotIndex : lastClosed;
       const needed = Math.max(snapshotIndex, neededIndex);
-      if (reaches < needed) {
-        const what = `a snapshot ends at entry ${needed}, but the files before this segment end at entry ${reaches}`;
-        throw this.#damage(firstOpen.name, undefined, what, reaches + 1);
+      if (coveredIndex < needed) {
+        const problem = `a snapshot ends at entry ${needed}, but the files before this segment end at entry ${coveredIndex}`;
+        throw this.#damageError(firstOpen.name, undefined, problem, coveredIndex + 1);
       }
     }
     const first = this.segments[0];
     if (snapshotIndex === 0 && first !== undefined && first.locate(1).type !== 'change') {
       // Every log begins with the configuration of its cluster.
-      const what = 'it is the first segment but does not start with a configuration: earlier segments are missing';
-      throw this.#damage(first.name, undefined, what, 1);
+      const problem = 'it is the first segment but does not start with a configuration: earlier segments are missing';
+      throw this.#damageError(first.name, undefined, problem, 1);
     }
-    if (this.#misplaced !== undefined) {
-      const { name, firstIndex } = this.#misplaced;
-      const what = `the preceding files end at entry ${firstIndex - 1}, but this one does not continue from there: a segment is missing`;
-      throw this.#damage(name, undefined, what, firstIndex);
+    if (this.#segmentAfterGap !== undefined) {
+      const { name, firstIndex } = this.#segmentAfterGap;
+      const problem = `the preceding files end at entry ${firstIndex - 1}, but this one does not continue from there: a segment is missing`;
+      throw this.#damageError(name, undefined, problem, firstIndex);
     }
   }
 
-  async #loadClosed({ name, first, last }: ClosedName): Promise<SegmentIndex> {
+  async #loadClosed({ name, first, last }: ClosedSegmentName): Promise<SegmentIndex> {
     const segment = new SegmentIndex(name, first);
     const verdict = await this.#scan(segment);
-    if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#padded.set(name, verdict.end);
+    if (verdict.kind === 'zeroTail' && segment.lastIndex === last) this.#paddedSegments.set(name, verdict.end);
     else if (verdict.kind !== 'complete') {
       const offset = 'end' in verdict ? verdict.end : 0;
-      throw this.#damage(name, offset, describe(verdict), segment.lastIndex + 1, last);
+      throw this.#damageError(name, offset, describeVerdict(verdict), segment.lastIndex + 1, last);
     }
     if (segment.lastIndex !== last) {
-      const what = `it ends at entry ${segment.lastIndex}, but its name indicates ${last}`;
+      const problem = `it ends at entry ${segment.lastIndex}, but its name indicates ${last}`;
       const doubtful = Math.min(segment.lastIndex, last) + 1;
-      throw this.#damage(name, verdict.end, what, doubtful, Math.max(segment.lastIndex, last));
+      throw this.#damageError(name, verdict.end, problem, doubtful, Math.max(segment.lastIndex, last));
     }
     segment.end = verdict.end;
     return segment;
@@ -299,19 +304,19 @@ export class SegmentLoader {
   async #loadOpen(name: string, first: Index): Promise<SegmentIndex> {
     const segment = new SegmentIndex(name, first);
     const verdict = await this.#scan(segment);
-    const tornBefore = this.#open.find(({ torn }) => torn)?.segment;
+    const tornBefore = this.#openSegments.find(({ torn }) => torn)?.segment;
     if (tornBefore !== undefined && !segment.isEmpty) {
-      const what = `the batch at this offset is damaged, but ${name} contains later batches`;
-      throw this.#damage(tornBefore.name, tornBefore.end, what, first);
+      const problem = `the batch at this offset is damaged, but ${name} contains later batches`;
+      throw this.#damageError(tornBefore.name, tornBefore.end, problem, first);
     }
     segment.end = 'end' in verdict ? verdict.end : 0;
     const resumeOffset = tornWriteEnd(verdict);
     const torn = resumeOffset !== undefined;
     if (torn) await this.#checkTorn(segment, resumeOffset);
     else if (verdict.kind === 'malformed' || verdict.kind === 'wrongFormat') {
-      throw this.#damage(name, segment.end, describe(verdict), segment.lastIndex + 1);
+      throw this.#damageError(name, segment.end, describeVerdict(verdict), segment.lastIndex + 1);
     }
-    this.#open.push({ segment, torn });
+    this.#openSegments.push({ segment, torn });
     return segment;
   }
 
@@ -321,12 +326,12 @@ export class SegmentLoader {
       runScan(file, findLaterBatch(await file.size(), resumeOffset)),
     );
     if (found === undefined) return;
-    const what = `the batch at this offset is damaged, but a valid one follows at offset ${found}`;
-    throw this.#damage(name, end, what, lastIndex + 1);
+    const problem = `the batch at this offset is damaged, but a valid one follows at offset ${found}`;
+    throw this.#damageError(name, end, problem, lastIndex + 1);
   }
 
   /** Copies the bytes that will be cut off to a separate file, except zeros at the end. */
-  async #keepTorn({ name, end, lastIndex }: SegmentIndex): Promise<void> {
+  async #saveTornBytes({ name, end, lastIndex }: SegmentIndex): Promise<void> {
     const fields = { file: name, offset: end, after: lastIndex, kept: TORN_PREFIX + name };
     this.#logger.warn(fields, 'the last write in the log was cut off: a crash interrupted it, or it is damaged');
     const path = this.#path(TORN_PREFIX + name);
@@ -390,10 +395,10 @@ export class SegmentLoader {
     return this.#files.join(this.#directory, name);
   }
 
-  #damage(file: string, offset: number | undefined, what: string, first: Index, last?: Index): Error {
-    const lost =
+  #damageError(file: string, offset: number | undefined, problem: string, first: Index, last?: Index): Error {
+    const impact =
       last === undefined ? `entries from ${first} onward are affected` : `entries ${first} to ${last} are affected`;
-    return damaged({ directory: this.#directory, file, offset, what, lost });
+    return damageError({ directory: this.#directory, file, offset, problem, impact });
   }
 }
 
@@ -416,7 +421,7 @@ function tornWriteEnd(verdict: SegmentVerdict): number | undefined {
 }
 
 /** Describes how a segment ends, for error messages. */
-export function describe(verdict: SegmentVerdict): string {
+export function describeVerdict(verdict: SegmentVerdict): string {
   switch (verdict.kind) {
     case 'unused':
       return 'the segment is empty or contains only zeros';

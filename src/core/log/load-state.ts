@@ -11,7 +11,7 @@ import {
   type ServerId,
   type Term,
 } from '../raft/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import type { Snapshot } from './snapshot-store.ts';
 
@@ -81,7 +81,7 @@ async function readConfiguration(
   } catch (error) {
     if (!(error instanceof DecodeError)) throw error;
     const { offset } = segment.locate(index);
-    const lost = `this affects entry ${index}, a cluster configuration`;
-    throw damaged({ directory, file: segment.name, offset, what: error.message, lost }, error);
+    const impact = `this affects entry ${index}, a cluster configuration`;
+    throw damageError({ directory, file: segment.name, offset, problem: error.message, impact }, error);
   }
 }

@@ -14,7 +14,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import type { Configuration, RaftEntry, RaftEntryType, Index, Term } from '../raft/index.ts';
 import { Scheduler, SimulatedClock, SimulatedFiles } from '../../base/simulation/index.ts';
-import { Log, type Restore, type LogRetention, type SnapshotContent } from './index.ts';
+import { Log, type RestoreSinkFactory, type LogRetention, type SnapshotContent } from './index.ts';
 
 export const DIRECTORY = '/data';
 
@@ -56,7 +56,7 @@ export interface Opening {
   readonly logger?: Logger;
   readonly directory?: string;
   readonly clock?: Clock;
-  readonly restore?: Restore;
+  readonly restore?: RestoreSinkFactory;
 }
 
 export function openLog(files: Files, options: Opening = {}): Promise<Log> {

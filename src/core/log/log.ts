@@ -41,21 +41,21 @@ import { loadState } from './load-state.ts';
 import type { MetadataStore } from './metadata-store.ts';
 import { NextSegment } from './next-segment.ts';
 import { LockedFiles } from './locked-files.ts';
-import { isSetAside, METADATA, PAGES, PAGES_SUSPECT, UNEXPECTED_PREFIX } from './file-names.ts';
+import { isSetAside, METADATA_FILES, PAGE_FILE, PAGES_SUSPECT_FILE, UNEXPECTED_PREFIX } from './file-names.ts';
 import type { PageStorage, PageStorageOptions } from './page-storage.ts';
-import { firstKept, ObsoleteSegments, type LogRetention } from './retention.ts';
+import { firstRetainedIndex, ObsoleteSegments, type LogRetention } from './retention.ts';
 import { SegmentCloser, type WrittenSegment } from './segment-closer.ts';
 import { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
 import { dataFileOf, metaFileOf } from './snapshot-inventory.ts';
-import { checkOnly, type ReceivedSnapshot, type Restore, type Snapshot } from './snapshot-store.ts';
+import { discardingSink, type ReceivedSnapshot, type RestoreSinkFactory, type Snapshot } from './snapshot-store.ts';
 import type { ReceiveOptions, SnapshotContent, SnapshotStore, StoredSink } from './snapshot-store.ts';
 import type { SnapshotStream } from './snapshot-data.ts';
 import { removeFromEnd, writeClosedSegment } from './truncation.ts';
 import { WatchedFiles } from './watched-files.ts';
 
 /** The next segment is prepared when this fraction of the current segment is full. */
-const PREPARE_AT = 0.25;
+const PREPARE_FRACTION = 0.25;
 
 export interface LogOptions {
   readonly files: Files;
@@ -65,7 +65,7 @@ export interface LogOptions {
   /** Size of a full segment. Only tests change it. */
   readonly segmentSize?: number | undefined;
   /** Receives the content of the newest snapshot. Without this option, the caller must call `readSnapshot` later. */
-  readonly restore?: Restore | undefined;
+  readonly restore?: RestoreSinkFactory | undefined;
   /** Opens the page file. Without this option, all new snapshots are in C dqlite's format. */
   readonly pages?: PageStorageOptions | undefined;
   /** See `LoadOptions`. */
@@ -97,31 +97,31 @@ const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
 export class Log {
   readonly #options: LogOptions;
   readonly #files: LockedFiles;
-  readonly #watched: WatchedFiles;
+  readonly #watchedFiles: WatchedFiles;
   /** By file name, the function that rewrites a lost file. Only for files that a new snapshot cannot replace. */
   readonly #restorers = new Map<string, () => Promise<void>>();
   #loggedFiles = '';
   readonly #segmentSize: number;
-  readonly #next: NextSegment;
+  readonly #nextSegment: NextSegment;
   readonly #lock: DirectoryLock;
   readonly #metadata: MetadataStore;
   readonly #snapshots: SnapshotStore;
   readonly #reader: SegmentReader;
   /** All segments that the log needs, in order. The active segment comes last and may be empty. */
   #segments: SegmentIndex[];
-  readonly #obsolete: ObsoleteSegments;
+  readonly #obsoleteSegments: ObsoleteSegments;
   readonly #closer: SegmentCloser;
-  #active: WrittenSegment | undefined = undefined;
+  #activeSegment: WrittenSegment | undefined = undefined;
   #firstIndex: Index;
   #lastIndex: Index;
   #state: State = 'idle';
   #isRepaired = false;
   /** Settles when no append is in progress. */
-  #appended: Promise<void> = Promise.resolve();
+  #lastAppend: Promise<void> = Promise.resolve();
   /** Whether the active segment must be closed when the current append has ended. */
   #retireWanted = false;
   /** The step that is in progress or has failed. After a failure, `recover` runs it again. */
-  #unfinished: (() => Promise<void>) | undefined = undefined;
+  #unfinishedStep: (() => Promise<void>) | undefined = undefined;
   #bytesWritten = 0;
   #snapshot: Snapshot | undefined;
 
@@ -135,19 +135,19 @@ export class Log {
   ) {
     this.#options = options;
     this.#files = files;
-    this.#watched = watched;
-    for (const name of METADATA) this.#restorers.set(name, () => metadata.restore());
+    this.#watchedFiles = watched;
+    for (const name of METADATA_FILES) this.#restorers.set(name, () => metadata.restore());
     snapshots.isIntact = name => this.#isIntact(name);
     this.#segmentSize = options.segmentSize ?? OPEN_SEGMENT_SIZE;
     const nextIndex = (): Index => this.#lastIndex + 1;
-    this.#next = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
+    this.#nextSegment = new NextSegment({ ...options, files, segmentSize: this.#segmentSize, nextIndex });
     this.#lock = lock;
     this.#metadata = metadata;
     this.#snapshots = snapshots;
     this.#snapshot = snapshot;
     this.#reader = new SegmentReader(files, options.directory);
     this.#segments = [...loaded.segments];
-    this.#obsolete = new ObsoleteSegments(files, options.directory, loaded.superseded);
+    this.#obsoleteSegments = new ObsoleteSegments(files, options.directory, loaded.superseded);
     this.#closer = new SegmentCloser({ ...options, files }, ({ index }) => {
       this.#segments = this.#segments.filter(segment => segment !== index);
     });
@@ -183,16 +183,17 @@ export class Log {
   static async #load(options: LogOptions, lock: DirectoryLock): Promise<Log> {
     const { clock, directory, logger } = options;
     if (lock.weakness !== undefined) logger.warn({ directory }, lock.weakness);
-    const watched = await WatchedFiles.of(options.files, directory);
+    const watched = await WatchedFiles.create(options.files, directory);
     const files = new LockedFiles(watched, clock, lock);
     const { approve } = options;
-    const approved = approve && (async (found: LoadedDirectory) => approve(await summaryOf(files, directory, found)));
+    const approved =
+      approve && (async (found: LoadedDirectory) => approve(await summarizeDirectory(files, directory, found)));
     const loaded = await loadDirectory({ ...options, files }, approved);
     const { names, metadata, snapshots, snapshot, damaged: unusable, leftovers, unfinishedIndex, segments } = loaded;
     try {
       // An earlier process may have renamed files without syncing the directory.
       await files.syncDirectory(directory);
-      await metadata.settle();
+      await metadata.rewriteLoaded();
       if (unfinishedIndex > (snapshot?.index ?? 0)) {
         logger.warn({ files: leftovers }, 'an unfinished snapshot was removed: the one before it is used');
       }
@@ -201,13 +202,13 @@ export class Log {
       // Make the removal durable before anything is appended. If an unfinished snapshot reappeared after a crash, the
       // next start could not number the entries of open segments, and would refuse.
       if (obsolete.length > 0) await files.syncDirectory(directory);
-      await segments.settle(names);
+      await segments.finishRecovery(names);
       if (unusable.length > 0) {
         const fields = { files: await snapshots.moveAside(unusable), error: unusable[0]!.error.message };
         logger.warn(fields, 'a damaged snapshot was moved aside; nothing is lost, because the log has all its entries');
       }
-      if (names.includes(PAGES_SUSPECT) && options.restore !== undefined) {
-        await files.remove(files.join(directory, PAGES_SUSPECT));
+      if (names.includes(PAGES_SUSPECT_FILE) && options.restore !== undefined) {
+        await files.remove(files.join(directory, PAGES_SUSPECT_FILE));
       }
       return new Log(options, { files, watched, lock }, metadata, snapshots, snapshot, segments);
     } catch (error) {
@@ -236,12 +237,12 @@ export class Log {
 
   /** The databases of the newest snapshot, if it is a root file and the page file is open. */
   get storedDatabases(): readonly StoredDatabase[] | undefined {
-    return this.#snapshot && this.#snapshots.storedIn(this.#snapshot);
+    return this.#snapshot && this.#snapshots.databasesOf(this.#snapshot);
   }
 
   /** Makes the next start verify all pages. Rejects with `FileError`. */
   async markPagesSuspect(): Promise<void> {
-    await (await this.#files.open(this.#path(PAGES_SUSPECT), { mode: 'create' })).close();
+    await (await this.#files.open(this.#path(PAGES_SUSPECT_FILE), { mode: 'create' })).close();
     await this.#files.syncDirectory(this.#options.directory);
   }
 
@@ -257,7 +258,7 @@ export class Log {
       await this.#copySnapshot(newest, onProgress);
     } else if (newest !== undefined && roots.length > 0) {
       // If the newest snapshot is damaged, an older root file may be the only way to rebuild it.
-      await this.readSnapshot(checkOnly());
+      await this.readSnapshot(discardingSink());
     }
     await this.#snapshots.removePageFile();
     return roots.length > 0;
@@ -285,7 +286,7 @@ export class Log {
       await stream.close();
     }
     await this.#snapshots.publish(copy);
-    await this.#snapshots.settle();
+    await this.#snapshots.finishPublish();
     this.#snapshot = copy.snapshot;
   }
 
@@ -312,7 +313,7 @@ export class Log {
     assert(this.isNew, 'only a new directory can be bootstrapped');
     if (this.#metadata.term < 1) await this.#metadata.store(1, undefined);
     await this.append([{ term: 1, type: 'change', data: encodeConfiguration(configuration) }]);
-    this.#retire();
+    this.#retireActiveSegment();
     await this.#closer.idle;
   }
 
@@ -351,7 +352,7 @@ export class Log {
    * through `ExistingLog.files`.
    */
   protect(name: string, restore: () => Promise<void>): void {
-    this.#watched.watch(name);
+    this.#watchedFiles.watch(name);
     this.#restorers.set(name, restore);
   }
 
@@ -362,9 +363,9 @@ export class Log {
   async checkFiles(): Promise<void> {
     const { directory, logger } = this.#options;
     await this.pages?.isAtPath();
-    await this.#watched.inspect(name => this.#isUnchanged(name).catch(() => false));
+    await this.#watchedFiles.inspect(name => this.#isUnchanged(name).catch(() => false));
     await this.#checkOpenFiles();
-    const { lost, unexpected } = this.#watched;
+    const { lost, unexpected } = this.#watchedFiles;
     const files = [...lost, ...unexpected];
     if (files.length > 0 && files.join() !== this.#loggedFiles) {
       logger.warn({ lost, unexpected }, 'another program changed files in the data directory: the node repairs it');
@@ -372,16 +373,17 @@ export class Log {
     this.#loggedFiles = files.join();
     for (const name of unexpected) await this.#files.rename(this.#path(name), this.#path(UNEXPECTED_PREFIX + name));
     if (unexpected.length > 0) await this.#files.syncDirectory(directory);
-    await this.#next.discardIfListed(lost);
+    await this.#nextSegment.discardIfListed(lost);
     if (this.#snapshot !== undefined) await this.#snapshots.removeBroken(this.#snapshot, lost);
     if (lost.length === 0) return;
     // Closing a lost segment restores it from its still-open file descriptor.
-    if (this.#active === undefined || !this.#watched.isLost(this.#active.writer.name)) this.#closer.tryAgain();
-    else if (this.#state === 'idle') this.#retire();
+    if (this.#activeSegment === undefined || !this.#watchedFiles.isLost(this.#activeSegment.writer.name))
+      this.#closer.tryAgain();
+    else if (this.#state === 'idle') this.#retireActiveSegment();
     else this.#retireWanted = true;
     await this.#closer.idle;
-    await this.#obsolete.remove();
-    for (const [name, restore] of this.#restorers) if (this.#watched.isLost(name)) await restore();
+    await this.#obsoleteSegments.remove();
+    for (const [name, restore] of this.#restorers) if (this.#watchedFiles.isLost(name)) await restore();
   }
 
   /** Returns whether a closed segment's content is intact, so that a mere `touch` causes no repair, which would drop needed entries. */
@@ -395,23 +397,23 @@ export class Log {
   /** Checks the content of files that the node keeps writing, because their timestamps cannot reveal another process's writes. */
   async #checkOpenFiles(): Promise<void> {
     const { pages } = this;
-    if (pages !== undefined && this.#watched.wasWritten(PAGES)) pages.isEndCheckDue = true;
-    const active = this.#active;
-    if (active === undefined || this.#state === 'failed' || !this.#watched.wasWritten(active.writer.name)) return;
-    if (await active.writer.hasBatches()) return;
-    await active.index.renamed;
-    this.#watched.giveUp(active.index.name);
+    if (pages !== undefined && this.#watchedFiles.wasWritten(PAGE_FILE)) pages.isEndCheckDue = true;
+    const active = this.#activeSegment;
+    if (active === undefined || this.#state === 'failed' || !this.#watchedFiles.wasWritten(active.writer.name)) return;
+    if (await active.writer.areBatchesIntact()) return;
+    await active.index.pendingRename;
+    this.#watchedFiles.markLost(active.index.name);
   }
 
   /** The lost or unexpected files that could make a restart fail or miss data, as of the last `checkFiles`. */
   get misplacedFiles(): string[] {
-    const { lost, unexpected } = this.#watched;
-    return [...(this.#arePagesLost ? [PAGES] : []), ...lost, ...unexpected];
+    const { lost, unexpected } = this.#watchedFiles;
+    return [...(this.#arePagesLost ? [PAGE_FILE] : []), ...lost, ...unexpected];
   }
 
   /** The damaged or unexpected files that were renamed and are still in the directory, as of the last `checkFiles`. */
   get filesSetAside(): string[] {
-    return this.#watched.names.filter(isSetAside);
+    return this.#watchedFiles.names.filter(isSetAside);
   }
 
   /** Whether a restart would be unable to read the newest snapshot. Taking a new snapshot repairs this. */
@@ -419,7 +421,9 @@ export class Log {
     const snapshot = this.#snapshot;
     if (snapshot === undefined) return false;
     return (
-      this.#arePagesLost || this.#watched.isLost(dataFileOf(snapshot)) || this.#watched.isLost(metaFileOf(snapshot))
+      this.#arePagesLost ||
+      this.#watchedFiles.isLost(dataFileOf(snapshot)) ||
+      this.#watchedFiles.isLost(metaFileOf(snapshot))
     );
   }
 
@@ -429,7 +433,7 @@ export class Log {
 
   /** The last index of the newest lost closed segment, or 0. Removing the log up to this index repairs the loss. */
   get lostIndex(): Index {
-    const { lost } = this.#watched;
+    const { lost } = this.#watchedFiles;
     const closed = lost.map(parseFileName).filter(name => name?.kind === 'closed');
     return Math.max(
       0,
@@ -438,8 +442,8 @@ export class Log {
   }
 
   async #isIntact(snapshot: SnapshotFileName): Promise<boolean> {
-    if (this.#snapshots.storedIn(snapshot) !== undefined && !(await this.pages!.isAtPath())) return false;
-    return this.#watched.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
+    if (this.#snapshots.databasesOf(snapshot) !== undefined && !(await this.pages!.isAtPath())) return false;
+    return this.#watchedFiles.areIntact([dataFileOf(snapshot), metaFileOf(snapshot)]);
   }
 
   /**
@@ -451,7 +455,7 @@ export class Log {
   append(entries: readonly RaftEntry[], mayBlock = (): boolean => false): Promise<void> {
     assert(this.#state === 'idle', this.#state === 'failed' ? 'an append has failed' : 'one append at a time');
     this.#state = 'appending';
-    return (this.#appended = this.#append(entries, mayBlock));
+    return (this.#lastAppend = this.#append(entries, mayBlock));
   }
 
   /** Whether the batch of the last failed `append` was removed from the disk completely. */
@@ -465,15 +469,15 @@ export class Log {
    */
   async recover(): Promise<void> {
     assert(this.#state === 'failed', 'nothing has failed');
-    if (this.#unfinished !== undefined) {
-      await this.#unfinished();
-      this.#unfinished = undefined;
-    } else if (this.#active !== undefined) {
-      await this.#active.writer.repair();
-      this.#retire();
+    if (this.#unfinishedStep !== undefined) {
+      await this.#unfinishedStep();
+      this.#unfinishedStep = undefined;
+    } else if (this.#activeSegment !== undefined) {
+      await this.#activeSegment.writer.repair();
+      this.#retireActiveSegment();
       await this.#closer.idle;
     }
-    this.#active = await this.#activate();
+    this.#activeSegment = await this.#activateNextSegment();
     this.#state = 'idle';
   }
 
@@ -484,14 +488,14 @@ export class Log {
   async truncate(from: Index): Promise<void> {
     assert(this.#state === 'idle', 'a truncation waits for appends');
     assert(from >= this.#firstIndex && from > (this.#snapshot?.index ?? 0), `entry ${from} cannot be removed`);
-    await this.#finishing(() => this.#truncate(from));
+    await this.#runRecoverable(() => this.#truncate(from));
   }
 
   async #truncate(from: Index): Promise<void> {
     await this.#closeAll();
     // Discard the prepared segment, because its name says that it follows the entries being removed
     // (`next-segment.ts`).
-    await this.#next.discard();
+    await this.#nextSegment.discard();
     const { directory } = this.#options;
     const cut = this.#segments.filter(({ lastIndex }) => lastIndex >= from);
     const kept = this.#segments.filter(({ lastIndex }) => lastIndex < from);
@@ -504,16 +508,16 @@ export class Log {
     this.#segments = kept;
     this.#lastIndex = Math.min(this.#lastIndex, from - 1);
     const names = cut.map(({ name }) => name);
-    await this.#finishing(() => removeFromEnd(this.#files, directory, names));
+    await this.#runRecoverable(() => removeFromEnd(this.#files, directory, names));
   }
 
   /** Runs a step that must succeed before anything else is written. If it fails, `recover` runs it again. */
-  async #finishing(step: () => Promise<void>): Promise<void> {
+  async #runRecoverable(step: () => Promise<void>): Promise<void> {
     this.#state = 'appending';
-    this.#unfinished = step;
+    this.#unfinishedStep = step;
     const done = step().then(
       () => {
-        this.#unfinished = undefined;
+        this.#unfinishedStep = undefined;
         this.#state = 'idle';
       },
       (error: unknown) => {
@@ -521,7 +525,7 @@ export class Log {
         throw error;
       },
     );
-    this.#appended = done;
+    this.#lastAppend = done;
     await done;
   }
 
@@ -564,7 +568,7 @@ export class Log {
     const end = after < this.#firstIndex ? after : this.#segmentOf(after).lastIndex;
     const kept = { ...retention, after: end };
     const snapshotIndex = this.#snapshot?.index ?? 0;
-    const first = firstKept(snapshotIndex, kept, this.#firstIndex, sizeOf);
+    const first = firstRetainedIndex(snapshotIndex, kept, this.#firstIndex, sizeOf);
     await this.#removeSegmentsBefore(Math.max(first, Math.min(this.lostIndex, snapshotIndex) + 1));
   }
 
@@ -594,18 +598,18 @@ export class Log {
     // Entries from `index` on conflict with the leader's log, so they are uncommitted, and the snapshot covers all
     // earlier entries. A crash after this truncation therefore loses nothing.
     if (this.#lastIndex >= index) await this.truncate(Math.max(index, this.#firstIndex));
-    await this.#finishing(() => this.#closeAll());
+    await this.#runRecoverable(() => this.#closeAll());
     try {
-      await this.#finishing(() => this.#snapshots.publish(received));
+      await this.#runRecoverable(() => this.#snapshots.publish(received));
     } catch (error) {
       // The snapshot may already have its final name. `recover` removes it before anything else is written.
-      this.#unfinished = () => this.#snapshots.unpublish(received);
+      this.#unfinishedStep = () => this.#snapshots.unpublish(received);
       throw error;
     }
     this.#snapshot = received.snapshot;
     this.#lastIndex = index;
-    await this.#finishing(async () => {
-      await this.#snapshots.settle();
+    await this.#runRecoverable(async () => {
+      await this.#snapshots.finishPublish();
       await this.#removeSegmentsBefore(index + 1);
       this.#firstIndex = index + 1;
     });
@@ -624,12 +628,12 @@ export class Log {
 
   /** Closes the directory. All open segments are closed first, unless writing has failed. */
   async close(): Promise<void> {
-    await this.#appended.catch(() => {});
+    await this.#lastAppend.catch(() => {});
     try {
-      if (this.#state === 'idle') this.#retire();
+      if (this.#state === 'idle') this.#retireActiveSegment();
       await this.#closer.idle;
-      await this.#next.discard();
-      await this.#active?.writer.abandon();
+      await this.#nextSegment.discard();
+      await this.#activeSegment?.writer.abandon();
       await this.#closer.abandon();
       await this.#reader.close();
       await this.#metadata.close();
@@ -649,14 +653,14 @@ export class Log {
       const checksum = dataSize > SLICE_SIZE ? await dataChecksum(data, this.#options.clock) : undefined;
       const header = encodeBatchHeader(entries, checksum);
       const size = header.length + dataSize;
-      if (this.#active?.writer.isFullFor(size) === true) {
+      if (this.#activeSegment?.writer.isFullFor(size) === true) {
         // At most one older segment may still be closing. Otherwise open files would pile up on a slow disk.
         const previous = this.#closer.idle;
-        this.#retire();
+        this.#retireActiveSegment();
         await previous;
       }
-      this.#active ??= await this.#activate();
-      const { writer, index } = this.#active;
+      this.#activeSegment ??= await this.#activateNextSegment();
+      const { writer, index } = this.#activeSegment;
       const { batchOffset } = writer;
       await writer.write(header, data, mayBlock());
       if (this.#files.isCheckDue) await this.#files.check();
@@ -666,23 +670,23 @@ export class Log {
         index.add(entry.term, entry.type, offset, entry.data.length);
         offset += entry.data.length;
       }
-      index.end = writer.used;
+      index.end = writer.usedBytes;
       this.#lastIndex += entries.length;
       this.#bytesWritten += size;
-      if (writer.used > this.#segmentSize * PREPARE_AT) this.#next.prepare(true);
+      if (writer.usedBytes > this.#segmentSize * PREPARE_FRACTION) this.#nextSegment.prepare(true);
     } catch (error) {
-      this.#isRepaired = isOutOfResources(error) && (await this.#repair());
+      this.#isRepaired = isOutOfResources(error) && (await this.#removeFailedBatch());
       this.#state = 'failed';
       throw error;
     }
     this.#state = 'idle';
-    if (this.#retireWanted) this.#retire();
+    if (this.#retireWanted) this.#retireActiveSegment();
   }
 
   /** Removes a failed batch from the disk, and returns whether that worked. The batch may be complete if only its padding did not fit. */
-  async #repair(): Promise<boolean> {
+  async #removeFailedBatch(): Promise<boolean> {
     try {
-      await this.#active?.writer.repair();
+      await this.#activeSegment?.writer.repair();
       return true;
     } catch {
       return false;
@@ -702,24 +706,24 @@ export class Log {
   }
 
   /** Makes the prepared segment the active one. Creates it if there is none. */
-  async #activate(): Promise<WrittenSegment> {
+  async #activateNextSegment(): Promise<WrittenSegment> {
     // An open segment does not record its indexes: startup numbers its entries from the end of the last closed segment.
     // If all closed segments end before the snapshot, those indexes would be wrong, so remove the closed segments
     // first.
-    const { lastIndex } = this.#obsolete;
+    const { lastIndex } = this.#obsoleteSegments;
     const isAlone = this.#segments.length === 0 && lastIndex > 0;
-    if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsolete.remove();
-    const writer = await this.#next.take();
+    if (isAlone && lastIndex < (this.#snapshot?.index ?? 0)) await this.#obsoleteSegments.remove();
+    const writer = await this.#nextSegment.take();
     const index = new SegmentIndex(writer.name, this.#lastIndex + 1);
     this.#segments.push(index);
     return { writer, index };
   }
 
   /** Closes the active segment in the background, or removes it if it is empty. */
-  #retire(): void {
+  #retireActiveSegment(): void {
     this.#retireWanted = false;
-    const active = this.#active;
-    this.#active = undefined;
+    const active = this.#activeSegment;
+    this.#activeSegment = undefined;
     if (active !== undefined) this.#closer.add(active);
     else this.#closer.tryAgain();
   }
@@ -729,24 +733,25 @@ export class Log {
    * does not record its indexes, and startup assumes that its entries follow the snapshot.
    */
   async #closeActive(): Promise<void> {
-    if (this.#active?.index.isEmpty === true) {
+    if (this.#activeSegment?.index.isEmpty === true) {
       this.#closer.tryAgain();
     } else {
       this.#retireWanted = true;
       // Prepare the next segment now, so that the next append need not wait for it.
-      this.#next.prepare();
+      this.#nextSegment.prepare();
     }
-    while (this.#retireWanted && this.#state === 'appending') await this.#appended.catch(() => {});
-    if (this.#retireWanted && this.#state === 'idle') this.#retire();
+    while (this.#retireWanted && this.#state === 'appending') await this.#lastAppend.catch(() => {});
+    if (this.#retireWanted && this.#state === 'idle') this.#retireActiveSegment();
     this.#retireWanted = false;
     await this.#closer.idle;
-    const failed = this.#state === 'failed' && this.#active?.index.isEmpty === false ? this.#active : undefined;
+    const failed =
+      this.#state === 'failed' && this.#activeSegment?.index.isEmpty === false ? this.#activeSegment : undefined;
     this.#checkClosed(failed ?? this.#closer.oldest);
   }
 
   /** Closes the active segment, or removes it if it is empty. Nothing may be appended meanwhile. */
   async #closeAll(): Promise<void> {
-    this.#retire();
+    this.#retireActiveSegment();
     await this.#closer.idle;
     this.#checkClosed(this.#closer.oldest);
   }
@@ -762,14 +767,14 @@ export class Log {
   async #removeSegmentsBefore(first: Index): Promise<void> {
     for (;;) {
       const segment = this.#segments[0];
-      if (segment === undefined || segment.lastIndex >= first || segment === this.#active?.index) break;
+      if (segment === undefined || segment.lastIndex >= first || segment === this.#activeSegment?.index) break;
       this.#segments.shift();
       this.#firstIndex = this.#segments[0]?.firstIndex ?? this.#lastIndex + 1;
       await this.#reader.forget(segment);
-      this.#obsolete.add({ name: segment.name, first: segment.firstIndex, last: segment.lastIndex });
+      this.#obsoleteSegments.add({ name: segment.name, first: segment.firstIndex, last: segment.lastIndex });
     }
     try {
-      await this.#obsolete.remove();
+      await this.#obsoleteSegments.remove();
     } catch (error) {
       this.#options.logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
     }
@@ -788,7 +793,7 @@ function isNew(
   return term <= 1 && vote === undefined && snapshot === undefined && segments.length === 0;
 }
 
-async function summaryOf(files: Files, directory: string, loaded: LoadedDirectory): Promise<ExistingLog> {
+async function summarizeDirectory(files: Files, directory: string, loaded: LoadedDirectory): Promise<ExistingLog> {
   const { metadata, snapshot } = loaded;
   const { firstIndex, segments } = loaded.segments;
   const reader = new SegmentReader(files, directory);

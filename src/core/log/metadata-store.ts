@@ -13,7 +13,7 @@ import {
 } from '../disk-format/index.ts';
 import { FileError, isOutOfResources, readSmallFile, type File, type Files } from '../../base/host/index.ts';
 import type { ServerId, Term } from '../raft/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import { replaceFile } from './replace.ts';
 
 const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
@@ -21,19 +21,19 @@ const NAMES: readonly MetadataFile[] = ['metadata1', 'metadata2'];
 export class MetadataStore {
   readonly #files: Files;
   readonly #directory: string;
-  readonly #open = new Map<string, File>();
+  readonly #openFiles = new Map<string, File>();
   /** The files that contain a version. */
-  readonly #present: Set<MetadataFile>;
+  readonly #existingFiles: Set<MetadataFile>;
   #current: Metadata;
 
   /** Resolves when all calls of `store` so far are done. Never rejects. */
-  #storing: Promise<void> = Promise.resolve();
+  #lastStore: Promise<void> = Promise.resolve();
 
   private constructor(files: Files, directory: string, current: Metadata, present: Iterable<MetadataFile>) {
     this.#files = files;
     this.#directory = directory;
     this.#current = current;
-    this.#present = new Set(present);
+    this.#existingFiles = new Set(present);
   }
 
   /** Reads both files without changing anything. A new directory has version 0 and term 0. */
@@ -50,8 +50,8 @@ export class MetadataStore {
         case 'brandNew':
           return new MetadataStore(files, directory, { version: 0, term: 0, vote: 0n }, []);
         case 'current': {
-          const reason = inconsistencyOf(choice.metadata, contents);
-          if (reason !== undefined) throw metadataDamaged(directory, reason.file, reason.what);
+          const reason = findInconsistency(choice.metadata, contents);
+          if (reason !== undefined) throw metadataDamageError(directory, reason.file, reason.problem);
           const present = NAMES.filter(name => contents.get(name) !== undefined);
           return new MetadataStore(files, directory, choice.metadata, present);
         }
@@ -60,16 +60,16 @@ export class MetadataStore {
           contents.set(choice.file, undefined);
           break;
         case 'damaged':
-          throw metadataDamaged(directory, choice.file, choice.reason);
+          throw metadataDamageError(directory, choice.file, choice.reason);
       }
     }
   }
 
   /** Rewrites the loaded version, because the process that wrote it may have exited before its sync succeeded. */
-  async settle(): Promise<void> {
+  async rewriteLoaded(): Promise<void> {
     if (this.isNew) return;
     await this.#write(this.#current);
-    await this.#complete();
+    await this.#createSecondFile();
   }
 
   /** Whether no version was ever stored. */
@@ -96,9 +96,9 @@ export class MetadataStore {
   }
 
   #enqueue(work: () => Promise<void>): Promise<void> {
-    const stored = this.#storing.then(work);
+    const stored = this.#lastStore.then(work);
     // A failed call must not make the next one fail.
-    this.#storing = stored.catch(() => {});
+    this.#lastStore = stored.catch(() => {});
     return stored;
   }
 
@@ -112,25 +112,25 @@ export class MetadataStore {
     }
     // Rewrite both files if this file was removed or replaced. Otherwise a restart would miss the vote and could vote
     // twice.
-    if (await this.#open.get(metadataFile(next.version))!.isInPlace()) await this.#complete();
+    if (await this.#openFiles.get(metadataFile(next.version))!.isInPlace()) await this.#createSecondFile();
     else await this.#restore();
   }
 
   async #restore(first: Metadata = this.#current): Promise<void> {
     for (const next of [first, { ...first, version: first.version + 1 }]) {
       const name = metadataFile(next.version);
-      const file = this.#open.get(name);
-      this.#open.delete(name);
+      const file = this.#openFiles.get(name);
+      this.#openFiles.delete(name);
       await file?.close();
       await replaceFile(this.#files, this.#directory, name, copy => copy.write([encodeMetadata(next)], 0));
-      this.#present.add(name);
+      this.#existingFiles.add(name);
       this.#current = next;
     }
   }
 
   /** Creates the second file if it is missing. C dqlite creates it at the second change. */
-  async #complete(): Promise<void> {
-    if (this.#present.size === NAMES.length) return;
+  async #createSecondFile(): Promise<void> {
+    if (this.#existingFiles.size === NAMES.length) return;
     try {
       await this.#write({ ...this.#current, version: this.#current.version + 1 });
     } catch (error) {
@@ -141,19 +141,19 @@ export class MetadataStore {
 
   async #write(next: Metadata): Promise<void> {
     const name = metadataFile(next.version);
-    const file = this.#open.get(name) ?? (await this.#openFile(name));
+    const file = this.#openFiles.get(name) ?? (await this.#openFile(name));
     await file.write([encodeMetadata(next)], 0);
-    if (!this.#present.has(name)) {
+    if (!this.#existingFiles.has(name)) {
       await this.#files.syncDirectory(this.#directory);
-      this.#present.add(name);
+      this.#existingFiles.add(name);
     }
     this.#current = next;
   }
 
   async close(): Promise<void> {
-    await this.#storing;
-    const files = [...this.#open.values()];
-    this.#open.clear();
+    await this.#lastStore;
+    const files = [...this.#openFiles.values()];
+    this.#openFiles.clear();
     for (const file of files) await file.close();
   }
 
@@ -161,33 +161,33 @@ export class MetadataStore {
     const exists = (await this.#files.list(this.#directory)).includes(name);
     const path = this.#files.join(this.#directory, name);
     const file = await this.#files.open(path, { mode: exists ? 'write' : 'create', durable: true });
-    this.#open.set(name, file);
+    this.#openFiles.set(name, file);
     return file;
   }
 }
 
-function metadataDamaged(directory: string, file: string, what: string): Error {
-  const lost = 'the current term and vote are unknown, and voting again could elect two leaders';
-  return damaged({ directory, file, what, lost });
+function metadataDamageError(directory: string, file: string, problem: string): Error {
+  const impact = 'the current term and vote are unknown, and voting again could elect two leaders';
+  return damageError({ directory, file, problem, impact });
 }
 
 /**
  * Returns why one of the two files must be damaged; undefined if there is no sign of it. The files have no checksum,
  * but odd versions are always in `metadata1`, and a later version never has a lower term.
  */
-function inconsistencyOf(
+function findInconsistency(
   current: Metadata,
   contents: ReadonlyMap<MetadataFile, Uint8Array | undefined>,
-): { file: MetadataFile; what: string } | undefined {
+): { file: MetadataFile; problem: string } | undefined {
   for (const [file, bytes] of contents) {
     if (bytes === undefined) continue;
     const { version, term } = decodeMetadata(bytes);
     if (metadataFile(version) !== file)
-      return { file, what: `version ${version} is stored in the wrong metadata file` };
+      return { file, problem: `version ${version} is stored in the wrong metadata file` };
     if (term > current.term)
       return {
         file,
-        what: `the term decreases from ${term} in version ${version} to ${current.term} in the next version`,
+        problem: `the term decreases from ${term} in version ${version} to ${current.term} in the next version`,
       };
   }
   return undefined;

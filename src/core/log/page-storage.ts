@@ -3,7 +3,7 @@
 import { FileError, type File, type Files } from '../../base/host/types.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, PageFile, type StoredDatabase, type StoredVersion } from '../pages/index.ts';
-import { PAGES } from './file-names.ts';
+import { PAGE_FILE } from './file-names.ts';
 import { readSlots, readTable, readTablePages } from './stored-content.ts';
 
 export interface PageStorageOptions {
@@ -20,7 +20,7 @@ export class PageStorage {
   readonly flushBytes: number;
   readonly #file: File;
   readonly #openedBytes: number;
-  #synced: Promise<void> = Promise.resolve();
+  #lastSync: Promise<void> = Promise.resolve();
   #isClosed = false;
   /** Whether the databases have a damaged page. */
   isDamaged = false;
@@ -40,7 +40,9 @@ export class PageStorage {
     content: 'missing' | 'unused' | 'used',
     options: PageStorageOptions,
   ): Promise<PageStorage> {
-    const file = await files.open(files.join(directory, PAGES), { mode: content === 'missing' ? 'create' : 'write' });
+    const file = await files.open(files.join(directory, PAGE_FILE), {
+      mode: content === 'missing' ? 'create' : 'write',
+    });
     try {
       if (content === 'unused') {
         // A killed process may have removed the last root file without syncing the directory.
@@ -72,7 +74,7 @@ export class PageStorage {
   /** Makes all writes so far durable. After one failure it always rejects, because a later sync would prove nothing. */
   sync(): Promise<void> {
     if (this.#isClosed) return Promise.reject(new Error('the page file is closed'));
-    this.#synced = this.#synced.then(() =>
+    this.#lastSync = this.#lastSync.then(() =>
       this.#file.sync().catch((error: unknown) => {
         this.failure = new DqliteError('IO', `the page file could not be synced: ${messageOf(error)}`, {
           cause: error,
@@ -81,7 +83,7 @@ export class PageStorage {
         throw this.failure;
       }),
     );
-    return this.#synced;
+    return this.#lastSync;
   }
 
   /** Returns whether the open file is still at its path, where the next startup looks for it. Rejects with `FileError`. */
@@ -121,7 +123,7 @@ export class PageStorage {
       return await readTable(this.#file, slot, checksum);
     } catch (error) {
       if (!(error instanceof DamagedSlot || (error instanceof FileError && error.code === 'EIO'))) throw error;
-      this.file.suspect(slot);
+      this.file.reportSuspect(slot);
       return undefined;
     }
   }
@@ -142,7 +144,7 @@ export class PageStorage {
     const [last = [0, 0], next] = [...tablesOf(databases.map(({ stored }) => stored))].toSorted(([a], [b]) => b - a);
     const table = await readTable(this.#file, ...last).catch((error: unknown) => {
       if (!(error instanceof DamagedSlot) || next === undefined || last[0] >= this.file.slots.count) throw error;
-      this.file.suspect(error.slot);
+      this.file.reportSuspect(error.slot);
       return readTable(this.#file, ...next);
     });
     const beyond = table.find((word, i) => i % 2 === 0 && word >= this.file.slots.count);
@@ -185,7 +187,7 @@ export class PageStorage {
   /** Closes the file. All other threads must have stopped writing to it. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#synced.catch(() => {});
+    await this.#lastSync.catch(() => {});
     await this.#file.close();
   }
 }

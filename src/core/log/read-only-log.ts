@@ -11,7 +11,7 @@ import { loadDirectory, type LoadedDirectory, type LoadOptions } from './load-di
 import { isDirectoryFile } from './file-names.ts';
 import type { SegmentIndex } from './segment-index.ts';
 import { SegmentReader, type WantedEntry } from './segment-reader.ts';
-import { checkOnly, type Snapshot } from './snapshot-store.ts';
+import { discardingSink, type Snapshot } from './snapshot-store.ts';
 
 /** The newest snapshot and all entries on disk, even those that the snapshot covers. `Log` has these members too. */
 export interface LogContent {
@@ -29,7 +29,7 @@ export interface LogContent {
  * Maximum attempts to read the directory. An intact directory can look damaged while a node writes to it, so an error is reported
  * only if it occurs twice in a row.
  */
-const ATTEMPTS = 20;
+const MAX_ATTEMPTS = 20;
 
 export class ReadOnlyLog implements LogContent {
   readonly #frozen: FrozenFiles;
@@ -48,17 +48,17 @@ export class ReadOnlyLog implements LogContent {
   static async open(options: LoadOptions): Promise<ReadOnlyLog> {
     let lastMessage: string | undefined;
     for (let attempt = 1; ; attempt++) {
-      const frozen = await FrozenFiles.of(options.files, options.directory, isDirectoryFile);
+      const frozen = await FrozenFiles.capture(options.files, options.directory, isDirectoryFile);
       try {
         return new ReadOnlyLog(
           frozen,
           options.directory,
-          await loadDirectory({ restore: checkOnly, ...options, files: frozen }),
+          await loadDirectory({ restore: discardingSink, ...options, files: frozen }),
         );
       } catch (error) {
         await frozen.release();
         const message = messageOf(error);
-        if (message === lastMessage || attempt === ATTEMPTS) throw error;
+        if (message === lastMessage || attempt === MAX_ATTEMPTS) throw error;
         lastMessage = message;
       }
     }
@@ -92,7 +92,7 @@ export class ReadOnlyLog implements LogContent {
   }
 
   /** Returns the term of the last entry and the newest configuration, committed or not. Rejects with DecodeError. */
-  async end(): Promise<{ readonly lastTerm: Term; readonly configuration: Configuration | undefined }> {
+  async readTail(): Promise<{ readonly lastTerm: Term; readonly configuration: Configuration | undefined }> {
     const { snapshot, lastIndex } = this;
     const lastSegment = this.#segments[this.#segments.length - 1];
     const lastTerm = lastSegment?.locate(lastIndex).term ?? snapshot?.term ?? 0;

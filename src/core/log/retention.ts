@@ -2,7 +2,7 @@
 
 import type { Files } from '../../base/host/types.ts';
 import type { Index } from '../raft/index.ts';
-import type { ClosedName } from './load-segments.ts';
+import type { ClosedSegmentName } from './load-segments.ts';
 import { removeIfExists } from './remove.ts';
 
 /** Limits on the entries retained before a snapshot. The log keeps as many as fit both limits, rounded to whole segments. */
@@ -19,7 +19,7 @@ export interface LogRetention {
  * Returns the first entry that must stay after a snapshot at `snapshotIndex`. `firstIndex`: the oldest entry on disk.
  * `sizeOf` returns the size of an entry's data.
  */
-export function firstKept(
+export function firstRetainedIndex(
   snapshotIndex: Index,
   { entries, bytes: maxBytes, after = 0, from }: LogRetention,
   firstIndex: Index,
@@ -41,11 +41,11 @@ export class ObsoleteSegments {
   readonly #files: Files;
   readonly #directory: string;
   /** The segments that are still to be removed, oldest first. */
-  readonly #names: ClosedName[];
+  readonly #names: ClosedSegmentName[];
   /** Resolves when nothing is being removed. Never rejects. */
   #idle: Promise<void> = Promise.resolve();
 
-  constructor(files: Files, directory: string, names: readonly ClosedName[]) {
+  constructor(files: Files, directory: string, names: readonly ClosedSegmentName[]) {
     this.#files = files;
     this.#directory = directory;
     this.#names = [...names];
@@ -56,7 +56,7 @@ export class ObsoleteSegments {
     return this.#names[this.#names.length - 1]?.last ?? 0;
   }
 
-  add(name: ClosedName): void {
+  add(name: ClosedSegmentName): void {
     this.#names.push(name);
   }
 

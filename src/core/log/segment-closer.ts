@@ -28,17 +28,17 @@ export interface SegmentCloserOptions {
 export class SegmentCloser {
   readonly #options: SegmentCloserOptions;
   /** Called when an empty segment was removed. */
-  readonly #removed: (segment: WrittenSegment) => void;
+  readonly #onRemoved: (segment: WrittenSegment) => void;
   /** Segments to close, oldest first. */
-  readonly #waiting: WrittenSegment[] = [];
+  readonly #queue: WrittenSegment[] = [];
   #idle: Promise<void> = Promise.resolve();
   /** Whether closing has failed permanently. Segments then stay open until the next startup. */
-  #failed = false;
+  #hasFailedPermanently = false;
   #error: unknown = undefined;
 
-  constructor(options: SegmentCloserOptions, removed: (segment: WrittenSegment) => void) {
+  constructor(options: SegmentCloserOptions, onRemoved: (segment: WrittenSegment) => void) {
     this.#options = options;
-    this.#removed = removed;
+    this.#onRemoved = onRemoved;
   }
 
   /** Resolves when no segment is being closed. Never rejects. */
@@ -48,17 +48,17 @@ export class SegmentCloser {
 
   /** The oldest segment that is not closed yet. */
   get oldest(): WrittenSegment | undefined {
-    return this.#waiting[0];
+    return this.#queue[0];
   }
 
   /** Why the last attempt to close the oldest segment failed; undefined if it will not be tried again. */
   get error(): unknown {
-    return this.#failed ? undefined : this.#error;
+    return this.#hasFailedPermanently ? undefined : this.#error;
   }
 
   /** Queues a segment to be closed, or to be removed if it is empty. */
   add(segment: WrittenSegment): void {
-    this.#waiting.push(segment);
+    this.#queue.push(segment);
     this.tryAgain();
   }
 
@@ -69,21 +69,21 @@ export class SegmentCloser {
 
   /** Closes the file descriptors of the segments that could not be closed. */
   async abandon(): Promise<void> {
-    for (const { writer } of this.#waiting) await writer.abandon();
+    for (const { writer } of this.#queue) await writer.abandon();
   }
 
   async #closeAll(): Promise<void> {
     for (;;) {
-      const oldest = this.#waiting[0];
-      if (oldest === undefined || this.#failed) return;
+      const oldest = this.#queue[0];
+      if (oldest === undefined || this.#hasFailedPermanently) return;
       try {
         await this.#close(oldest);
         this.#error = undefined;
-        this.#waiting.shift();
+        this.#queue.shift();
       } catch (error) {
         this.#error = error;
-        this.#failed = !isOutOfResources(error) || oldest.writer.syncFailed;
-        const fields = { file: oldest.writer.name, error: messageOf(error), triedAgain: !this.#failed };
+        this.#hasFailedPermanently = !isOutOfResources(error) || oldest.writer.syncFailed;
+        const fields = { file: oldest.writer.name, error: messageOf(error), triedAgain: !this.#hasFailedPermanently };
         this.#options.logger.error(fields, 'a full segment could not be closed');
         return;
       }
@@ -96,7 +96,7 @@ export class SegmentCloser {
     if (index.isEmpty) {
       await writer.abandon();
       await removeIfExists(files, files.join(directory, writer.name));
-      this.#removed(segment);
+      this.#onRemoved(segment);
     } else {
       await writer.finish();
       const name = formatFileName({ kind: 'closed', first: index.firstIndex, last: index.lastIndex });
@@ -116,7 +116,7 @@ export class SegmentCloser {
     const renamed = files.rename(files.join(directory, index.name), files.join(directory, name)).then(() => {
       index.name = name;
     });
-    index.renamed = renamed.catch(() => {});
+    index.pendingRename = renamed.catch(() => {});
     await renamed;
   }
 }

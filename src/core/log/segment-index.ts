@@ -23,7 +23,7 @@ export class SegmentIndex {
   /** The current file name. It changes when the segment is closed. */
   name: string;
   /** Resolves when no rename is in progress. */
-  renamed: Promise<void> = Promise.resolve();
+  pendingRename: Promise<void> = Promise.resolve();
   readonly firstIndex: Index;
   readonly #offsets: number[] = [];
   readonly #sizes: number[] = [];

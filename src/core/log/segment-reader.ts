@@ -7,7 +7,7 @@
 import { FileError, readExactly, type File, type Files, type Readable } from '../../base/host/index.ts';
 import { findLaterBatch } from '../disk-format/index.ts';
 import type { Index, RaftEntry } from '../raft/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import { runScan } from './read.ts';
 import type { SegmentIndex } from './segment-index.ts';
 
@@ -26,9 +26,9 @@ interface OpenSegment {
 export class SegmentReader {
   readonly #files: Files;
   readonly #directory: string;
-  #open: OpenSegment | undefined = undefined;
+  #openSegment: OpenSegment | undefined = undefined;
   /** Resolves when all calls so far are done. */
-  #turn: Promise<unknown> = Promise.resolve();
+  #lastCall: Promise<unknown> = Promise.resolve();
 
   constructor(files: Files, directory: string) {
     this.#files = files;
@@ -39,7 +39,7 @@ export class SegmentReader {
    * Reads entries. Rejects with DqliteError DAMAGED if a file is missing or was changed, otherwise with `FileError`.
    */
   read(wanted: readonly WantedEntry[]): Promise<RaftEntry[]> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const entries: RaftEntry[] = [];
       let ahead: BufferedReader | undefined;
       let current: SegmentIndex | undefined;
@@ -57,26 +57,26 @@ export class SegmentReader {
 
   /** Closes the segment's file, if it is open. Call this before the file is removed. */
   forget(segment: SegmentIndex): Promise<void> {
-    return this.#inTurn(async () => {
-      if (this.#open?.segment === segment) await this.#closeFile();
+    return this.#enqueue(async () => {
+      if (this.#openSegment?.segment === segment) await this.#closeFile();
     });
   }
 
   close(): Promise<void> {
-    return this.#inTurn(() => this.#closeFile());
+    return this.#enqueue(() => this.#closeFile());
   }
 
-  #inTurn<Result>(work: () => Promise<Result>): Promise<Result> {
-    const result = this.#turn.then(work);
-    this.#turn = result.catch(() => {});
+  #enqueue<Result>(work: () => Promise<Result>): Promise<Result> {
+    const result = this.#lastCall.then(work);
+    this.#lastCall = result.catch(() => {});
     return result;
   }
 
   async #openFor(segment: SegmentIndex): Promise<OpenSegment> {
-    if (this.#open?.segment === segment) return this.#open;
+    if (this.#openSegment?.segment === segment) return this.#openSegment;
     await this.#closeFile();
-    this.#open = { segment, file: await this.#openFile(segment), checkedOffset: -1 };
-    return this.#open;
+    this.#openSegment = { segment, file: await this.#openFile(segment), checkedOffset: -1 };
+    return this.#openSegment;
   }
 
   /** Opens a segment's file, even if the segment gets its final name meanwhile. */
@@ -87,8 +87,9 @@ export class SegmentReader {
         return await this.#files.open(this.#files.join(this.#directory, name), { mode: 'read' });
       } catch (error) {
         if (!(error instanceof FileError) || error.code !== 'ENOENT') throw error;
-        await segment.renamed;
-        if (segment.name === name) throw this.#damage(segment, 0, segment.firstIndex, 'the file is missing', error);
+        await segment.pendingRename;
+        if (segment.name === name)
+          throw this.#damageError(segment, 0, segment.firstIndex, 'the file is missing', error);
       }
     }
   }
@@ -97,22 +98,29 @@ export class SegmentReader {
     const { segment } = open;
     const { offset, end } = segment.batchOf(index);
     if (open.checkedOffset === offset) return;
-    if ((await file.size()) < end) throw this.#damage(segment, offset, index, 'the batch at this offset is truncated');
+    if ((await file.size()) < end)
+      throw this.#damageError(segment, offset, index, 'the batch at this offset is truncated');
     const intact = await runScan(file, findLaterBatch(end, offset));
     if (intact !== offset)
-      throw this.#damage(segment, offset, index, 'the batch at this offset differs from what was written');
+      throw this.#damageError(segment, offset, index, 'the batch at this offset differs from what was written');
     open.checkedOffset = offset;
   }
 
   async #closeFile(): Promise<void> {
-    const open = this.#open;
-    this.#open = undefined;
+    const open = this.#openSegment;
+    this.#openSegment = undefined;
     await open?.file.close();
   }
 
-  #damage({ name, lastIndex }: SegmentIndex, offset: number, index: Index, what: string, cause?: unknown): Error {
-    const lost = `entries ${index} to ${lastIndex} are affected`;
-    return damaged({ directory: this.#directory, file: name, offset, what, lost }, cause);
+  #damageError(
+    { name, lastIndex }: SegmentIndex,
+    offset: number,
+    index: Index,
+    problem: string,
+    cause?: unknown,
+  ): Error {
+    const impact = `entries ${index} to ${lastIndex} are affected`;
+    return damageError({ directory: this.#directory, file: name, offset, problem, impact }, cause);
   }
 }
 

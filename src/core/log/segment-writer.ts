@@ -29,17 +29,17 @@ export class SegmentWriter {
   /** A segment is full when it has this many bytes. */
   readonly #segmentSize: number;
   readonly #step: number;
-  #allocated = 0;
+  #allocatedBytes = 0;
   #filling: Promise<void> = Promise.resolve();
   #fillWanted = false;
   #lastBatch: Batch | undefined = undefined;
-  /** The last batch at the time of the previous `hasBatches` call. */
+  /** The last batch at the time of the previous `areBatchesIntact` call. */
   #checkedBatch: Batch | undefined = undefined;
   #checking: Promise<unknown> = Promise.resolve();
   #finished = false;
   #closed = false;
   /** The offset where the last batch ends. */
-  used = 0;
+  usedBytes = 0;
   /** Whether a sync has failed. Then the content on the disk is unknown, and another sync would prove nothing. */
   syncFailed = false;
 
@@ -54,7 +54,7 @@ export class SegmentWriter {
   static async create(name: string, file: File, segmentSize: number = OPEN_SEGMENT_SIZE): Promise<SegmentWriter> {
     const writer = new SegmentWriter(name, file, segmentSize);
     await file.write([zeros.subarray(0, writer.#step)], 0);
-    writer.#allocated = writer.#step;
+    writer.#allocatedBytes = writer.#step;
     return writer;
   }
 
@@ -65,16 +65,16 @@ export class SegmentWriter {
   }
 
   async #fill(): Promise<void> {
-    while (this.#fillWanted && this.#allocated < this.#segmentSize) {
-      const next = Math.min(this.#allocated + FILL_STEP, this.#segmentSize + SPARE_SIZE);
+    while (this.#fillWanted && this.#allocatedBytes < this.#segmentSize) {
+      const next = Math.min(this.#allocatedBytes + FILL_STEP, this.#segmentSize + SPARE_SIZE);
       try {
-        await this.#file.write([zeros.subarray(0, next - this.#allocated)], this.#allocated);
+        await this.#file.write([zeros.subarray(0, next - this.#allocatedBytes)], this.#allocatedBytes);
       } catch {
         // Ignore the failure: a partial write leaves only zeros, and a persistent error is reported by the batch that
         // needs the space.
         return;
       }
-      this.#allocated = next;
+      this.#allocatedBytes = next;
     }
   }
 
@@ -86,12 +86,12 @@ export class SegmentWriter {
 
   /** Whether the next batch must go into a new segment. An empty segment takes a batch of any size. */
   isFullFor(size: number): boolean {
-    return this.used > 0 && this.used + size > this.#segmentSize;
+    return this.usedBytes > 0 && this.usedBytes + size > this.#segmentSize;
   }
 
   /** The offset of the next batch. */
   get batchOffset(): number {
-    return Math.max(this.used, SEGMENT_HEADER_SIZE);
+    return Math.max(this.usedBytes, SEGMENT_HEADER_SIZE);
   }
 
   /**
@@ -99,31 +99,31 @@ export class SegmentWriter {
    * `File`.
    */
   async write(header: Uint8Array, data: readonly Uint8Array[], blocking = false): Promise<void> {
-    const pieces: Uint8Array[] = this.used === 0 ? [encodeSegmentHeader(), header, ...data] : [header, ...data];
-    let end = this.used;
+    const pieces: Uint8Array[] = this.usedBytes === 0 ? [encodeSegmentHeader(), header, ...data] : [header, ...data];
+    let end = this.usedBytes;
     for (const piece of pieces) end += piece.length;
-    let allocated = this.#allocated;
+    let allocated = this.#allocatedBytes;
     if (end + SPARE_SIZE > allocated) {
       allocated = Math.ceil((end + SPARE_SIZE) / this.#step) * this.#step;
       pieces.push(zeros.subarray(0, allocated - end));
     }
-    await this.#file.write(pieces, this.used, blocking);
+    await this.#file.write(pieces, this.usedBytes, blocking);
     this.#lastBatch = { offset: this.batchOffset, header };
-    this.used = end;
-    this.#allocated = allocated;
+    this.usedBytes = end;
+    this.#allocatedBytes = allocated;
   }
 
   /** Removes what a failed write left after the last complete batch. */
   async repair(): Promise<void> {
-    await this.#file.truncate(this.used);
+    await this.#file.truncate(this.usedBytes);
     await this.#file.sync();
-    this.#allocated = this.used;
+    this.#allocatedBytes = this.usedBytes;
   }
 
   /** Cuts the file at the end of the last batch. Can be called again after a failure. */
   async finish(): Promise<void> {
     if (this.#finished) return;
-    await this.#file.truncate(this.used);
+    await this.#file.truncate(this.usedBytes);
     try {
       await this.#file.sync();
     } catch (error) {
@@ -141,7 +141,7 @@ export class SegmentWriter {
    * Returns false if another process has truncated the file or overwritten it with an older copy. Checks the header of the last
    * batch, and also of the last batch at the previous call, because appends continue after the resulting gap.
    */
-  hasBatches(): Promise<boolean> {
+  areBatchesIntact(): Promise<boolean> {
     const batches = [this.#checkedBatch, this.#lastBatch].filter(batch => batch !== undefined);
     const check = async (): Promise<boolean> => {
       for (const { offset, header } of batches) {
@@ -159,8 +159,8 @@ export class SegmentWriter {
 
   /** Copies all batches to `target`. This works through the open descriptor even if the file was removed or replaced. */
   async copyTo(target: File): Promise<void> {
-    for (let offset = 0; offset < this.used; offset += FILL_STEP) {
-      await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.used - offset))], offset);
+    for (let offset = 0; offset < this.usedBytes; offset += FILL_STEP) {
+      await target.write([await readExactly(this.#file, offset, Math.min(FILL_STEP, this.usedBytes - offset))], offset);
     }
   }
 

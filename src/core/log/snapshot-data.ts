@@ -8,7 +8,7 @@ import { FileError, readExactly, type File, type Files } from '../../base/host/i
 import { DecodeError } from '../../base/lib/bytes.ts';
 import type { StoredDatabase } from '../pages/index.ts';
 import { decodeRootFile, isLz4Frame, isRootFile, lz4ContentSize, Lz4FrameDecoder } from '../disk-format/index.ts';
-import { PAGES } from './file-names.ts';
+import { PAGE_FILE } from './file-names.ts';
 import { sharedContent } from './shared-content.ts';
 import { contentChunks, contentSize } from './stored-content.ts';
 
@@ -36,7 +36,7 @@ export async function openSnapshotData(files: Files, path: string): Promise<Stor
     if (isRootFile(start)) return decodeRootFile(await readExactly(file, 0, fileSize));
     const isFrame = isLz4Frame(start);
     const size = isFrame ? lz4ContentSize(start) : fileSize;
-    stream = { size, chunks: () => wholeChunks(file, fileSize, isFrame), close: () => file.close() };
+    stream = { size, chunks: () => fullSnapshotChunks(file, fileSize, isFrame), close: () => file.close() };
     return stream;
   } finally {
     if (stream === undefined) await file.close();
@@ -44,7 +44,7 @@ export async function openSnapshotData(files: Files, path: string): Promise<Stor
 }
 
 /** Returns whether a data file begins like a full snapshot. A damaged root file does not. */
-export async function isWholeSnapshot(files: Files, path: string): Promise<boolean> {
+export async function isFullSnapshot(files: Files, path: string): Promise<boolean> {
   const file = await files.open(path, { mode: 'read' });
   try {
     const start = await readExactly(file, 0, Math.min(await file.size(), 8));
@@ -55,7 +55,7 @@ export async function isWholeSnapshot(files: Files, path: string): Promise<boole
   }
 }
 
-async function* wholeChunks(file: File, fileSize: number, isFrame: boolean): AsyncGenerator<Uint8Array> {
+async function* fullSnapshotChunks(file: File, fileSize: number, isFrame: boolean): AsyncGenerator<Uint8Array> {
   const content: Uint8Array[] = [];
   // The decoder reuses its memory, so copy the pieces.
   const decoder = isFrame ? new Lz4FrameDecoder(piece => content.push(piece.slice())) : undefined;
@@ -72,7 +72,7 @@ async function* wholeChunks(file: File, fileSize: number, isFrame: boolean): Asy
   yield* content.splice(0);
 }
 
-export const missingPages = (): DecodeError => new DecodeError(`the file "${PAGES}" is missing`, 0);
+export const missingPageFileError = (): DecodeError => new DecodeError(`the file "${PAGE_FILE}" is missing`, 0);
 
 /**
  * Returns the content of a root file's databases. Their slots must not be reused before `close`. `mayShare`: the
@@ -96,8 +96,8 @@ export async function openStored(
 }
 
 export function openPageFile(files: Files, directory: string): Promise<File> {
-  return files.open(files.join(directory, PAGES), { mode: 'read' }).catch((error: unknown) => {
+  return files.open(files.join(directory, PAGE_FILE), { mode: 'read' }).catch((error: unknown) => {
     const isMissing = error instanceof FileError && error.code === 'ENOENT';
-    throw isMissing ? missingPages() : error;
+    throw isMissing ? missingPageFileError() : error;
   });
 }

@@ -9,19 +9,19 @@ import type { File } from '../../base/host/types.ts';
 /** The size of each write. Every write is synced, so that a snapshot never builds up a large sync that delays the log. */
 const WRITE_SIZE = 256 * 1024;
 /** The content is framed in chunks of this size. The buffer has room for one more framed chunk than a write needs. */
-const PIECE_SIZE = 16 * 1024;
-const BUFFER_SIZE = WRITE_SIZE + 2 * PIECE_SIZE;
+const CHUNK_SIZE = 16 * 1024;
+const BUFFER_SIZE = WRITE_SIZE + 2 * CHUNK_SIZE;
 
 export class SnapshotFile {
   readonly #file: File;
   readonly #frame: StoredFrameWriter;
   readonly #buffer = new Uint8Array(BUFFER_SIZE);
-  #filled = 0;
+  #bufferedBytes = 0;
   #offset = 0;
   #closed = false;
   readonly #emit = (piece: Uint8Array): void => {
-    this.#buffer.set(piece, this.#filled);
-    this.#filled += piece.length;
+    this.#buffer.set(piece, this.#bufferedBytes);
+    this.#bufferedBytes += piece.length;
   };
 
   private constructor(file: File, size: number) {
@@ -38,9 +38,9 @@ export class SnapshotFile {
 
   /** Writes the next part of the content. The caller can reuse `bytes` when it resolves. */
   async push(bytes: Uint8Array): Promise<void> {
-    for (let start = 0; start < bytes.length; start += PIECE_SIZE) {
-      this.#frame.push(bytes.subarray(start, start + PIECE_SIZE), this.#emit);
-      if (this.#filled >= WRITE_SIZE) await this.#flush();
+    for (let start = 0; start < bytes.length; start += CHUNK_SIZE) {
+      this.#frame.push(bytes.subarray(start, start + CHUNK_SIZE), this.#emit);
+      if (this.#bufferedBytes >= WRITE_SIZE) await this.#flush();
     }
   }
 
@@ -59,8 +59,8 @@ export class SnapshotFile {
   }
 
   async #flush(): Promise<void> {
-    await this.#file.write([this.#buffer.subarray(0, this.#filled)], this.#offset);
-    this.#offset += this.#filled;
-    this.#filled = 0;
+    await this.#file.write([this.#buffer.subarray(0, this.#bufferedBytes)], this.#offset);
+    this.#offset += this.#bufferedBytes;
+    this.#bufferedBytes = 0;
   }
 }

@@ -3,7 +3,7 @@
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { formatFileName, parseFileName, type SnapshotFileName } from '../disk-format/index.ts';
 import type { Index } from '../raft/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 
 export const META_SUFFIX = '.meta';
 
@@ -38,7 +38,7 @@ export const metaFileOf = (snapshot: SnapshotFileName): string => dataFileOf(sna
  * Classifies the files as complete snapshots, leftovers or damaged snapshots. A lone `.meta` file is a leftover of an unfinished
  * snapshot. A lone data file is a leftover of a removed snapshot if a newer complete snapshot exists; otherwise it is damage.
  */
-export function inventoryOf(directory: string, names: readonly string[]): Inventory {
+export function classifySnapshotFiles(directory: string, names: readonly string[]): Inventory {
   const all = new Set(names);
   const complete: SnapshotFileName[] = [];
   const dataOnly: { name: string; snapshot: SnapshotFileName }[] = [];
@@ -58,16 +58,16 @@ export function inventoryOf(directory: string, names: readonly string[]): Invent
   }
   complete.sort(compareAge);
   const newest = complete[complete.length - 1];
-  const damagedOnes: DamagedSnapshot[] = [];
+  const damagedSnapshots: DamagedSnapshot[] = [];
   for (const { name, snapshot } of dataOnly) {
     if (newest === undefined || compareAge(snapshot, newest) > 0) {
-      const what = `its ${META_SUFFIX} file is missing`;
-      const error = damaged({ directory, file: name, what, lost: describeLoss(snapshot) });
-      damagedOnes.push({ ...snapshot, files: [name], error });
+      const problem = `its ${META_SUFFIX} file is missing`;
+      const error = damageError({ directory, file: name, problem, impact: describeLoss(snapshot) });
+      damagedSnapshots.push({ ...snapshot, files: [name], error });
     } else leftovers.push(name);
   }
-  damagedOnes.sort((a, b) => compareAge(b, a));
-  return { complete, damaged: damagedOnes, leftovers, unfinishedIndex };
+  damagedSnapshots.sort((a, b) => compareAge(b, a));
+  return { complete, damaged: damagedSnapshots, leftovers, unfinishedIndex };
 }
 
 export function compareAge(a: SnapshotFileName, b: SnapshotFileName): number {

@@ -19,15 +19,21 @@ import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { DamagedSlot, PAGE_SIZE, type StoredDatabase } from '../pages/index.ts';
-import { damaged } from './damage.ts';
+import { damageError } from './damage.ts';
 import { FrozenFiles } from './frozen-files.ts';
-import { DAMAGED_PREFIX, PAGES, PAGES_SUSPECT } from './file-names.ts';
+import { DAMAGED_PREFIX, PAGE_FILE, PAGES_SUSPECT_FILE } from './file-names.ts';
 import { PageStorage, type PageStorageOptions } from './page-storage.ts';
 import { ReceivedPages } from './received-pages.ts';
 import { removeIfExists } from './remove.ts';
-import { isWholeSnapshot, missingPages, openSnapshotData, openStored, type SnapshotStream } from './snapshot-data.ts';
+import {
+  isFullSnapshot,
+  missingPageFileError,
+  openSnapshotData,
+  openStored,
+  type SnapshotStream,
+} from './snapshot-data.ts';
 import { SnapshotFile } from './snapshot-file.ts';
-import { compareAge, dataFileOf, inventoryOf, describeLoss, metaFileOf } from './snapshot-inventory.ts';
+import { compareAge, dataFileOf, classifySnapshotFiles, describeLoss, metaFileOf } from './snapshot-inventory.ts';
 import type { DamagedSnapshot, Leftovers } from './snapshot-inventory.ts';
 import { SnapshotRoots } from './snapshot-roots.ts';
 
@@ -68,7 +74,7 @@ export interface ReceiveOptions {
   readonly checksSpace?: boolean;
 }
 
-export interface Latest extends Leftovers {
+export interface LatestSnapshot extends Leftovers {
   /** The newest snapshot that can be read. */
   readonly snapshot: Snapshot | undefined;
   /** The damaged snapshots that are newer than `snapshot`, newest first. */
@@ -81,10 +87,10 @@ export interface StoredSink extends SnapshotSink {
 }
 
 /** Returns a new sink for a snapshot's content. A repeated call means that the earlier content was damaged and must be discarded. */
-export type Restore = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
+export type RestoreSinkFactory = (pages?: PageStorage) => StoredSink | Promise<StoredSink>;
 
 /** A sink that ignores the content, to check a snapshot only. */
-export const checkOnly = (): SnapshotSink => ({ beginDatabase() {}, page() {}, endDatabase() {} });
+export const discardingSink = (): SnapshotSink => ({ beginDatabase() {}, page() {}, endDatabase() {} });
 
 export class SnapshotStore {
   readonly #files: Files;
@@ -93,7 +99,7 @@ export class SnapshotStore {
   readonly #clock: Clock;
   #lastTimestampMs = 0;
   /** Whether the last full snapshot from another node failed because the disk was full. */
-  #wasFull = false;
+  #wasDiskFull = false;
   /** The root files; undefined unless the page file is open for writing. Without it, all new snapshots are full snapshots. */
   #roots: SnapshotRoots | undefined = undefined;
 
@@ -112,7 +118,7 @@ export class SnapshotStore {
   }
 
   /** Returns the databases of a snapshot if it is a root file, and the page file is open. */
-  storedIn(snapshot: SnapshotFileName): readonly StoredDatabase[] | undefined {
+  databasesOf(snapshot: SnapshotFileName): readonly StoredDatabase[] | undefined {
     return this.#roots?.get(dataFileOf(snapshot));
   }
 
@@ -120,24 +126,24 @@ export class SnapshotStore {
   async mayNeedPages(names: readonly string[]): Promise<boolean> {
     for (const name of names) {
       if (parseFileName(name)?.kind !== 'snapshot') continue;
-      if (!(await isWholeSnapshot(this.#files, this.#path(name)))) return true;
+      if (!(await isFullSnapshot(this.#files, this.#path(name)))) return true;
     }
     return false;
   }
 
   /** Opens the page file, and protects the slots of all root files. Returns whether a snapshot may depend on it. */
   async openPages(names: readonly string[], options: PageStorageOptions): Promise<boolean> {
-    const exists = names.includes(PAGES);
+    const exists = names.includes(PAGE_FILE);
     const isUsed = exists && (await this.mayNeedPages(names));
     const content = isUsed ? 'used' : exists ? 'unused' : 'missing';
     this.#roots = new SnapshotRoots(await PageStorage.open(this.#files, this.#directory, content, options));
-    for (const snapshot of isUsed ? inventoryOf(this.#directory, names).complete : []) {
+    for (const snapshot of isUsed ? classifySnapshotFiles(this.#directory, names).complete : []) {
       try {
         const data = await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot)));
         if (Array.isArray(data)) this.#roots.add(dataFileOf(snapshot), data);
         else await data.close();
       } catch (error) {
-        // `latest` reports the damage if this snapshot is needed.
+        // `findLatest` reports the damage if this snapshot is needed.
         if (error instanceof DecodeError) continue;
         await this.closePages(true);
         throw error;
@@ -149,10 +155,10 @@ export class SnapshotStore {
   /** Closes the page file. Removes it unless `isUsed`, which leaves the directory in C dqlite's format. */
   async closePages(isUsed: boolean = this.#roots?.names.length !== 0): Promise<void> {
     if (this.#roots === undefined) return;
-    const isOurs = await this.#roots.pages.isAtPath().catch(() => false);
+    const isAtPath = await this.#roots.pages.isAtPath().catch(() => false);
     await this.#roots.pages.close();
-    if (isUsed || !isOurs) return;
-    await removeIfExists(this.#files, this.#path(PAGES))
+    if (isUsed || !isAtPath) return;
+    await removeIfExists(this.#files, this.#path(PAGE_FILE))
       .then(() => this.#files.syncDirectory(this.#directory))
       .catch(() => {});
   }
@@ -161,17 +167,17 @@ export class SnapshotStore {
    * Finds the newest readable snapshot. With `restore`, its content goes to the sink. Without `restore`, the content is
    * not read, except to check an older snapshot when a newer one is damaged. Changes no file.
    */
-  async latest(names: readonly string[], restore: Restore | undefined): Promise<Latest> {
-    const { complete, damaged: found, leftovers, unfinishedIndex } = inventoryOf(this.#directory, names);
+  async findLatest(names: readonly string[], restore: RestoreSinkFactory | undefined): Promise<LatestSnapshot> {
+    const { complete, damaged: found, leftovers, unfinishedIndex } = classifySnapshotFiles(this.#directory, names);
     // Snapshot names contain a timestamp, which must keep increasing even if the clock was set back.
     this.#lastTimestampMs = Math.max(0, ...[...complete, ...found].map(({ timestampMs }) => timestampMs));
     for (const name of complete.toReversed()) {
       try {
         const meta = await this.#readMeta(name);
         // Startup reads the pages of a root file only if damage is suspected.
-        const isDoubtful = found.length > 0 || names.includes(PAGES_SUSPECT);
-        const isRead = restore !== undefined && this.storedIn(name) === undefined;
-        if (isDoubtful && !isRead) await this.read(name, checkOnly());
+        const isDoubtful = found.length > 0 || names.includes(PAGES_SUSPECT_FILE);
+        const isRead = restore !== undefined && this.databasesOf(name) === undefined;
+        if (isDoubtful && !isRead) await this.read(name, discardingSink());
         if (restore !== undefined) await this.read(name, await restore(this.pages));
         return { snapshot: { ...name, ...meta }, damaged: found, leftovers, unfinishedIndex };
       } catch (error) {
@@ -192,8 +198,8 @@ export class SnapshotStore {
       return decodeSnapshotMeta(bytes ?? new Uint8Array(0));
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
-      const { offset, message: what } = error;
-      throw damaged({ directory: this.#directory, file, offset, what, lost: describeLoss(snapshot) }, error);
+      const { offset, message: problem } = error;
+      throw damageError({ directory: this.#directory, file, offset, problem, impact: describeLoss(snapshot) }, error);
     }
   }
 
@@ -215,7 +221,7 @@ export class SnapshotStore {
   /** Passes the content of a snapshot to a sink. Other work can run in between. */
   async read(snapshot: SnapshotFileName, sink: StoredSink): Promise<void> {
     const pages = sink.adopt && this.pages;
-    const stored = pages && this.storedIn(snapshot);
+    const stored = pages && this.databasesOf(snapshot);
     if (stored !== undefined) {
       try {
         await pages!.checkEnd(stored);
@@ -256,14 +262,14 @@ export class SnapshotStore {
    * with DqliteError DAMAGED.
    */
   async open(snapshot: SnapshotFileName, mayShare = false): Promise<SnapshotStream> {
-    const stored = this.storedIn(snapshot);
+    const stored = this.databasesOf(snapshot);
     const explain = (error: unknown): unknown => this.#toDamageError(snapshot, error);
     const release = (): void => this.pages?.release(stored ?? []);
     this.pages?.retain(stored ?? []);
     try {
       const data = stored ?? (await openSnapshotData(this.#files, this.#path(dataFileOf(snapshot))));
       // A page file without slots means that the real file is missing and `openPages` has created an empty one.
-      if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPages();
+      if (Array.isArray(data) && data.length > 0 && this.pages?.file.slots.count === 1) throw missingPageFileError();
       const stream = 'chunks' in data ? data : await openStored(this.#files, this.#directory, data, mayShare);
       return {
         size: stream.size,
@@ -285,29 +291,32 @@ export class SnapshotStore {
   /** Converts an error about the content of a snapshot to DqliteError DAMAGED. */
   #toDamageError(snapshot: SnapshotFileName, error: unknown): unknown {
     if (!(error instanceof DecodeError || error instanceof DamagedSlot)) return error;
-    if (error instanceof DamagedSlot) this.pages?.file.suspect(error.slot);
+    if (error instanceof DamagedSlot) this.pages?.file.reportSuspect(error.slot);
     const file = dataFileOf(snapshot);
-    return damaged({ directory: this.#directory, file, what: error.message, lost: describeLoss(snapshot) }, error);
+    return damageError(
+      { directory: this.#directory, file, problem: error.message, impact: describeLoss(snapshot) },
+      error,
+    );
   }
 
   /**
    * Writes a snapshot and then removes the oldest ones. When it resolves, the snapshot is durable and the newest one.
    */
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
-    const snapshot = this.#named(meta);
+    const snapshot = this.#withTimestamp(meta);
     try {
       // Write a root file if pages are damaged too, because a full snapshot would have to read them.
       const wantsRoots = this.#isLarge(content.size) || this.pages?.isDamaged === true;
       const stored = wantsRoots && (await this.pages!.isAtPath()) ? await content.store?.() : undefined;
-      if (stored !== undefined) await this.#writeRoots(snapshot, stored);
-      else await this.#writeWhole(snapshot, content.size, content.pieces());
+      if (stored !== undefined) await this.#writeRootFile(snapshot, stored);
+      else await this.#writeFullSnapshot(snapshot, content.size, content.pieces());
       await this.#publish(snapshot);
     } catch (error) {
       await this.#removeUnfinished(snapshot);
       throw error;
     }
     // Outside of the `try`: the snapshot is complete now, and `#removeUnfinished` would remove its `.meta` file.
-    await this.settle();
+    await this.finishPublish();
     return snapshot;
   }
 
@@ -315,7 +324,7 @@ export class SnapshotStore {
     return size > (this.pages?.flushBytes ?? Infinity);
   }
 
-  async #writeWhole(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {
+  async #writeFullSnapshot(snapshot: Snapshot, size: number, pieces: Iterable<Uint8Array>): Promise<void> {
     const file = await this.#createTemporary(snapshot, size);
     try {
       for (const piece of pieces) await file.push(piece);
@@ -326,9 +335,10 @@ export class SnapshotStore {
   }
 
   /** Writes a root file under its temporary name. The caller must protect the slots until this resolves. */
-  async #writeRoots(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
+  async #writeRootFile(snapshot: Snapshot, databases: readonly StoredDatabase[]): Promise<void> {
     await this.pages!.sync();
-    if (!(await this.pages!.isAtPath())) throw new DqliteError('IO', `${this.#path(PAGES)} was removed or replaced`);
+    if (!(await this.pages!.isAtPath()))
+      throw new DqliteError('IO', `${this.#path(PAGE_FILE)} was removed or replaced`);
     await this.#writeTemporary(dataFileOf(snapshot), encodeRootFile(databases));
     this.#roots!.add(dataFileOf(snapshot), databases);
     this.#roots!.unpublished.add(dataFileOf(snapshot));
@@ -350,22 +360,22 @@ export class SnapshotStore {
     size: number,
     { isShared = false, checksSpace = false }: ReceiveOptions = {},
   ): Promise<ReceivedSnapshot> {
-    const snapshot = this.#named(meta);
+    const snapshot = this.#withTimestamp(meta);
     const { pages } = this;
     const isPaged = (isShared || this.#isLarge(size)) && (await pages?.isAtPath()) === true;
-    if (isShared && !isPaged) throw new Error(`the file "${PAGES}" was removed or replaced: restart this node`);
+    if (isShared && !isPaged) throw new Error(`the file "${PAGE_FILE}" was removed or replaced: restart this node`);
     // A full snapshot is compressed, so the space that it needs is unknown until an attempt has failed.
-    if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasFull)) {
+    if (checksSpace && pages !== undefined && (isPaged || pages.isDamaged || this.#wasDiskFull)) {
       checkSpace(pages, size, isPaged);
     }
     if (isPaged) return this.#receivePages(snapshot, pages!);
-    this.#wasFull = false;
+    this.#wasDiskFull = false;
     const noteFull = (error: unknown): never => {
-      this.#wasFull = error instanceof FileError && error.code === 'ENOSPC';
+      this.#wasDiskFull = error instanceof FileError && error.code === 'ENOSPC';
       throw error;
     };
     const file = await this.#createTemporary(snapshot, size);
-    const reader = new SnapshotContentReader(checkOnly());
+    const reader = new SnapshotContentReader(discardingSink());
     return {
       snapshot,
       push: async bytes => {
@@ -402,7 +412,7 @@ export class SnapshotStore {
       finish: async () => {
         if (isDiscarded) throw new Error('the snapshot was discarded');
         reader.finish();
-        finished = this.#writeRoots(snapshot, [...sink.databases]).then(() => sink.close());
+        finished = this.#writeRootFile(snapshot, [...sink.databases]).then(() => sink.close());
         await finished;
       },
       discard: async () => {
@@ -418,8 +428,8 @@ export class SnapshotStore {
   /** Returns the complete snapshots that need the page file, or whose format is unknown. */
   async rootFiles(): Promise<SnapshotFileName[]> {
     const roots: SnapshotFileName[] = [];
-    for (const snapshot of inventoryOf(this.#directory, await this.#files.list(this.#directory)).complete) {
-      if (!(await isWholeSnapshot(this.#files, this.#path(dataFileOf(snapshot))))) roots.push(snapshot);
+    for (const snapshot of classifySnapshotFiles(this.#directory, await this.#files.list(this.#directory)).complete) {
+      if (!(await isFullSnapshot(this.#files, this.#path(dataFileOf(snapshot))))) roots.push(snapshot);
     }
     return roots;
   }
@@ -428,13 +438,13 @@ export class SnapshotStore {
   async removePageFile(): Promise<void> {
     const roots = await this.rootFiles();
     // A start ignores and removes a data file without a `.meta` file, if there is a newer snapshot.
-    for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGES, PAGES_SUSPECT]) {
+    for (const name of [...roots.map(metaFileOf), ...roots.map(dataFileOf), PAGE_FILE, PAGES_SUSPECT_FILE]) {
       await removeIfExists(this.#files, this.#path(name));
       await this.#files.syncDirectory(this.#directory);
     }
   }
 
-  /** Gives a received snapshot its final name. Call `settle` next, or `unpublish` if this rejects. */
+  /** Gives a received snapshot its final name. Call `finishPublish` next, or `unpublish` if this rejects. */
   publish({ snapshot }: ReceivedSnapshot): Promise<void> {
     return this.#publish(snapshot);
   }
@@ -451,13 +461,13 @@ export class SnapshotStore {
   }
 
   /** Makes a new snapshot's name durable, and then removes the oldest ones. Can be called again after a failure. */
-  async settle(): Promise<void> {
+  async finishPublish(): Promise<void> {
     await this.#files.syncDirectory(this.#directory);
     await this.#removeOld();
   }
 
   /** Returns the snapshot with a timestamp later than that of every older snapshot. */
-  #named(snapshot: Omit<Snapshot, 'timestampMs'>): Snapshot {
+  #withTimestamp(snapshot: Omit<Snapshot, 'timestampMs'>): Snapshot {
     this.#lastTimestampMs = Math.max(this.#lastTimestampMs + 1, Math.floor(this.#clock.wallMs()));
     return { ...snapshot, timestampMs: this.#lastTimestampMs };
   }
@@ -489,7 +499,7 @@ export class SnapshotStore {
   async #removeOld(): Promise<void> {
     try {
       const names = await this.#files.list(this.#directory);
-      const { complete } = inventoryOf(this.#directory, names);
+      const { complete } = classifySnapshotFiles(this.#directory, names);
       const old = complete.slice(0, -KEPT_SNAPSHOTS);
       if (old.length === 0 || (await this.isIntact(complete.at(-1)!))) await this.#remove(old);
     } catch (error) {
@@ -555,6 +565,6 @@ function checkSpace(pages: PageStorage, size: number, isPaged: boolean): void {
   const room = file.freeBytes() + (isPaged ? slots.freeCount * PAGE_SIZE : 0);
   if (room >= needed) return;
   pages.isSweepWanted = true;
-  const what = pages.isDamaged ? 'repair' : 'snapshot';
-  throw new Error(`the ${what} needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
+  const problem = pages.isDamaged ? 'repair' : 'snapshot';
+  throw new Error(`the ${problem} needs ${needed} bytes of free disk space, but ${room} are free: enlarge the disk`);
 }

@@ -5,9 +5,9 @@
 
 import { FileError, type DirectoryLock, type File, type Files, type FileStamp } from '../../base/host/types.ts';
 import type { OpenOptions } from '../../base/host/types.ts';
-import { isLogFile, isNodeFile, METADATA } from './file-names.ts';
+import { isLogFile, isNodeFile, METADATA_FILES } from './file-names.ts';
 
-interface Expected {
+interface ExpectedFile {
   /** The file's expected identity and version; undefined if the file counts as lost, whatever is on disk. */
   stamp: FileStamp | undefined;
   /** Whether the node is writing to the file, so that only its identity is known. */
@@ -19,21 +19,21 @@ export class WatchedFiles implements Files {
   readonly #files: Files;
   readonly #directory: string;
   readonly #prefix: string;
-  readonly #expected = new Map<string, Expected>();
+  readonly #expected = new Map<string, ExpectedFile>();
   /** The names of watched files that do not belong to the log. */
-  readonly #others = new Set<string>();
+  readonly #extraNames = new Set<string>();
   /** The file names involved in each operation in progress. */
-  readonly #busy = new Set<readonly string[]>();
+  readonly #activeOperations = new Set<readonly string[]>();
   /** The files that the node has changed since the running inspection began. The inspection skips them. */
-  #changed: Set<string> | undefined = undefined;
+  #changedDuringInspection: Set<string> | undefined = undefined;
   /** Files that a startup would read but that the node has not written, as of the last `inspect`. */
   unexpected: readonly string[] = [];
   /** The stamps of the node's files at the last `inspect`, and at the `inspect` before it. */
-  #found = new Map<string, FileStamp>();
-  #foundBefore = new Map<string, FileStamp>();
+  #lastStamps = new Map<string, FileStamp>();
+  #previousStamps = new Map<string, FileStamp>();
 
   /** Starts watching a directory, with its current files as the expected state. */
-  static async of(files: Files, directory: string): Promise<WatchedFiles> {
+  static async create(files: Files, directory: string): Promise<WatchedFiles> {
     const watched = new WatchedFiles(files, directory);
     for (const [name, stamp] of (await files.stamps?.(directory, isNodeFile)) ?? []) {
       watched.#expected.set(name, { stamp, isGrowing: false, isLost: false });
@@ -48,7 +48,7 @@ export class WatchedFiles implements Files {
   }
 
   watch(name: string): void {
-    this.#others.add(name);
+    this.#extraNames.add(name);
   }
 
   /** The files that were missing or changed at the last `inspect`, and that the node has not replaced or removed since. */
@@ -58,16 +58,16 @@ export class WatchedFiles implements Files {
 
   /** The names of the node's files at the last `inspect`. */
   get names(): string[] {
-    return [...this.#found.keys()];
+    return [...this.#lastStamps.keys()];
   }
 
   /** Whether a file was written to between the last two inspections. */
   wasWritten(name: string): boolean {
-    return this.#found.get(name)?.version !== this.#foundBefore.get(name)?.version;
+    return this.#lastStamps.get(name)?.version !== this.#previousStamps.get(name)?.version;
   }
 
   /** Marks a file as lost until the node removes it, even if the file is renamed. */
-  giveUp(name: string): void {
+  markLost(name: string): void {
     const expected = this.#expected.get(name);
     if (expected !== undefined) Object.assign(expected, { stamp: undefined, isLost: true });
   }
@@ -82,24 +82,24 @@ export class WatchedFiles implements Files {
    */
   async inspect(isUnchanged: (name: string) => Promise<boolean>): Promise<void> {
     if (this.#files.stamps === undefined) return;
-    const changed = (this.#changed = new Set([...this.#busy].flat()));
-    const isJudged = (name: string): boolean => this.#isWatched(name) && !changed.has(name);
+    const changed = (this.#changedDuringInspection = new Set([...this.#activeOperations].flat()));
+    const isComparable = (name: string): boolean => this.#isWatched(name) && !changed.has(name);
     let stamps: Map<string, FileStamp>;
     try {
       stamps = await this.#files.stamps(this.#directory, isNodeFile);
       for (const [name, stamp] of stamps) {
         const expected = this.#expected.get(name);
-        if (!isJudged(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
-        if (!matches(expected, stamp) && (await isUnchanged(name)) && isJudged(name)) expected.stamp = stamp;
+        if (!isComparable(name) || expected?.stamp?.identity !== stamp.identity || expected.isLost) continue;
+        if (!matches(expected, stamp) && (await isUnchanged(name)) && isComparable(name)) expected.stamp = stamp;
       }
     } finally {
-      this.#changed = undefined;
+      this.#changedDuringInspection = undefined;
     }
     for (const [name, expected] of this.#expected) {
-      if (isJudged(name)) expected.isLost = !matches(expected, stamps.get(name));
+      if (isComparable(name)) expected.isLost = !matches(expected, stamps.get(name));
     }
-    [this.#foundBefore, this.#found] = [this.#found, stamps];
-    this.unexpected = this.names.filter(name => isJudged(name) && !this.#expected.has(name));
+    [this.#previousStamps, this.#lastStamps] = [this.#lastStamps, stamps];
+    this.unexpected = this.names.filter(name => isComparable(name) && !this.#expected.has(name));
   }
 
   /** Returns whether these files are as the node has left them. Rejects with `FileError`. */
@@ -111,37 +111,37 @@ export class WatchedFiles implements Files {
   open(path: string, options: OpenOptions): Promise<File> {
     if (options.mode === 'read' || this.#files.stamps === undefined) return this.#files.open(path, options);
     const name = this.#nameOf(path);
-    return this.#changing([name], async () => {
+    return this.#runChange([name], async () => {
       const file = await this.#files.open(path, options);
       if (options.mode === 'create') {
         this.#expected.set(name, { stamp: await this.#stampOf(name), isGrowing: false, isLost: false });
       }
       const expected = this.#expected.get(name);
-      return expected === undefined ? file : this.#tracked(file, name, expected);
+      return expected === undefined ? file : this.#trackWrites(file, name, expected);
     });
   }
 
   /** Wraps a file so that its stamp is refreshed on close, or after each write for the metadata files, which stay open. */
-  #tracked(file: File, name: string, expected: Expected): File {
-    const stamped = (work: () => Promise<void>): Promise<void> =>
-      this.#changing([name], () => work().finally(() => this.#renew(expected)));
-    expected.isGrowing = !METADATA.has(name);
+  #trackWrites(file: File, name: string, expected: ExpectedFile): File {
+    const withStampRefresh = (work: () => Promise<void>): Promise<void> =>
+      this.#runChange([name], () => work().finally(() => this.#refreshStamp(expected)));
+    expected.isGrowing = !METADATA_FILES.has(name);
     return {
       path: file.path,
       read: (target, offset) => file.read(target, offset),
       write: expected.isGrowing
         ? (pieces, offset, blocking) => file.write(pieces, offset, blocking)
-        : (pieces, offset) => stamped(() => file.write(pieces, offset)),
+        : (pieces, offset) => withStampRefresh(() => file.write(pieces, offset)),
       sync: () => file.sync(),
       truncate: size => file.truncate(size),
       size: () => file.size(),
       isInPlace: () => file.isInPlace(),
       blocking: () => file.blocking(),
-      close: () => (expected.isGrowing ? stamped(() => file.close()) : file.close()),
+      close: () => (expected.isGrowing ? withStampRefresh(() => file.close()) : file.close()),
     };
   }
 
-  async #renew(expected: Expected): Promise<void> {
+  async #refreshStamp(expected: ExpectedFile): Promise<void> {
     // The file may have been renamed while it was open.
     const [name] = [...this.#expected].find(([, other]) => other === expected) ?? [];
     const stamp = name === undefined ? undefined : await this.#stampOf(name);
@@ -156,7 +156,7 @@ export class WatchedFiles implements Files {
 
   rename(from: string, to: string): Promise<void> {
     const [source, target] = [this.#nameOf(from), this.#nameOf(to)];
-    return this.#changing([source, target], async () => {
+    return this.#runChange([source, target], async () => {
       await this.#files.rename(from, to);
       const expected = this.#expected.get(source);
       this.#forget(source);
@@ -166,7 +166,7 @@ export class WatchedFiles implements Files {
 
   remove(path: string): Promise<void> {
     const name = this.#nameOf(path);
-    return this.#changing([name], async () => {
+    return this.#runChange([name], async () => {
       try {
         await this.#files.remove(path);
       } catch (error) {
@@ -200,13 +200,13 @@ export class WatchedFiles implements Files {
     return this.#files.lock(path);
   }
 
-  async #changing<Result>(names: readonly string[], work: () => Promise<Result>): Promise<Result> {
-    this.#busy.add(names);
-    for (const name of names) this.#changed?.add(name);
+  async #runChange<Result>(names: readonly string[], work: () => Promise<Result>): Promise<Result> {
+    this.#activeOperations.add(names);
+    for (const name of names) this.#changedDuringInspection?.add(name);
     try {
       return await work();
     } finally {
-      this.#busy.delete(names);
+      this.#activeOperations.delete(names);
     }
   }
 
@@ -216,7 +216,7 @@ export class WatchedFiles implements Files {
   }
 
   #isWatched(name: string): boolean {
-    return isLogFile(name) || this.#others.has(name);
+    return isLogFile(name) || this.#extraNames.has(name);
   }
 
   #nameOf(path: string): string {
@@ -224,7 +224,7 @@ export class WatchedFiles implements Files {
   }
 }
 
-function matches(expected: Expected | undefined, found: FileStamp | undefined): boolean {
+function matches(expected: ExpectedFile | undefined, found: FileStamp | undefined): boolean {
   if (expected?.stamp === undefined || found?.identity !== expected.stamp.identity) return false;
   return expected.isGrowing || found.version === expected.stamp.version;
 }

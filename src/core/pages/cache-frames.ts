@@ -7,12 +7,12 @@
  */
 
 /** Indexes into the shared array: two counters, then a bitmap of the released frames. */
-const USED = 0;
-const RELEASED = 1;
-const FIRST_BITS = 2;
+const USED_COUNT = 0;
+const RELEASED_COUNT = 1;
+const BITMAP_START = 2;
 
 export const allocateFrames = (count: number): Int32Array =>
-  new Int32Array(new SharedArrayBuffer(4 * (FIRST_BITS + Math.ceil(count / 32))));
+  new Int32Array(new SharedArrayBuffer(4 * (BITMAP_START + Math.ceil(count / 32))));
 
 export class CacheFrames {
   readonly #words: Int32Array;
@@ -27,23 +27,23 @@ export class CacheFrames {
 
   /** The number of frames that were ever taken. */
   get usedCount(): number {
-    return Atomics.load(this.#words, USED);
+    return Atomics.load(this.#words, USED_COUNT);
   }
 
   /** Returns a frame, or -1 if none is available. Allocates a new frame only while fewer than `limit` have been allocated. */
   take(limit: number = Infinity): number {
-    if (this.#move(RELEASED, -1, 0) >= 0) return this.#takeReleased();
-    return this.usedCount < limit ? this.#move(USED, 1, this.#count) : -1;
+    if (this.#addBounded(RELEASED_COUNT, -1, 0) >= 0) return this.#takeReleased();
+    return this.usedCount < limit ? this.#addBounded(USED_COUNT, 1, this.#count) : -1;
   }
 
   release(frame: number): void {
     // Set the bit before the counter, so that a thread that has decremented the counter always finds a set bit.
-    Atomics.or(this.#words, FIRST_BITS + (frame >>> 5), 1 << (frame & 31));
-    Atomics.add(this.#words, RELEASED, 1);
+    Atomics.or(this.#words, BITMAP_START + (frame >>> 5), 1 << (frame & 31));
+    Atomics.add(this.#words, RELEASED_COUNT, 1);
   }
 
   /** Adds `step` to a counter, and returns its previous value. Returns -1 if the counter is at `limit`. */
-  #move(counter: number, step: number, limit: number): number {
+  #addBounded(counter: number, step: number, limit: number): number {
     for (;;) {
       const value = Atomics.load(this.#words, counter);
       if (value === limit) return -1;
@@ -53,7 +53,7 @@ export class CacheFrames {
 
   #takeReleased(): number {
     for (;;) {
-      const at = FIRST_BITS + this.#position;
+      const at = BITMAP_START + this.#position;
       const bits = Atomics.load(this.#words, at);
       const lowest = bits & -bits;
       if (bits === 0) this.#position = 32 * (this.#position + 1) < this.usedCount ? this.#position + 1 : 0;

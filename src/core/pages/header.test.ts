@@ -3,14 +3,14 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import {
   headerError,
-  present,
+  toPresentedForm,
   readUint32,
   setValidSize,
   sameHeader,
   schemaCookie,
   sizeField,
   statedSize,
-  toStored,
+  toStoredForm,
   writeTemplate,
   writeUint32,
 } from './header.ts';
@@ -77,7 +77,7 @@ test('header validation reports why bytes are not a valid page 1', () => {
 test('a partial read of page 1 matches a full read, with only the format, counters and size rewritten', () => {
   const page = Uint8Array.from({ length: PAGE_SIZE }, (_, i) => i * 7);
   const whole = page.slice();
-  present(whole, 0, 0, PAGE_SIZE, 0x01020304, 0x05060708);
+  toPresentedForm(whole, 0, 0, PAGE_SIZE, 0x01020304, 0x05060708);
   assert.deepEqual([whole[18], whole[19]], [1, 1]);
   assert.deepEqual(
     [readUint32(whole, 24), readUint32(whole, 28), readUint32(whole, 92)],
@@ -92,7 +92,7 @@ test('a partial read of page 1 matches a full read, with only the format, counte
       if (end <= from) continue;
       const target = new Uint8Array(PAGE_SIZE + 16).fill(0xee);
       target.set(page.subarray(from, end), 8);
-      present(target, 8, from, end - from, 0x01020304, 0x05060708);
+      toPresentedForm(target, 8, from, end - from, 0x01020304, 0x05060708);
       assert.deepEqual(target.subarray(8, 8 + end - from), whole.subarray(from, end), `${from} to ${end}`);
       assert.ok(target[7] === 0xee && target[8 + end - from] === 0xee);
     }
@@ -102,12 +102,12 @@ test('a partial read of page 1 matches a full read, with only the format, counte
 test('a writer reads back the database header counters that it wrote', () => {
   const page = Uint8Array.from({ length: PAGE_SIZE }, (_, i) => i * 7);
   const read = page.slice();
-  present(read, 0, 0, PAGE_SIZE, undefined, 99);
+  toPresentedForm(read, 0, 0, PAGE_SIZE, undefined, 99);
   assert.deepEqual(
     [...read.keys()].filter(i => read[i] !== page[i]),
     [18, 19],
   );
-  toStored(read, 0);
+  toStoredForm(read, 0);
   assert.deepEqual([read[18], read[19]], [2, 2]);
 });
 

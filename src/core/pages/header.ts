@@ -89,7 +89,7 @@ export function setFreePages(bytes: Uint8Array, trunk: number, count: number): v
 }
 
 /** Returns how many pages of the database are free. */
-export function freePages(bytes: Uint8Array): number {
+export function freePageCount(bytes: Uint8Array): number {
   return readUint32(bytes, FREE_PAGES_OFFSET + 4);
 }
 
@@ -136,7 +136,7 @@ export function isWalMode(bytes: Uint8Array): boolean {
 }
 
 /** Converts a page 1 that SQLite has written to the stored form. */
-export function toStored(bytes: Uint8Array, offset: number): void {
+export function toStoredForm(bytes: Uint8Array, offset: number): void {
   bytes[offset + FORMAT_VERSIONS_OFFSET] = STORED_FORMAT;
   bytes[offset + FORMAT_VERSIONS_OFFSET + 1] = STORED_FORMAT;
 }
@@ -145,7 +145,7 @@ export function toStored(bytes: Uint8Array, offset: number): void {
  * Converts part of page 1 to the presented form in place. The part is `size` bytes from page offset `from`, stored at `target` in
  * `bytes`. If `version` is undefined, the counters are left unchanged, because a writer must read back the values it wrote.
  */
-export function present(
+export function toPresentedForm(
   bytes: Uint8Array,
   target: number,
   from: number,

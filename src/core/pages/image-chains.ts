@@ -28,7 +28,7 @@ export class ImageChains {
   readonly #allPins: VersionPin[] = [];
   readonly #freePins: VersionPin[] = [];
   /** Released pins that still have images to examine. */
-  readonly #pending: VersionPin[] = [];
+  readonly #pendingPins: VersionPin[] = [];
   /** The number of images that only older versions need. */
   retainedCount = 0;
 
@@ -42,7 +42,7 @@ export class ImageChains {
   }
 
   /** Returns the version that wrote the image of a page at a pinned version, or undefined if the page is cold. */
-  writerOf(page: number, version: number): number | undefined {
+  writeVersionOf(page: number, version: number): number | undefined {
     const node = this.#nodeAt(this.#heads.get(page) ?? NONE, version);
     return node === NONE ? undefined : this.#nodes.version[node];
   }
@@ -83,13 +83,13 @@ export class ImageChains {
     this.#heads.set(page, node);
     if (older === NONE) return;
     nodes.newer[older] = node;
-    if (nodes.end[older] === Infinity) this.#end(older, version);
+    if (nodes.end[older] === Infinity) this.#retire(older, version);
   }
 
   /** Marks the current images of the selected pages as superseded at `version`, which must be the newest version. */
-  endAll(version: number, isSelected: (page: number) => boolean): void {
+  retireImages(version: number, isSelected: (page: number) => boolean): void {
     for (const [page, head] of this.#heads) {
-      if (this.#nodes.end[head] === Infinity && isSelected(page)) this.#end(head, version);
+      if (this.#nodes.end[head] === Infinity && isSelected(page)) this.#retire(head, version);
     }
   }
 
@@ -101,7 +101,7 @@ export class ImageChains {
       if (page === 1 || nodes.version[head]! > version || nodes.end[head] !== Infinity) continue;
       // Backdate the image, so that a pin from `pinBefore` retains it.
       nodes.version[head] = Math.min(nodes.version[head]!, justBefore(version));
-      this.#end(head, version);
+      this.#retire(head, version);
       pages.push(page);
     }
     return pages;
@@ -134,10 +134,10 @@ export class ImageChains {
     }
     this.#heads.clear();
     // Clear the pending pins, so that a later `recycle` does not free images whose memory has been reused.
-    this.#pending.length = 0;
+    this.#pendingPins.length = 0;
   }
 
-  #end(node: number, version: number): void {
+  #retire(node: number, version: number): void {
     this.#nodes.end[node] = version;
     this.#retainOrFree(node);
   }
@@ -232,17 +232,17 @@ export class ImageChains {
   }
 
   get hasPending(): boolean {
-    return this.#pending.length > 0;
+    return this.#pendingPins.length > 0;
   }
 
   /** Examines up to `limit` images of released pins. Returns whether there are more. */
   recycle(limit: number): boolean {
     let examined = 0;
-    for (let pin = this.#pending.pop(); pin !== undefined; pin = this.#pending.pop()) {
+    for (let pin = this.#pendingPins.pop(); pin !== undefined; pin = this.#pendingPins.pop()) {
       examined += this.#examine(pin, limit - examined);
       if (examined >= limit) break;
     }
-    return this.#pending.length > 0;
+    return this.#pendingPins.length > 0;
   }
 
   /** Examines up to `limit` images of a released pin, and returns their number. `recycle` examines the rest. */
@@ -256,7 +256,7 @@ export class ImageChains {
       this.retainedCount--;
       this.#retainOrFree(node);
     }
-    this.#pending.push(pin);
+    this.#pendingPins.push(pin);
     return limit;
   }
 }

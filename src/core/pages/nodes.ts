@@ -15,7 +15,7 @@ export const NONE = -1;
 
 const INITIAL_CAPACITY = 8;
 
-function grown<T extends Float64Array | Int32Array>(array: T, capacity: number): T {
+function growArray<T extends Float64Array | Int32Array>(array: T, capacity: number): T {
   const bigger = new (array.constructor as new (length: number) => T)(capacity);
   bigger.set(array);
   return bigger;
@@ -34,34 +34,34 @@ export class ImageNodes {
   /** The number of the pin whose retained list contains the node. */
   owner: Int32Array = new Int32Array(INITIAL_CAPACITY);
   /** The head of the free list, which is linked through `older`. */
-  #free = NONE;
-  #untouched = 0;
+  #freeHead = NONE;
+  #nextUnused = 0;
 
   allocate(): number {
-    if (this.#free !== NONE) {
-      const node = this.#free;
-      this.#free = this.older[node]!;
+    if (this.#freeHead !== NONE) {
+      const node = this.#freeHead;
+      this.#freeHead = this.older[node]!;
       return node;
     }
-    if (this.#untouched === this.version.length) this.#grow(this.version.length * 2);
-    return this.#untouched++;
+    if (this.#nextUnused === this.version.length) this.#grow(this.version.length * 2);
+    return this.#nextUnused++;
   }
 
   free(node: number): void {
-    this.older[node] = this.#free;
-    this.#free = node;
+    this.older[node] = this.#freeHead;
+    this.#freeHead = node;
   }
 
   #grow(capacity: number): void {
-    this.version = grown(this.version, capacity);
-    this.end = grown(this.end, capacity);
-    this.page = grown(this.page, capacity);
-    this.image = grown(this.image, capacity);
-    this.older = grown(this.older, capacity);
-    this.newer = grown(this.newer, capacity);
-    this.retainedNext = grown(this.retainedNext, capacity);
-    this.retainedPrevious = grown(this.retainedPrevious, capacity);
-    this.owner = grown(this.owner, capacity);
+    this.version = growArray(this.version, capacity);
+    this.end = growArray(this.end, capacity);
+    this.page = growArray(this.page, capacity);
+    this.image = growArray(this.image, capacity);
+    this.older = growArray(this.older, capacity);
+    this.newer = growArray(this.newer, capacity);
+    this.retainedNext = growArray(this.retainedNext, capacity);
+    this.retainedPrevious = growArray(this.retainedPrevious, capacity);
+    this.owner = growArray(this.owner, capacity);
   }
 }
 

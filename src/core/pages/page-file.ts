@@ -38,7 +38,7 @@ export class PageFile {
   readonly file: BlockingFile;
   readonly slots: Slots;
   readonly #counters: Int32Array;
-  readonly #ahead: ReadAhead;
+  readonly #readAhead: ReadAhead;
   #cache: PageCache | undefined = undefined;
   /** The size of the cache, until it is allocated. Small databases never need it. */
   #cacheBytes = 0;
@@ -66,14 +66,14 @@ export class PageFile {
     this.file = file;
     this.slots = slots;
     this.#counters = counters;
-    this.#ahead = new ReadAhead(file, (version, page) => this.locate(version, page)[0]!);
+    this.#readAhead = new ReadAhead(file, (version, page) => this.locate(version, page)[0]!);
   }
 
   share(): SharedPageFile {
-    return { handle: this.file.handle, cache: this.#usedCache?.memory, counters: this.#counters };
+    return { handle: this.file.handle, cache: this.#lazyCache?.memory, counters: this.#counters };
   }
 
-  get #usedCache(): PageCache | undefined {
+  get #lazyCache(): PageCache | undefined {
     if (this.#cacheBytes === 0 || this.slots.count === 1) return this.#cache;
     try {
       this.#cache = new PageCache(allocateCache(this.#cacheBytes));
@@ -95,16 +95,16 @@ export class PageFile {
   }
 
   /** Returns the approximate cache hits and misses of all threads since the last call. */
-  takeReads(): { readonly hits: number; readonly misses: number } {
+  takeCacheStats(): { readonly hits: number; readonly misses: number } {
     return { hits: Atomics.exchange(this.#counters, HITS, 0), misses: Atomics.exchange(this.#counters, MISSES, 0) };
   }
 
   /** Asks the node's thread to verify a slot that could not be read. */
-  suspect(slot: number): void {
+  reportSuspect(slot: number): void {
     Atomics.store(this.#counters, SUSPECT, slot);
   }
 
-  /** Returns a slot that was passed to `suspect` since the last call, or 0. */
+  /** Returns a slot that was passed to `reportSuspect` since the last call, or 0. */
   takeSuspect(): number {
     return Atomics.exchange(this.#counters, SUSPECT, 0);
   }
@@ -115,9 +115,9 @@ export class PageFile {
     const slot = found[0]!;
     const checksum = found[1]!;
     if (this.#readCached(slot, checksum, target, at)) return false;
-    const isScan = this.#ahead.isScanning(page);
-    const hasAdvanced = isScan && this.#ahead.advance(version, page, slot);
-    let content = isScan ? this.#ahead.read(slot, checksum) : undefined;
+    const isScan = this.#readAhead.isScanning(page);
+    const hasAdvanced = isScan && this.#readAhead.advance(version, page, slot);
+    let content = isScan ? this.#readAhead.read(slot, checksum) : undefined;
     const hasWaited = content === undefined || hasAdvanced;
     if (content === undefined) this.#load(slot, checksum, (content = target.subarray(at, at + PAGE_SIZE)));
     else target.set(content, at);
@@ -132,7 +132,7 @@ export class PageFile {
     if (slot === 0) return location.fill(0);
     const checksum = root[2 * tableOf(page) + 1]!;
     const entry = entryOf(page);
-    const cache = this.#usedCache;
+    const cache = this.#lazyCache;
     if (cache?.readEntry(slot, checksum, entry, location) === true) return location;
     this.#load(slot, checksum, tableBytes);
     cache?.fill(slot, checksum, tableBytes);
@@ -154,7 +154,7 @@ export class PageFile {
       target.fill(0, at, at + PAGE_SIZE);
       return true;
     }
-    const isHit = this.#usedCache?.read(slot, checksum, target, at) === true;
+    const isHit = this.#lazyCache?.read(slot, checksum, target, at) === true;
     this.#counters[isHit ? HITS : MISSES]!++;
     return isHit;
   }
@@ -169,7 +169,7 @@ export class PageFile {
       this.file.read(target, slot * PAGE_SIZE);
       if (checksumOf(target) !== checksum) throw new DamagedSlot(slot);
     } catch (error) {
-      this.suspect(slot);
+      this.reportSuspect(slot);
       throw error;
     }
   }
@@ -177,7 +177,7 @@ export class PageFile {
   /** Writes `content(i)` to `slots[i]`, without a sync. Returns the checksums. */
   write(slots: Int32Array, content: (index: number) => Uint8Array, fillsCache: boolean): Int32Array {
     const buffer = (run ??= new Uint8Array(RUN_PAGES * PAGE_SIZE));
-    const cache = this.#usedCache;
+    const cache = this.#lazyCache;
     const checksums = new Int32Array(slots.length);
     let first = 0;
     for (const [i, slot] of slots.entries()) {

@@ -241,7 +241,7 @@ test('destroying a store frees each page image once, even while cleanup is pendi
   };
   write(5000);
   write(1);
-  assert.ok(store.hasPending);
+  assert.ok(store.hasImagesToRecycle);
   store.destroy();
   assert.equal(slabs.used, 0);
   while (store.recycle(1000));

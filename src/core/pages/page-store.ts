@@ -75,12 +75,12 @@ export class PageStore implements SqlitePages {
   /** The first version and the number of each schema generation that can still be read, in ascending order. */
   readonly #generations = [{ from: 0, number: 0 }];
   #newest: number;
-  #lastIssued: number;
+  #lastIssuedVersion: number;
   #committed: VersionPin;
   readonly #inFlight = new Queue<{ readonly batch: PageBatch; readonly pin: VersionPin }>();
   /** The pages that the open batch has changed in memory, and in the page file. */
-  #touched = new Set<number>();
-  #spilled: PageSet | undefined = undefined;
+  #changedPages = new Set<number>();
+  #spilledPages: PageSet | undefined = undefined;
   /** The pins of each open hold. The first pin in each array is on the held version. */
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
@@ -95,7 +95,7 @@ export class PageStore implements SqlitePages {
     this.#images = new ImageChains(pool.slabs);
     this.#bases = new StoredBases(pool, stored);
     this.#newest = version;
-    this.#lastIssued = version;
+    this.#lastIssuedVersion = version;
     this.#sizes = new SizeHistory(version, size);
     pool.databasePages += size;
     if (shared === undefined) {
@@ -126,7 +126,7 @@ export class PageStore implements SqlitePages {
   }
 
   /** Returns whether the database may have `size` pages. Keeping or reducing the size is allowed even above the total limit. */
-  mayHave(size: number): boolean {
+  allowsSize(size: number): boolean {
     return size <= this.size || this.pool.databasePages - this.size + size <= this.limits.maxDatabasePages;
   }
 
@@ -151,7 +151,7 @@ export class PageStore implements SqlitePages {
 
   /** An upper bound on the number of changed pages in the open batch. */
   get openBatchPages(): number {
-    return this.#touched.size + (this.#spilled?.size ?? 0);
+    return this.#changedPages.size + (this.#spilledPages?.size ?? 0);
   }
 
   // --- Reading pinned versions ------------------------------------------------------------------------------------
@@ -170,7 +170,7 @@ export class PageStore implements SqlitePages {
   unchangedSince(page: number, version: number): number {
     // A cold page is known to be unchanged only since its base, because a spilled transaction's base may differ in any
     // page.
-    return this.#images.writerOf(page, version) ?? this.#bases.at(version).from;
+    return this.#images.writeVersionOf(page, version) ?? this.#bases.at(version).from;
   }
 
   /** Like `PagePool.content`. A view is valid until the store changes, or while the version is held. */
@@ -197,7 +197,7 @@ export class PageStore implements SqlitePages {
   beginSchemaGeneration(): void {
     const generations = this.#generations;
     while (generations.length > 1 && generations[1]!.from <= this.#images.oldestPin) generations.shift();
-    generations.push({ from: this.#lastIssued + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
+    generations.push({ from: this.#lastIssuedVersion + 1, number: (generations.at(-1)!.number + 1) % MAX_GENERATIONS });
   }
 
   /** Returns the image of a page, or COLD. Only the `pages` module may use it. */
@@ -228,7 +228,7 @@ export class PageStore implements SqlitePages {
   unpin(pin: Pin): void {
     const images = this.#images;
     if (!images.release(pin as VersionPin) || this.#bases.count === 1) return;
-    this.#bases.keep((from, end) => end === Infinity || images.hasPinIn(from, end));
+    this.#bases.keepOnly((from, end) => end === Infinity || images.hasPinIn(from, end));
   }
 
   /** Like `pin`, for a committed version. */
@@ -287,13 +287,13 @@ export class PageStore implements SqlitePages {
     if (writer !== undefined) this.unpin(writer);
     if (stored !== undefined) this.#publishStored(stored, version);
     else this.#publishImages(change as WriteSet, version);
-    if (size < baseSize) this.#images.endAll(version, page => page > size);
+    if (size < baseSize) this.#images.retireImages(version, page => page > size);
     if (change instanceof WriteSet) change.discard();
     return pin;
   }
 
   #issueVersion(size: number): number {
-    this.#newest = ++this.#lastIssued;
+    this.#newest = ++this.#lastIssuedVersion;
     this.pool.databasePages += size - this.size;
     if (size !== this.size) this.#sizes.change(this.#newest, size);
     return this.#newest;
@@ -303,21 +303,21 @@ export class PageStore implements SqlitePages {
     set.fillGaps();
     for (const [page, image] of set.images) {
       this.#images.replace(page, image, version);
-      this.#touched.add(page);
+      this.#changedPages.add(page);
     }
     set.images.clear();
   }
 
   #publishStored({ stored, firstPage, pages }: StoredChange, version: number): void {
     this.#bases.add(version, stored);
-    this.#images.endAll(version, page => page !== 1);
+    this.#images.retireImages(version, page => page !== 1);
     this.#images.replace(1, this.pool.store(firstPage), version);
-    const spilled = (this.#spilled ??= new PageSet());
+    const spilled = (this.#spilledPages ??= new PageSet());
     for (const page of pages) spilled.add(page);
   }
 
   skipVersion(): void {
-    this.#lastIssued++;
+    this.#lastIssuedVersion++;
   }
 
   /** Seals the open batch: returns the pages that have changed since the last seal. */
@@ -325,11 +325,11 @@ export class PageStore implements SqlitePages {
     assert(this.hasOpenBatch, 'nothing to seal');
     const version = this.#newest;
     const { size } = this;
-    const spilled = this.#spilled;
-    if (spilled !== undefined) for (const page of this.#touched) spilled.add(page);
+    const spilled = this.#spilledPages;
+    if (spilled !== undefined) for (const page of this.#changedPages) spilled.add(page);
     // The lock-byte page reads as zeros, and is never replicated.
     const isReplicated = (page: number): boolean => page <= size && page !== LOCK_BYTE_PAGE;
-    const pages = spilled?.toArray().filter(isReplicated) ?? [...this.#touched].filter(isReplicated);
+    const pages = spilled?.toArray().filter(isReplicated) ?? [...this.#changedPages].filter(isReplicated);
     const sizeBefore = this.sizeAt(this.#sealedVersion);
     assert(size === sizeBefore || pages.length === 0 || pages.includes(1), 'a batch that changes the size has page 1');
     // A size field of 0 deletes the database.
@@ -341,8 +341,8 @@ export class PageStore implements SqlitePages {
   }
 
   #clearOpenBatch(): void {
-    this.#touched = new Set();
-    this.#spilled = undefined;
+    this.#changedPages = new Set();
+    this.#spilledPages = undefined;
   }
 
   /** Seals the open batch of a runner's store, and returns it for the node's store. Throws like `PageFile`. */
@@ -393,9 +393,9 @@ export class PageStore implements SqlitePages {
     const shrinks = size < this.size;
     // Give the base its own version number: it lacks the in-memory pages, so it is not a complete copy of the new
     // version.
-    this.#bases.add(++this.#lastIssued, stored);
+    this.#bases.add(++this.#lastIssuedVersion, stored);
     const version = this.#issueVersion(size);
-    this.#images.endAll(version, page => page !== 1);
+    this.#images.retireImages(version, page => page !== 1);
     for (const [page, image] of images) {
       if (page !== 1) this.#images.replace(page, pool.store(pool.slabs.view(image)), version);
     }
@@ -416,7 +416,7 @@ export class PageStore implements SqlitePages {
     this.pool.databasePages += this.size;
     this.#newest = committed;
     this.#images.undo(committed);
-    this.#bases.keep(from => from <= committed);
+    this.#bases.keepOnly(from => from <= committed);
     this.#clearOpenBatch();
   }
 
@@ -434,7 +434,7 @@ export class PageStore implements SqlitePages {
   }
 
   /** Whether `recycle` has images to examine. */
-  get hasPending(): boolean {
+  get hasImagesToRecycle(): boolean {
     return this.#images.hasPending;
   }
 
@@ -447,7 +447,7 @@ export class PageStore implements SqlitePages {
   destroy(): void {
     this.pool.databasePages -= this.size;
     this.#images.destroy();
-    this.#bases.keep(() => false);
+    this.#bases.keepOnly(() => false);
   }
 }
 

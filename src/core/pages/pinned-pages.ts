@@ -58,7 +58,7 @@ export class PinnedPages implements SqlitePages {
 
   unpin(): void {}
 
-  mayHave(): boolean {
+  allowsSize(): boolean {
     return true;
   }
 

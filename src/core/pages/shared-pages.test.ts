@@ -65,7 +65,7 @@ class Recording {
       for (let i = 0; i < VERSIONS; i++) {
         this.#write(batch => {
           enter();
-          enter = () => table.committed(batch);
+          enter = () => table.publishCommit(batch);
           if (!isHasty) enter();
           if (!isHasty) enter = () => {};
         });
@@ -130,7 +130,7 @@ function play(
     return ACCOUNTS.map(page => readWord(pages, page));
   };
   const read = (): void => {
-    pages.received(table);
+    pages.handleNotice(table);
     looks = 0;
     let isRight: boolean | undefined;
     atomics.load = (cells: Int32Array, place: number) => {
@@ -210,7 +210,7 @@ test('a reader finds every page as the database grows, shrinks and advances its 
     set.truncate(Math.min(size, store.size));
     for (const page of [1, size, 1 + random.below(size)]) set.write(page, pageWith(round));
     const mark = store.pin(store.committed);
-    table.committed(store.apply(set));
+    table.publishCommit(store.apply(set));
     store.unpin(mark);
     assert.ok(pages.start());
     assert.equal(pages.sizeAt(pages.committed), store.size);
@@ -252,7 +252,7 @@ test('a query that outlives its transaction never reads a page that has changed'
 
   // Another client replaces the page while it is being copied.
   commit(2);
-  PagePool.prototype.copy = () => table.committed(write(3, 3));
+  PagePool.prototype.copy = () => table.publishCommit(write(3, 3));
   try {
     assert.throws(() => readWord(pages, 3), /invalidated/);
   } finally {

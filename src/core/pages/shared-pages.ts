@@ -11,10 +11,10 @@ import { LOCK_BYTE_PAGE, schemaCookie } from './header.ts';
 import { PageCache } from './page-cache.ts';
 import { PageFile } from './page-file.ts';
 import { COLD, PagePool, type PageLimits } from './page-pool.ts';
-import { NOTICES, cellOf, settle, SIZE, VERSION } from './shared-table.ts';
+import { NOTICES_CELL, cellIndex, memoryBarrier, SIZE_PAGE, VERSION_CELL } from './shared-table.ts';
 import type { HeldVersion, PageLocations, RemotePages, TableNotice } from './shared-table.ts';
 import { PAGE_SIZE, PageSlabs } from './slabs.ts';
-import { keyOf } from './sparse-table.ts';
+import { cacheKey } from './sparse-table.ts';
 import type { Pin, SqlitePages } from './sqlite-pages.ts';
 import { NOTHING_STORED } from './stored-version.ts';
 import { WriteSet } from './write-set.ts';
@@ -26,7 +26,7 @@ const MAX_SPINS = 10_000;
 const INVALIDATED = new Error('concurrent commits invalidated this read');
 
 /** Returns the cells of an empty table, for use while no database is attached. */
-const noCells = (): Int32Array => new Int32Array(cellOf(SIZE) + 2);
+const emptyCells = (): Int32Array => new Int32Array(cellIndex(SIZE_PAGE) + 2);
 
 /**
  * Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a
@@ -41,11 +41,11 @@ export class SharedPages implements SqlitePages {
   readonly limits: PageLimits;
   readonly #pool: PagePool;
   readonly #openFile: OpenBlocking;
-  readonly #take: () => TableNotice | undefined;
+  readonly #takeNotice: () => TableNotice | undefined;
   readonly #fetch: FetchPage;
   #base = NOTHING_STORED;
   #remote: (RemotePages & { readonly lines: PageCache }) | undefined = undefined;
-  #cells: Int32Array = noCells();
+  #cells: Int32Array = emptyCells();
   /** The table's notice count when this thread last processed its notices. */
   #noticesTaken = -1;
   /** The version that the read sees, relative to the table's first version, and the size of the database. */
@@ -55,7 +55,7 @@ export class SharedPages implements SqlitePages {
    * The version number shown to SQLite. SQLite keeps its page cache while this number is unchanged, so it is also incremented
    * after an invalidated read.
    */
-  #label = 1;
+  #sqliteVersion = 1;
   /** A version that the node has started to write into the table, and may not have finished. */
   #nextVersion = 0;
   /** The positions of the page versions that this read relies on, and their values. */
@@ -64,20 +64,20 @@ export class SharedPages implements SqlitePages {
   #isInvalidated = false;
   #isOpen = false;
   /** The sequence number of the database's current table. */
-  #table = 0;
+  #tableNumber = 0;
   /** The schema cookie when the latest transaction began. */
-  #cookie = -1;
+  #lastSchemaCookie = -1;
   /** Whether a transaction of this thread is open. */
   #isHeld = false;
   /** The pages that SQLite has committed while holding the lock. It can commit repeatedly if user functions write. */
-  #written: WriteSet | undefined = undefined;
+  #committedWrites: WriteSet | undefined = undefined;
   /**
    * The pages that the last transaction changed, kept until the next read or transaction starts. They are needed when a user
    * function ends the transaction: its query keeps running, and `isIntact` will not be called for that query.
    */
-  #outdated: ReadonlySet<number> | undefined = undefined;
-  readonly #mark = { version: 0 };
-  readonly #own = new Int32Array(new SharedArrayBuffer(4));
+  #outdatedPages: ReadonlySet<number> | undefined = undefined;
+  readonly #pin = { version: 0 };
+  readonly #barrierWord = new Int32Array(new SharedArrayBuffer(4));
   /**
    * Whether SQLite may have parsed a schema that never existed, or a schema that has been replaced under the same cookie. The
    * caller resets this flag once SQLite has discarded its parsed schema.
@@ -95,26 +95,26 @@ export class SharedPages implements SqlitePages {
     fetch: FetchPage = () => false,
   ) {
     this.#fetch = fetch;
-    this.#take = take;
+    this.#takeNotice = take;
     this.#openFile = openFile;
     this.#pool = new PagePool(new PageSlabs(spare));
     this.limits = this.#pool.limits;
   }
 
   /** Handles a notice. Must be called between reads. */
-  received(notice: TableNotice): void {
+  handleNotice(notice: TableNotice): void {
     switch (notice.kind) {
       case 'table':
         // A new table means that another writer has committed, which an open transaction could not detect from its page
         // versions.
         if (this.#isHeld) this.#isInvalidated = true;
         this.#cells = notice.cells;
-        this.#table = notice.number;
+        this.#tableNumber = notice.number;
         this.#attach(notice.places);
         this.#noticesTaken = -1;
         this.#nextVersion = 0;
         this.#isOpen = true;
-        this.#suspectSchema();
+        this.#invalidateSqliteCaches();
         return;
       case 'places':
         this.#attach(notice.places);
@@ -145,7 +145,7 @@ export class SharedPages implements SqlitePages {
   /** Like `close`, but notices of another table will follow. */
   restart(): void {
     this.close();
-    this.#cells = noCells();
+    this.#cells = emptyCells();
     this.#noticesTaken = -1;
   }
 
@@ -154,30 +154,31 @@ export class SharedPages implements SqlitePages {
     do {
       cells = this.#cells;
       // Read the count first, so that a notice that arrives meanwhile is handled by the next check.
-      const count = Atomics.load(cells, NOTICES);
-      for (let notice = this.#take(); notice !== undefined; notice = this.#take()) this.received(notice);
+      const count = Atomics.load(cells, NOTICES_CELL);
+      for (let notice = this.#takeNotice(); notice !== undefined; notice = this.#takeNotice())
+        this.handleNotice(notice);
       this.#noticesTaken = count;
     } while (cells !== this.#cells);
   }
 
   /** Begins a read of the newest version. Returns false if there is none. */
   start(): boolean {
-    if (Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) this.#takeNotices();
+    if (Atomics.load(this.#cells, NOTICES_CELL) !== this.#noticesTaken) this.#takeNotices();
     const cells = this.#cells;
     this.#versionCount = 0;
-    this.#outdated = undefined;
+    this.#outdatedPages = undefined;
     this.#isInvalidated = false;
-    let version = Atomics.load(cells, VERSION);
-    for (let looks = 0; version < this.#nextVersion && looks < MAX_SPINS; looks++)
-      version = Atomics.load(cells, VERSION);
-    if (version !== this.#version) this.#label++;
+    let version = Atomics.load(cells, VERSION_CELL);
+    for (let spins = 0; version < this.#nextVersion && spins < MAX_SPINS; spins++)
+      version = Atomics.load(cells, VERSION_CELL);
+    if (version !== this.#version) this.#sqliteVersion++;
     this.#version = version;
-    this.#size = Atomics.load(cells, cellOf(SIZE));
-    this.#isInvalidated = !this.#isOld(Atomics.load(cells, cellOf(SIZE) + 1));
+    this.#size = Atomics.load(cells, cellIndex(SIZE_PAGE));
+    this.#isInvalidated = !this.#isVisible(Atomics.load(cells, cellIndex(SIZE_PAGE) + 1));
     return this.#isOpen;
   }
 
-  #isOld(pageVersion: number): boolean {
+  #isVisible(pageVersion: number): boolean {
     if (pageVersion <= this.#version) return true;
     this.#nextVersion = pageVersion;
     return false;
@@ -189,14 +190,14 @@ export class SharedPages implements SqlitePages {
    */
   isIntact(): boolean {
     // The copies must be complete before the page versions are checked.
-    Atomics.store(this.#own, 0, 0);
-    settle(this.#own);
+    Atomics.store(this.#barrierWord, 0, 0);
+    memoryBarrier(this.#barrierWord);
     const cells = this.#cells;
-    let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES) === this.#noticesTaken;
+    let isIntact = !this.#isInvalidated && Atomics.load(cells, NOTICES_CELL) === this.#noticesTaken;
     for (let i = 0; isIntact && i < this.#versionCount; i += 2) {
       isIntact = Atomics.load(cells, this.#pageVersions[i]!) === this.#pageVersions[i + 1];
     }
-    if (!isIntact) this.#suspectSchema();
+    if (!isIntact) this.#invalidateSqliteCaches();
     return isIntact;
   }
 
@@ -204,20 +205,20 @@ export class SharedPages implements SqlitePages {
 
   /** Begins a transaction. Returns false if the held version is not the newest version in this thread's table. */
   hold({ table, version }: HeldVersion): boolean {
-    if (!this.start() || this.#isInvalidated || this.#table !== table || this.#version !== version) return false;
+    if (!this.start() || this.#isInvalidated || this.#tableNumber !== table || this.#version !== version) return false;
     this.#isHeld = true;
     // Compare the schema cookie here, because for some statements, such as ALTER TABLE, SQLite does not check that its
     // parsed schema is current.
     let cookie: number;
     try {
-      cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#label);
+      cookie = this.#size === 0 ? 0 : this.schemaCookieAt(this.#sqliteVersion);
     } catch (error) {
       this.#isHeld = false;
       if (error === INVALIDATED) return false;
       throw error;
     }
-    if (cookie !== this.#cookie) this.isSchemaUncertain = true;
-    this.#cookie = cookie;
+    if (cookie !== this.#lastSchemaCookie) this.isSchemaUncertain = true;
+    this.#lastSchemaCookie = cookie;
     return true;
   }
 
@@ -228,19 +229,19 @@ export class SharedPages implements SqlitePages {
 
   /** Whether SQLite has committed pages that `endAccess` has not returned yet. */
   get hasCommitted(): boolean {
-    return this.#written !== undefined;
+    return this.#committedWrites !== undefined;
   }
 
   /** Ends the transaction. Returns the pages that SQLite has committed, or undefined if there are none. */
   endAccess(): WrittenPages | undefined {
-    const written = this.#written && this.#pack(this.#written);
-    this.#outdated = new Set(this.#written?.images.keys());
-    this.#size = this.sizeAt(this.#label);
-    this.#written = undefined;
+    const written = this.#committedWrites && this.#pack(this.#committedWrites);
+    this.#outdatedPages = new Set(this.#committedWrites?.images.keys());
+    this.#size = this.sizeAt(this.#sqliteVersion);
+    this.#committedWrites = undefined;
     this.#isHeld = false;
     this.#pool.slabs.clear();
     // Invalidate SQLite's page cache, because it is not known yet whether the next version will include these writes.
-    if (written !== undefined) this.#label++;
+    if (written !== undefined) this.#sqliteVersion++;
     return written;
   }
 
@@ -253,9 +254,9 @@ export class SharedPages implements SqlitePages {
   #heldImageOf(page: number): number {
     while (!this.hasLostLock) {
       const cells = this.#cells;
-      const image = Atomics.load(cells, cellOf(page)) - 1;
-      if (!this.#isOld(Atomics.load(cells, cellOf(page) + 1))) break;
-      if (Atomics.load(cells, NOTICES) === this.#noticesTaken) return image;
+      const image = Atomics.load(cells, cellIndex(page)) - 1;
+      if (!this.#isVisible(Atomics.load(cells, cellIndex(page) + 1))) break;
+      if (Atomics.load(cells, NOTICES_CELL) === this.#noticesTaken) return image;
       // More slabs or a new base do not invalidate the version.
       this.#takeNotices();
       if (cells !== this.#cells) break;
@@ -264,30 +265,30 @@ export class SharedPages implements SqlitePages {
     throw INVALIDATED;
   }
 
-  #suspectSchema(): void {
-    this.#label++;
+  #invalidateSqliteCaches(): void {
+    this.#sqliteVersion++;
     this.isSchemaUncertain = true;
   }
 
   // --- As SQLite sees it ----------------------------------------------------------------------------------------
 
   get committed(): number {
-    return this.#label;
+    return this.#sqliteVersion;
   }
 
   get newest(): number {
-    return this.#label;
+    return this.#sqliteVersion;
   }
 
   sizeAt(_version: number): number {
-    return this.#written?.size ?? this.#size;
+    return this.#committedWrites?.size ?? this.#size;
   }
 
   /** Also throws if a newer version has replaced the page. */
   read(page: number, _version: number, target: Uint8Array, at: number, from: number, size: number): boolean {
-    if (this.#outdated === undefined) return this.#copy(page, target, at, from, size);
+    if (this.#outdatedPages === undefined) return this.#copy(page, target, at, from, size);
     this.#versionCount = 0;
-    this.#isInvalidated ||= this.#outdated.has(page);
+    this.#isInvalidated ||= this.#outdatedPages.has(page);
     const hasWaited = this.#copy(page, target, at, from, size);
     if (this.isIntact()) return hasWaited;
     this.#isInvalidated = true;
@@ -310,7 +311,7 @@ export class SharedPages implements SqlitePages {
         return this.#pool.copyCold(this.#base, page, target, at, from, size);
       } catch (error) {
         // The node may have replaced the base and reused its slots during the read.
-        if (Atomics.load(this.#cells, NOTICES) === this.#noticesTaken) throw error;
+        if (Atomics.load(this.#cells, NOTICES_CELL) === this.#noticesTaken) throw error;
       }
     }
   }
@@ -319,10 +320,10 @@ export class SharedPages implements SqlitePages {
   #readCached(page: number, target: Uint8Array, at: number): boolean {
     const { lines, firstVersion, answers } = this.#remote!;
     const seen = Atomics.load(answers, 0);
-    const pageVersion = Atomics.load(this.#cells, cellOf(page) + 1);
+    const pageVersion = Atomics.load(this.#cells, cellIndex(page) + 1);
     // If the page or the table has changed, return so that the caller's next attempt handles the change.
-    if (!this.#isOld(pageVersion) || Atomics.load(this.#cells, NOTICES) !== this.#noticesTaken) return false;
-    if (lines.read(page, keyOf(firstVersion, pageVersion), target, at)) return true;
+    if (!this.#isVisible(pageVersion) || Atomics.load(this.#cells, NOTICES_CELL) !== this.#noticesTaken) return false;
+    if (lines.read(page, cacheKey(firstVersion, pageVersion), target, at)) return true;
     if (this.#isOpen && this.#fetch(page, answers, seen)) return false;
     this.#isInvalidated = true;
     throw INVALIDATED;
@@ -336,12 +337,16 @@ export class SharedPages implements SqlitePages {
   }
 
   #imageOf(page: number): number {
-    if (this.#isHeld) return this.#written?.images.get(page) ?? this.#heldImageOf(page);
+    if (this.#isHeld) return this.#committedWrites?.images.get(page) ?? this.#heldImageOf(page);
     const cells = this.#cells;
-    const place = cellOf(page);
+    const place = cellIndex(page);
     const image = Atomics.load(cells, place) - 1;
     const pageVersion = Atomics.load(cells, place + 1);
-    if (this.#isInvalidated || !this.#isOld(pageVersion) || Atomics.load(cells, NOTICES) !== this.#noticesTaken) {
+    if (
+      this.#isInvalidated ||
+      !this.#isVisible(pageVersion) ||
+      Atomics.load(cells, NOTICES_CELL) !== this.#noticesTaken
+    ) {
       this.#isInvalidated = true;
       throw INVALIDATED;
     }
@@ -360,32 +365,32 @@ export class SharedPages implements SqlitePages {
   }
 
   pin(version: number): Pin {
-    this.#mark.version = version;
-    return this.#mark;
+    this.#pin.version = version;
+    return this.#pin;
   }
 
   unpin(_pin: Pin): void {}
 
-  mayHave(_size: number): boolean {
+  allowsSize(_size: number): boolean {
     return true;
   }
 
-  begin(version: number = this.#label): WriteSet {
+  begin(version: number = this.#sqliteVersion): WriteSet {
     return new WriteSet(this.#pool, this.sizeAt(version));
   }
 
   /** Keeps the pages for `endAccess`. */
   publish(set: WriteSet): Pin {
     const { firstPage } = set;
-    if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#label)) {
+    if (firstPage !== undefined && schemaCookie(firstPage) !== this.schemaCookieAt(this.#sqliteVersion)) {
       this.isSchemaUncertain = true;
     }
-    (this.#written ??= this.begin()).absorb(set);
-    return this.pin(++this.#label);
+    (this.#committedWrites ??= this.begin()).absorb(set);
+    return this.pin(++this.#sqliteVersion);
   }
 
   skipVersion(): void {
     // A query that is still running keeps its pin, and its functions may write again.
-    this.pin(++this.#label);
+    this.pin(++this.#sqliteVersion);
   }
 }

@@ -27,12 +27,12 @@ import type { PageBatch, PageStore } from './page-store.ts';
 import type { StoredVersion } from './stored-version.ts';
 
 /** The positions of the newest version and of the number of notices. */
-export const VERSION = 0;
-export const NOTICES = 1;
+export const VERSION_CELL = 0;
+export const NOTICES_CELL = 1;
 /** The position of the image of a page. Its page version follows. */
-export const cellOf = (page: number): number => 2 * page + 2;
+export const cellIndex = (page: number): number => 2 * page + 2;
 /** The pseudo page number whose image cell holds the size of the database. */
-export const SIZE = 0;
+export const SIZE_PAGE = 0;
 
 /** Page versions are relative to the table's first version, because absolute versions do not fit into 32 bits. */
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
@@ -70,8 +70,8 @@ export interface HeldVersion {
 }
 
 /** Makes the atomic stores so far visible before all later accesses to memory, of any kind. */
-export function settle(cells: Int32Array): void {
-  Atomics.load(cells, VERSION);
+export function memoryBarrier(cells: Int32Array): void {
+  Atomics.load(cells, VERSION_CELL);
 }
 
 export class SharedTable {
@@ -91,17 +91,17 @@ export class SharedTable {
     this.#store = store;
     this.#post = post;
     this.#maxPageVersion = maxPageVersion;
-    this.#renew();
+    this.#rebuild();
   }
 
   /** The first notice for a new reader. */
   get notice(): TableNotice {
-    return { kind: 'table', number: this.#number, cells: this.#cells, places: this.#places };
+    return { kind: 'table', number: this.#number, cells: this.#cells, places: this.#locations };
   }
 
   /** The newest committed version. */
   get newest(): HeldVersion {
-    return { table: this.#number, version: this.#cells[VERSION]! };
+    return { table: this.#number, version: this.#cells[VERSION_CELL]! };
   }
 
   /** Makes readers discard their parsed schema at the next version, whose new schema may reuse the old schema cookie. */
@@ -110,34 +110,34 @@ export class SharedTable {
   }
 
   /** Publishes the newest committed version in the table. The images that it replaces must not have been freed yet. */
-  committed({ version, size, pages, hasSpilled }: PageBatch): void {
+  publishCommit({ version, size, pages, hasSpilled }: PageBatch): void {
     const cells = this.#cells;
     const pageVersion = version - this.#firstVersion;
-    const fits = pageVersion <= this.#maxPageVersion && cellOf(size) + 1 < cells.length;
-    if (this.#isOutdated || hasSpilled || !fits) return this.#renew();
+    const fits = pageVersion <= this.#maxPageVersion && cellIndex(size) + 1 < cells.length;
+    if (this.#isOutdated || hasSpilled || !fits) return this.#rebuild();
     if (this.#slabCount !== this.#store.pool.slabs.slabCount) this.#notify();
-    for (const page of pages) this.#enter(page, this.#store.imageAt(page, version) + 1, pageVersion);
-    const sizeBefore = cells[cellOf(SIZE)]!;
-    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellOf(page) + 1, pageVersion);
-    if (size !== sizeBefore) this.#enter(SIZE, size, pageVersion);
-    Atomics.store(cells, VERSION, pageVersion);
-    settle(cells);
+    for (const page of pages) this.#storePage(page, this.#store.imageAt(page, version) + 1, pageVersion);
+    const sizeBefore = cells[cellIndex(SIZE_PAGE)]!;
+    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
+    if (size !== sizeBefore) this.#storePage(SIZE_PAGE, size, pageVersion);
+    Atomics.store(cells, VERSION_CELL, pageVersion);
+    memoryBarrier(cells);
   }
 
-  #enter(page: number, image: number, pageVersion: number): void {
-    const place = cellOf(page);
+  #storePage(page: number, image: number, pageVersion: number): void {
+    const place = cellIndex(page);
     Atomics.store(this.#cells, place + 1, pageVersion);
     Atomics.store(this.#cells, place, image);
   }
 
   /** Publishes the new base after `pages` have become cold. Their images must not be reused before this returns. */
-  evicted(pages: readonly number[]): void {
+  publishEviction(pages: readonly number[]): void {
     const cells = this.#cells;
     this.#notify();
-    for (const page of pages) Atomics.store(cells, cellOf(page), 0);
+    for (const page of pages) Atomics.store(cells, cellIndex(page), 0);
     // Count the notice again: a reader may have processed it and then read an image that was still in the table.
-    Atomics.add(cells, NOTICES, 1);
-    settle(cells);
+    Atomics.add(cells, NOTICES_CELL, 1);
+    memoryBarrier(cells);
   }
 
   /** Ends all reads. */
@@ -148,28 +148,28 @@ export class SharedTable {
 
   /** Forces readers to process their notices. The caller must have posted a notice that replaces or closes this table. */
   abandon(): void {
-    Atomics.add(this.#cells, NOTICES, 1);
+    Atomics.add(this.#cells, NOTICES_CELL, 1);
   }
 
-  get #places(): PageLocations {
+  get #locations(): PageLocations {
     const { pool, committed } = this.#store;
     return { memories: pool.slabs.memories, base: this.#store.baseAt(committed), file: pool.file?.share() };
   }
 
   #notify(): void {
     this.#slabCount = this.#store.pool.slabs.slabCount;
-    this.#post({ kind: 'places', places: this.#places });
-    Atomics.add(this.#cells, NOTICES, 1);
+    this.#post({ kind: 'places', places: this.#locations });
+    Atomics.add(this.#cells, NOTICES_CELL, 1);
   }
 
   /** Builds a new table for the committed version. The old table is never updated again, so its readers must switch. */
-  #renew(): void {
+  #rebuild(): void {
     const { committed, pool } = this.#store;
     const size = this.#store.sizeAt(committed);
     const old = this.#cells;
-    const cells = new Int32Array(new SharedArrayBuffer(4 * cellOf(Math.max(MIN_PAGES, 2 * size))));
-    cells[cellOf(SIZE)] = size;
-    for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellOf(page)] = image + 1;
+    const cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(Math.max(MIN_PAGES, 2 * size))));
+    cells[cellIndex(SIZE_PAGE)] = size;
+    for (const [page, image] of this.#store.pagesAt(committed).images) cells[cellIndex(page)] = image + 1;
     this.#slabCount = pool.slabs.slabCount;
     this.#cells = cells;
     this.#number++;
@@ -177,7 +177,7 @@ export class SharedTable {
     this.#isOutdated = false;
     if (old.length === 0) return;
     this.#post(this.notice);
-    Atomics.add(old, NOTICES, 1);
-    settle(old);
+    Atomics.add(old, NOTICES_CELL, 1);
+    memoryBarrier(old);
   }
 }

@@ -18,14 +18,14 @@ const FIRST_PRIVATE_SLAB = 8192;
 
 export class PageSlabs {
   /** The slabs that this thread allocates from. */
-  readonly #own: Uint8Array[] = [];
+  readonly #localSlabs: Uint8Array[] = [];
   /** The slabs of the node's thread, if this is another thread. */
-  #foreign: Uint8Array[] = [];
-  /** The number of the first image in `#own`. */
+  #attachedSlabs: Uint8Array[] = [];
+  /** The number of the first image in `#localSlabs`. */
   readonly #firstImage: number;
-  readonly #free: number[] = [];
+  readonly #freeImages: number[] = [];
   /** The number of images that were ever used, for which the system has provided memory. */
-  #touched = 0;
+  #highWaterMark = 0;
   readonly #spare: Uint8Array[];
 
   /** `spare` is given on a thread that reads the node's slabs. It keeps one slab for reuse between transactions. */
@@ -36,55 +36,57 @@ export class PageSlabs {
 
   /** The memory of the slabs, for `attach` on another thread. Slabs are only ever added. */
   get memories(): SharedArrayBuffer[] {
-    return this.#own.map(({ buffer }) => buffer as SharedArrayBuffer);
+    return this.#localSlabs.map(({ buffer }) => buffer as SharedArrayBuffer);
   }
 
   get slabCount(): number {
-    return this.#own.length;
+    return this.#localSlabs.length;
   }
 
   /** Makes the images of another thread readable here. */
   attach(memories: readonly SharedArrayBuffer[]): void {
-    this.#foreign = memories.map(memory => new Uint8Array(memory));
+    this.#attachedSlabs = memories.map(memory => new Uint8Array(memory));
   }
 
   /** The number of images in use. */
   get used(): number {
-    return this.#touched - this.#free.length;
+    return this.#highWaterMark - this.#freeImages.length;
   }
 
   /** The bytes that the operating system has committed, including free images. */
   get heldBytes(): number {
-    return this.#touched * PAGE_SIZE;
+    return this.#highWaterMark * PAGE_SIZE;
   }
 
   /** Reserves an image. Its content is undefined. */
   allocate(): number {
-    const freed = this.#free.pop();
+    const freed = this.#freeImages.pop();
     if (freed !== undefined) return freed;
-    if (this.#touched === this.#own.length * SLAB_IMAGES) {
-      this.#own.push(this.#spare.pop() ?? new Uint8Array(new SharedArrayBuffer(SLAB_IMAGES * PAGE_SIZE)));
+    if (this.#highWaterMark === this.#localSlabs.length * SLAB_IMAGES) {
+      this.#localSlabs.push(this.#spare.pop() ?? new Uint8Array(new SharedArrayBuffer(SLAB_IMAGES * PAGE_SIZE)));
     }
-    return this.#firstImage + this.#touched++;
+    return this.#firstImage + this.#highWaterMark++;
   }
 
   free(image: number): void {
     assert(image >= this.#firstImage && this.used > 0, 'an image was freed twice, or by another thread');
-    this.#free.push(image);
+    this.#freeImages.push(image);
   }
 
   /** Frees all images of this thread. */
   clear(): void {
-    if (this.#own.length > 0) this.#spare[0] = this.#own[0]!;
-    this.#own.length = 0;
-    this.#free.length = 0;
-    this.#touched = 0;
+    if (this.#localSlabs.length > 0) this.#spare[0] = this.#localSlabs[0]!;
+    this.#localSlabs.length = 0;
+    this.#freeImages.length = 0;
+    this.#highWaterMark = 0;
   }
 
   /** Returns the slab that contains the image. */
   bytesOf(image: number): Uint8Array {
     const own = image - this.#firstImage;
-    return own >= 0 ? this.#own[Math.floor(own / SLAB_IMAGES)]! : this.#foreign[Math.floor(image / SLAB_IMAGES)]!;
+    return own >= 0
+      ? this.#localSlabs[Math.floor(own / SLAB_IMAGES)]!
+      : this.#attachedSlabs[Math.floor(image / SLAB_IMAGES)]!;
   }
 
   /** Returns the offset of an image in its slab, in bytes. */

@@ -33,7 +33,7 @@ export interface SlotClaim {
   readonly batches: Int32Array;
 }
 
-const TAKING = -1;
+const BATCH_PENDING = -1;
 /** Each batch grows a claim's new slots by an eighth, so this many batches are enough for the largest file. */
 const MAX_BATCHES = 256;
 
@@ -52,7 +52,7 @@ export class Slots {
   /** The versions in use, with their reference counts. */
   readonly #retained = new Map<StoredVersion, number>();
   /** The tables that the last sweep could not read, each with the size of the file when that first happened. */
-  #unreadable = new Map<number, number>();
+  #unreadableTables = new Map<number, number>();
   /** The number of slots in use after the last sweep. */
   #sweptSlots = 0;
   /** Whether a version or claim was released since the last sweep began, so that another sweep may free more slots. */
@@ -132,7 +132,7 @@ export class Slots {
       for (; all[at] !== 0; at += 2) taken += all[at + 1]!;
       const size = Math.max(1, taken >>> 3);
       Atomics.store(all, at + 1, size);
-      Atomics.store(all, at, TAKING);
+      Atomics.store(all, at, BATCH_PENDING);
       batch.next = Atomics.add(this.#end, 0, size);
       batch.end = batch.next + size;
       Atomics.store(all, at, batch.next);
@@ -181,7 +181,7 @@ export class Slots {
         if (used.has(root[i]!)) continue;
         used.add(root[i]!);
         const table = yield [root[i]!, root[i + 1]!];
-        if (table === undefined) unreadable.set(root[i]!, this.#unreadable.get(root[i]!) ?? own.firstNew);
+        if (table === undefined) unreadable.set(root[i]!, this.#unreadableTables.get(root[i]!) ?? own.firstNew);
         else for (let entry = 0; entry < table.length; entry += 2) used.add(table[entry]!);
       }
     }
@@ -200,10 +200,10 @@ export class Slots {
     let end = 0;
     for (const [table, count] of unreadable) {
       end = Math.max(end, count);
-      if (!this.#unreadable.has(table)) this.hasGarbage = true;
+      if (!this.#unreadableTables.has(table)) this.hasGarbage = true;
     }
     for (let slot = 1; slot < end; slot++) used.add(slot);
-    this.#unreadable = unreadable;
+    this.#unreadableTables = unreadable;
   }
 
   #finishSweep(used: PageSet, claims: readonly SlotClaim[], countAtStart: number): void {
@@ -225,13 +225,14 @@ export class Slots {
     if (claims.length > 1 || this.#claims.size > 0) this.hasGarbage = true;
   }
 
-  /** Removes up to `most` free slots from the end of the file. Returns whether the caller should truncate it. */
-  trim(most: number): boolean {
+  /** Removes up to `maxSlots` free slots from the end of the file. Returns whether the caller should truncate it. */
+  trim(maxSlots: number): boolean {
     if (this.#claims.size > 0) return false;
     const { slots, next } = this.#free;
     const { count, freeCount } = this;
     let trimmed = 0;
-    while (trimmed < Math.min(most, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed) trimmed++;
+    while (trimmed < Math.min(maxSlots, freeCount) && slots[slots.length - 1 - trimmed] === count - 1 - trimmed)
+      trimmed++;
     this.#free = { slots: slots.subarray(0, slots.length - trimmed), next };
     Atomics.sub(this.#end, 0, trimmed);
     return trimmed > 0;
@@ -242,7 +243,7 @@ export class Slots {
 function addBatches({ batches }: SlotClaim, used: PageSet): boolean {
   for (let at = 0; ; at += 2) {
     const first = Atomics.load(batches, at);
-    if (first <= 0) return first !== TAKING;
+    if (first <= 0) return first !== BATCH_PENDING;
     const end = first + Atomics.load(batches, at + 1);
     for (let slot = first; slot < end; slot++) used.add(slot);
   }

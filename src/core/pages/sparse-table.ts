@@ -5,15 +5,23 @@
  */
 
 import { allocateCache, PageCache } from './page-cache.ts';
-import { NOTICES, cellOf, settle, SIZE, VERSION, type HeldVersion, type TableNotice } from './shared-table.ts';
+import {
+  NOTICES_CELL,
+  cellIndex,
+  memoryBarrier,
+  SIZE_PAGE,
+  VERSION_CELL,
+  type HeldVersion,
+  type TableNotice,
+} from './shared-table.ts';
 import { NOTHING_STORED } from './stored-version.ts';
 
-const MAX_STAMP = 2 ** 31 - 1;
+const MAX_PAGE_VERSION = 2 ** 31 - 1;
 
 /**
  * Returns the cache key of a page's content. `firstVersion` is the version from which the table's page versions count.
  */
-export const keyOf = (firstVersion: number, pageVersion: number): number => (firstVersion + pageVersion) | 0;
+export const cacheKey = (firstVersion: number, pageVersion: number): number => (firstVersion + pageVersion) | 0;
 
 export class SparseTable {
   readonly #post: (notice: TableNotice) => void;
@@ -39,33 +47,34 @@ export class SparseTable {
   }
 
   get newest(): HeldVersion {
-    return { table: this.#number, version: this.#cells[VERSION]! };
+    return { table: this.#number, version: this.#cells[VERSION_CELL]! };
   }
 
   /** Publishes the next version in the table, if anything has changed. The first call must pass 'all'. */
-  changed(pages: readonly number[] | 'all', size: number): void {
+  publishChange(pages: readonly number[] | 'all', size: number): void {
     const cells = this.#cells;
-    const sizeBefore = cells[cellOf(SIZE)]!;
+    const sizeBefore = cells[cellIndex(SIZE_PAGE)]!;
     if (pages !== 'all' && pages.length === 0 && size === sizeBefore) return;
     const pageVersion = ++this.#version - this.#firstVersion;
-    if (pages === 'all' || pageVersion > MAX_STAMP || cellOf(size) + 1 >= cells.length) return this.#renew(size);
-    for (const page of pages) Atomics.store(cells, cellOf(page) + 1, pageVersion);
-    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellOf(page) + 1, pageVersion);
+    if (pages === 'all' || pageVersion > MAX_PAGE_VERSION || cellIndex(size) + 1 >= cells.length)
+      return this.#rebuild(size);
+    for (const page of pages) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
+    for (let page = size + 1; page <= sizeBefore; page++) Atomics.store(cells, cellIndex(page) + 1, pageVersion);
     if (size !== sizeBefore) {
-      Atomics.store(cells, cellOf(SIZE) + 1, pageVersion);
-      Atomics.store(cells, cellOf(SIZE), size);
+      Atomics.store(cells, cellIndex(SIZE_PAGE) + 1, pageVersion);
+      Atomics.store(cells, cellIndex(SIZE_PAGE), size);
     }
-    Atomics.store(cells, VERSION, pageVersion);
-    settle(cells);
+    Atomics.store(cells, VERSION_CELL, pageVersion);
+    memoryBarrier(cells);
   }
 
   /** Caches a page of the newest version. */
   fill(page: number, content: Uint8Array): void {
-    this.#cache.fill(page, keyOf(this.#firstVersion, this.#cells[cellOf(page) + 1]!), content);
+    this.#cache.fill(page, cacheKey(this.#firstVersion, this.#cells[cellIndex(page) + 1]!), content);
   }
 
   /** Wakes the reader that is waiting for a page. */
-  answered(): void {
+  wakeReader(): void {
     Atomics.add(this.#answers, 0, 1);
     Atomics.notify(this.#answers, 0);
   }
@@ -73,18 +82,18 @@ export class SparseTable {
   /** Ends all reads. */
   close(): void {
     this.#post({ kind: 'closed' });
-    Atomics.add(this.#cells, NOTICES, 1);
-    this.answered();
+    Atomics.add(this.#cells, NOTICES_CELL, 1);
+    this.wakeReader();
   }
 
   /** Starts a table whose page versions are all new, which invalidates the whole cache. */
-  #renew(size: number): void {
+  #rebuild(size: number): void {
     const old = this.#cells;
-    this.#cells = new Int32Array(new SharedArrayBuffer(4 * cellOf(2 * size + 1)));
-    this.#cells[cellOf(SIZE)] = size;
+    this.#cells = new Int32Array(new SharedArrayBuffer(4 * cellIndex(2 * size + 1)));
+    this.#cells[cellIndex(SIZE_PAGE)] = size;
     this.#number++;
     this.#firstVersion = this.#version;
     this.#post(this.notice);
-    if (old.length > 0) Atomics.add(old, NOTICES, 1);
+    if (old.length > 0) Atomics.add(old, NOTICES_CELL, 1);
   }
 }

@@ -16,7 +16,7 @@ export interface SqlitePages {
   /** Whether a transaction may make the database smaller. */
   readonly mayShrink: boolean;
   /** Returns whether the database may have this many pages. */
-  mayHave(size: number): boolean;
+  allowsSize(size: number): boolean;
   /** Returns the size in pages. */
   sizeAt(version: number): number;
   /**

@@ -33,12 +33,12 @@ export class StoredBases {
   /** Adds the complete copy of a version. It replaces an earlier copy of the same version. */
   add(version: number, stored: StoredVersion): void {
     if (stored.size > 0) this.#pool.file!.slots.retain(stored);
-    this.keep(from => from !== version);
+    this.keepOnly(from => from !== version);
     this.#bases.splice(this.#bases.findLastIndex(({ from }) => from < version) + 1, 0, { from: version, stored });
   }
 
   /** Releases the bases for which `isNeeded` returns false. A base serves the versions from `from` to before `end`. */
-  keep(isNeeded: (from: number, end: number) => boolean): void {
+  keepOnly(isNeeded: (from: number, end: number) => boolean): void {
     this.#bases = this.#bases.filter(({ from, stored }, i, all) => {
       if (isNeeded(from, all[i + 1]?.from ?? Infinity)) return true;
       if (stored.size > 0) this.#pool.file!.slots.release(stored);

@@ -26,7 +26,7 @@ export class VersionWriter {
   readonly #root: number[];
   readonly #changedTables = new Map<number, Int32Array>();
   /** The pages whose slots belong to no other version. Writing them again needs no new slot. */
-  #exclusive = new PageSet();
+  #exclusivePages = new PageSet();
   #isClosed = false;
 
   /** Starts a new version on top of `base`. The caller must call `close`. */
@@ -36,10 +36,10 @@ export class VersionWriter {
     this.#base = base;
     this.#size = base.size;
     this.#root = Array.from(base.root);
-    this.#use(base);
+    this.#retainSource(base);
   }
 
-  #use(source: StoredVersion): void {
+  #retainSource(source: StoredVersion): void {
     if (this.#sources.has(source)) return;
     this.#sources.add(source);
     this.#file.slots.retain(source);
@@ -51,7 +51,7 @@ export class VersionWriter {
     if (size < this.#size) {
       if (size % TABLE_PAGES !== 0) this.#changeTable(tables - 1).fill(0, entryOf(size + 1));
       for (const number of this.#changedTables.keys()) if (number >= tables) this.#changedTables.delete(number);
-      this.#exclusive.deleteAbove(size);
+      this.#exclusivePages.deleteAbove(size);
       this.#root.length = 2 * tables;
     }
     while (this.#root.length < 2 * tables) this.#root.push(0);
@@ -65,21 +65,21 @@ export class VersionWriter {
     const slots = pages.map((page, i) => {
       const previous = tables[i]![entryOf(page)]!;
       this.#file.uncache(previous);
-      return this.#exclusive.has(page) ? previous : this.#take();
+      return this.#exclusivePages.has(page) ? previous : this.#takeSlot();
     });
     const checksums = this.#file.write(slots, i => content(pages[i]!), fillsCache);
     for (const [i, page] of pages.entries()) {
       tables[i]![entryOf(page)] = slots[i]!;
       tables[i]![entryOf(page) + 1] = checksums[i]!;
-      this.#exclusive.add(page);
+      this.#exclusivePages.add(page);
     }
   }
 
   /** Gives a page the content that it has in another version, without copying it. */
   link(page: number, source: StoredVersion): void {
-    this.#use(source);
+    this.#retainSource(source);
     this.#changeTable(tableOf(page)).set(this.#file.locate(source, page), entryOf(page));
-    this.#exclusive.delete(page);
+    this.#exclusivePages.delete(page);
   }
 
   /** Copies a page of the new version to `target`. Returns whether it had to read the disk. */
@@ -91,7 +91,7 @@ export class VersionWriter {
   /** Returns the version as written so far. It stays valid until `close`, and afterwards only if it is retained. */
   finish(): StoredVersion {
     this.#writeTables();
-    this.#exclusive = new PageSet();
+    this.#exclusivePages = new PageSet();
     return { size: this.#size, root: Int32Array.from(this.#root) };
   }
 
@@ -103,7 +103,7 @@ export class VersionWriter {
     for (const source of this.#sources) slots.release(source);
   }
 
-  #take(): number {
+  #takeSlot(): number {
     if (this.#isClosed) throw new Error('the version writer is closed');
     return this.#file.slots.take(this.#reservation);
   }
@@ -134,7 +134,7 @@ export class VersionWriter {
 
   #writeTables(): void {
     const tables = [...this.#changedTables];
-    const slots = Int32Array.from(tables, () => this.#take());
+    const slots = Int32Array.from(tables, () => this.#takeSlot());
     const checksums = this.#file.write(slots, i => new Uint8Array(tables[i]![1].buffer), true);
     for (const [i, [number]] of tables.entries()) {
       this.#root[2 * number] = slots[i]!;

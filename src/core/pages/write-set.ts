@@ -39,10 +39,10 @@ export class WriteSet {
   baseLimit: number;
   #writer: VersionWriter | undefined = undefined;
   /** The written pages that are only in the page file. */
-  #spilled: PageSet | undefined = undefined;
+  #spilledPages: PageSet | undefined = undefined;
   /** The smallest size since the last spill. */
   #writerLimit = Infinity;
-  #spillsAt: number;
+  #spillThreshold: number;
   /** Why the last attempt to spill has failed. */
   spillFailure: Error | undefined = undefined;
 
@@ -50,13 +50,13 @@ export class WriteSet {
   constructor(pool: PagePool, baseSize = 0, base: () => PageMapping = () => NO_PAGES) {
     this.#pool = pool;
     this.#base = base;
-    this.#spillsAt = pool.limits.spillPages;
+    this.#spillThreshold = pool.limits.spillPages;
     this.size = baseSize;
     this.baseLimit = baseSize;
   }
 
   get pageCount(): number {
-    return this.images.size + (this.#spilled?.size ?? 0);
+    return this.images.size + (this.#spilledPages?.size ?? 0);
   }
 
   /** The number of written pages that are in memory. */
@@ -76,7 +76,7 @@ export class WriteSet {
   }
 
   has(page: number): boolean {
-    return this.images.has(page) || this.#spilled?.has(page) === true;
+    return this.images.has(page) || this.#spilledPages?.has(page) === true;
   }
 
   /** Like `SqlitePages.read`, for a page that was written. */
@@ -95,9 +95,9 @@ export class WriteSet {
   write(page: number, source: Uint8Array, at = 0): void {
     const image = this.images.get(page);
     if (image !== undefined) return this.#pool.overwrite(image, source, at);
-    if (this.images.size >= this.#spillsAt) this.#trySpill();
+    if (this.images.size >= this.#spillThreshold) this.#trySpill();
     this.images.set(page, this.#pool.store(source, at));
-    this.#spilled?.delete(page);
+    this.#spilledPages?.delete(page);
     if (page > this.size) this.size = page;
   }
 
@@ -108,7 +108,7 @@ export class WriteSet {
     if (page > this.size) this.size = page;
     this.#resize(this.#writer);
     this.#writer.link(page, source);
-    this.#spilled!.add(page);
+    this.#spilledPages!.add(page);
     return true;
   }
 
@@ -148,7 +148,7 @@ export class WriteSet {
     assert(size >= 1, 'a database has at least one page');
     if (size < this.size) {
       for (const page of this.images.keys()) if (page > size) this.#drop(page);
-      this.#spilled?.deleteAbove(size);
+      this.#spilledPages?.deleteAbove(size);
     }
     this.size = size;
     this.baseLimit = Math.min(this.baseLimit, size);
@@ -160,7 +160,7 @@ export class WriteSet {
     this.images.clear();
     this.#writer?.close();
     this.#writer = undefined;
-    this.#spilled = undefined;
+    this.#spilledPages = undefined;
   }
 
   /** Returns where the pages of the new version are, without publishing it. Throws like `finish`. */
@@ -188,8 +188,8 @@ export class WriteSet {
 
   /** Stops spilling, and reads the spilled pages back. Throws like `PageFile`. */
   keepInMemory(): void {
-    this.#spillsAt = Infinity;
-    for (const page of this.#spilled?.toArray() ?? []) {
+    this.#spillThreshold = Infinity;
+    for (const page of this.#spilledPages?.toArray() ?? []) {
       this.#writer!.read(page, scratch, 0);
       this.write(page, scratch);
     }
@@ -205,13 +205,13 @@ export class WriteSet {
     } catch (error) {
       this.spillFailure = error as Error;
     }
-    this.#spillsAt = this.images.size + this.#pool.limits.spillPages;
+    this.#spillThreshold = this.images.size + this.#pool.limits.spillPages;
   }
 
   /** Moves all pages but the first to the page file. */
   #spill(): VersionWriter {
     const writer = (this.#writer ??= this.#startWriter());
-    const spilled = (this.#spilled ??= new PageSet());
+    const spilled = (this.#spilledPages ??= new PageSet());
     this.#resize(writer);
     const pages = sortedPages(this.images.keys()).filter(page => page !== 1);
     writer.write(pages, page => this.#pool.slabs.view(this.images.get(page)!));

@@ -8,8 +8,8 @@ const MIB = 1024 * 1024;
 function deltasAmong(sampler: DeltaSampler, messages: number, share: number): number {
   let count = 0;
   for (let i = 0; i < messages; i++) {
-    if (!sampler.admits(MIB)) continue;
-    sampler.sent(MIB, share * MIB);
+    if (!sampler.shouldEncode(MIB)) continue;
+    sampler.recordSent(MIB, share * MIB);
     count++;
   }
   return count;

@@ -16,13 +16,13 @@ export class DeltaSampler {
   #pauseBytes = 0;
 
   /** Returns whether to send a message with this much entry data as deltas. If so, the caller must call `recordSent`. */
-  admits(fullBytes: number): boolean {
+  shouldEncode(fullBytes: number): boolean {
     if (this.#pauseBytes <= 0) return true;
     this.#pauseBytes -= fullBytes;
     return false;
   }
 
-  sent(fullBytes: number, sentBytes: number): void {
+  recordSent(fullBytes: number, sentBytes: number): void {
     this.#fullBytes += fullBytes;
     this.#sentBytes += sentBytes;
     if (this.#fullBytes < SAMPLE_BYTES) return;

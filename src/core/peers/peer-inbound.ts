@@ -24,13 +24,13 @@ export interface PeerHandler {
   /** `size` bytes of data follow. Returns the receiver for them; undefined if the snapshot is not wanted. */
   snapshot(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined;
   /** Called when bytes arrive from the peer. */
-  heard(): void;
+  onActivity(): void;
   /** Called with the number of bytes that page deltas have saved in a message. */
-  saved(bytes: number): void;
+  onBytesSaved(bytes: number): void;
   /** Called when the memory used by incomplete messages and delta base pages changes by `difference` bytes. */
-  buffered(difference: number): void;
+  onBufferChange(difference: number): void;
   /** The connection has ended. `error` is set if invalid bytes were the reason. */
-  gone(inbound: PeerInbound, error: DecodeError | undefined): void;
+  onClosed(inbound: PeerInbound, error: DecodeError | undefined): void;
 }
 
 export class PeerInbound {
@@ -43,10 +43,10 @@ export class PeerInbound {
   readonly #parser: PeerParser;
   #receiver: SnapshotReceiver | undefined = undefined;
   /** Whether reading is paused until snapshot data is stored. */
-  #waiting = false;
+  #isPaused = false;
   /** Whether the peer has finished sending. */
-  #ended = false;
-  #over = false;
+  #hasInputEnded = false;
+  #isClosed = false;
   /** The memory used by the incomplete message and the delta base pages. */
   bufferedBytes: number = 0;
 
@@ -61,15 +61,15 @@ export class PeerInbound {
     this.from = from;
     this.cluster = cluster;
     this.#handler = handler;
-    this.#parser = new PeerParser({ allocate, saved: bytes => handler.saved(bytes) });
+    this.#parser = new PeerParser({ allocate, saved: bytes => handler.onBytesSaved(bytes) });
   }
 
   received(bytes: Uint8Array): void {
-    if (this.#over) return;
-    this.#handler.heard();
+    if (this.#isClosed) return;
+    this.#handler.onActivity();
     this.#parser.push(bytes);
     this.#pump();
-    if (!this.#over) this.#count(this.#parser.bufferedBytes);
+    if (!this.#isClosed) this.#setBufferedBytes(this.#parser.bufferedBytes);
   }
 
   /**
@@ -77,33 +77,33 @@ export class PeerInbound {
    * that are still waiting for the disk are processed first.
    */
   close(): void {
-    this.#ended = true;
-    if (!this.#waiting) this.abort();
+    this.#hasInputEnded = true;
+    if (!this.#isPaused) this.abort();
   }
 
   /** Closes the connection and abandons any incomplete snapshot. */
   abort(error?: DecodeError): void {
-    if (this.#over) return;
-    this.#over = true;
-    this.#count(0);
+    if (this.#isClosed) return;
+    this.#isClosed = true;
+    this.#setBufferedBytes(0);
     this.#connection.destroy();
     this.#receiver?.abandon();
     this.#receiver = undefined;
-    this.#handler.gone(this, error);
+    this.#handler.onClosed(this, error);
   }
 
-  #count(bytes: number): void {
+  #setBufferedBytes(bytes: number): void {
     const difference = bytes - this.bufferedBytes;
     this.bufferedBytes = bytes;
-    this.#handler.buffered(difference);
+    this.#handler.onBufferChange(difference);
   }
 
   #pump(): void {
     try {
-      while (!this.#waiting && !this.#over) {
+      while (!this.#isPaused && !this.#isClosed) {
         const event = this.#parser.next();
         if (event === undefined) return;
-        this.#take(event);
+        this.#handleEvent(event);
       }
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
@@ -111,7 +111,7 @@ export class PeerInbound {
     }
   }
 
-  #take(event: PeerEvent): void {
+  #handleEvent(event: PeerEvent): void {
     switch (event.kind) {
       case 'message':
         return this.#handler.message(this.from, event.message);
@@ -119,24 +119,24 @@ export class PeerInbound {
         this.#receiver = this.#handler.snapshot(this.from, event.message, event.size);
         return;
       case 'snapshotData':
-        if (this.#receiver !== undefined) this.#wait(this.#receiver.push(event.bytes));
+        if (this.#receiver !== undefined) this.#pauseUntil(this.#receiver.push(event.bytes));
         return;
       case 'snapshotEnd':
-        if (this.#receiver !== undefined) this.#wait(this.#receiver.finish());
+        if (this.#receiver !== undefined) this.#pauseUntil(this.#receiver.finish());
         this.#receiver = undefined;
     }
   }
 
-  #wait(done: Promise<void>): void {
-    this.#waiting = true;
+  #pauseUntil(done: Promise<void>): void {
+    this.#isPaused = true;
     this.#connection.pause();
     void done.then(() => {
-      this.#waiting = false;
-      if (this.#over) return;
-      if (!this.#ended) this.#connection.resume();
+      this.#isPaused = false;
+      if (this.#isClosed) return;
+      if (!this.#hasInputEnded) this.#connection.resume();
       this.#pump();
-      if (this.#ended && !this.#waiting) this.abort();
-      if (!this.#over) this.#count(this.#parser.bufferedBytes);
+      if (this.#hasInputEnded && !this.#isPaused) this.abort();
+      if (!this.#isClosed) this.#setBufferedBytes(this.#parser.bufferedBytes);
     });
   }
 }

@@ -53,14 +53,14 @@ test('reconnects to a silent peer with increasing timeouts', async () => {
   assert.deepEqual([world.connections, world.lost], [2, 1]);
   await world.sendFor(60 * SILENCE_MS);
   assert.equal(world.connections, 7);
-  world.link.heard();
+  world.link.onPeerActivity();
   await world.sendFor(2 * SILENCE_MS);
   assert.equal(world.connections, 8, 'after a message of the peer, the allowed silence is the shortest again');
 });
 
 test('does not reconnect if the peer responds or no response is expected', async () => {
   const world = new World();
-  await world.sendFor(10 * SILENCE_MS, () => world.link.heard());
+  await world.sendFor(10 * SILENCE_MS, () => world.link.onPeerActivity());
   await world.scheduler.runFor(10 * SILENCE_MS);
   await world.sendFor(SILENCE_MS);
   assert.deepEqual([world.connections, world.lost], [1, 0]);
@@ -83,7 +83,7 @@ test('reconnects when the peer opens a new connection, unless the outgoing conne
   world.link.peerConnected();
   await world.sendFor(100);
   assert.equal(world.connections, 1);
-  await world.sendFor(2 * SILENCE_MS, () => world.link.heard());
+  await world.sendFor(2 * SILENCE_MS, () => world.link.onPeerActivity());
   world.link.peerConnected();
   await world.sendFor(100);
   assert.equal(world.connections, 2);

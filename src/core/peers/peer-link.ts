@@ -14,7 +14,7 @@ import { delayOf } from '../../base/lib/backoff.ts';
 import { Writer } from '../../base/lib/bytes.ts';
 import type { InstallSnapshot, RaftMessage, RaftPeer } from '../raft/index.ts';
 import { encodeRequest, protocolVersion } from '../../protocol/wire/index.ts';
-import { Bases, encodeDeltas, encodeMessage, suitsDeltas } from './protocol/index.ts';
+import { BasePages, encodeDeltas, encodeMessage, shouldUseDeltas } from './protocol/index.ts';
 import { DeltaSampler } from './delta-sampler.ts';
 
 type LinkMessage = Exclude<RaftMessage, InstallSnapshot>;
@@ -52,10 +52,10 @@ export class PeerLink {
   readonly peer: RaftPeer;
   readonly #options: PeerLinkOptions;
   /** Called when the connection was lost or could not be opened. Messages that were sent may not have arrived. */
-  readonly #unreachable: () => void;
+  readonly #onUnreachable: () => void;
   #connection: Connection | undefined = undefined;
   /** The bases of the page deltas that were sent on this connection. */
-  #bases = new Bases();
+  #bases = new BasePages();
   readonly #sampler = new DeltaSampler();
   /** Whether the peer's latest response since this connection opened says that it accepts page deltas. */
   acceptsDeltas: boolean = false;
@@ -63,7 +63,7 @@ export class PeerLink {
   #connecting = false;
   #dialledMs = 0;
   /** When the first message was sent since the peer was last heard from, and the size of all messages since then. */
-  #unackedMs: number | undefined = undefined;
+  #firstUnackedMs: number | undefined = undefined;
   #unackedBytes = 0;
   #silenceFactor = 1;
   #queue: LinkMessage[] = [];
@@ -73,10 +73,10 @@ export class PeerLink {
   #notBeforeMs = 0;
   #closed = false;
 
-  constructor(peer: RaftPeer, options: PeerLinkOptions, unreachable: () => void) {
+  constructor(peer: RaftPeer, options: PeerLinkOptions, onUnreachable: () => void) {
     this.peer = peer;
     this.#options = options;
-    this.#unreachable = unreachable;
+    this.#onUnreachable = onUnreachable;
   }
 
   /** Whether the network has accepted all messages. */
@@ -89,12 +89,12 @@ export class PeerLink {
     if (this.#closed) return;
     if (this.#isSilent) {
       this.#silenceFactor = Math.min(this.#silenceFactor * 2, MAX_SILENCE_FACTOR);
-      this.#replace();
+      this.#dropConnection();
     }
     const connection = this.#connection;
     if (connection !== undefined) {
       if (connection.pendingBytes > MAX_PENDING_BYTES) return;
-      this.#unackedMs ??= this.#options.clock.monotonicMs();
+      this.#firstUnackedMs ??= this.#options.clock.monotonicMs();
       // Encode a message only when it is certain to be sent, because encoding deltas updates the base pages.
       const pieces = this.#encode(message);
       for (const piece of pieces) {
@@ -111,8 +111,8 @@ export class PeerLink {
   }
 
   /** Resets the silence timeout. Called when the peer sends bytes on its inbound connection. */
-  heard(): void {
-    this.#unackedMs = undefined;
+  onPeerActivity(): void {
+    this.#firstUnackedMs = undefined;
     this.#unackedBytes = 0;
     this.#silenceFactor = 1;
   }
@@ -120,12 +120,12 @@ export class PeerLink {
   /** Must be called when the peer reconnects. Replaces this node's connection, which may be dead too. */
   peerConnected(): void {
     const ageMs = this.#options.clock.monotonicMs() - this.#connectedMs;
-    if (this.#connection !== undefined && ageMs >= this.#options.silenceMs) this.#replace();
+    if (this.#connection !== undefined && ageMs >= this.#options.silenceMs) this.#dropConnection();
   }
 
   /** Closes the connection, so that the next message opens a new one, with a new CONNECT. */
-  renew(): void {
-    if (this.#connection !== undefined) this.#replace();
+  reconnect(): void {
+    if (this.#connection !== undefined) this.#dropConnection();
   }
 
   close(): void {
@@ -136,28 +136,28 @@ export class PeerLink {
   }
 
   #encode(message: LinkMessage): readonly Uint8Array[] {
-    if (!this.acceptsDeltas || message.kind !== 'appendEntries' || !suitsDeltas(message.entries)) {
+    if (!this.acceptsDeltas || message.kind !== 'appendEntries' || !shouldUseDeltas(message.entries)) {
       return encodeMessage(message);
     }
     const fullBytes = message.entries.reduce((sum, { data }) => sum + data.length, 0);
-    if (!this.#sampler.admits(fullBytes)) return encodeMessage(message);
+    if (!this.#sampler.shouldEncode(fullBytes)) return encodeMessage(message);
     const bytes = encodeDeltas(message, this.#bases);
-    this.#sampler.sent(fullBytes, bytes.length);
+    this.#sampler.recordSent(fullBytes, bytes.length);
     return [bytes];
   }
 
   get #isSilent(): boolean {
-    if (this.#connection === undefined || this.#unackedMs === undefined) return false;
+    if (this.#connection === undefined || this.#firstUnackedMs === undefined) return false;
     const { clock, silenceMs } = this.#options;
     const limitMs = silenceMs * this.#silenceFactor + this.#unackedBytes / SLOWEST_BYTES_PER_MS;
-    return clock.monotonicMs() - this.#unackedMs >= limitMs;
+    return clock.monotonicMs() - this.#firstUnackedMs >= limitMs;
   }
 
   /** Closes the connection. The next message opens a new one. */
-  #replace(): void {
+  #dropConnection(): void {
     this.#connection?.destroy();
     this.#connection = undefined;
-    this.#unreachable();
+    this.#onUnreachable();
   }
 
   #connect(): void {
@@ -171,15 +171,15 @@ export class PeerLink {
     net.connect(this.peer.address, connectTimeoutMs).then(
       attach => {
         this.#connecting = false;
-        const lost = (): void => this.#ended(connection);
+        const lost = (): void => this.#onConnectionEnded(connection);
         const connection = attach({ received() {}, drained() {}, ended: lost, closed: lost });
         if (this.#closed) return connection.destroy();
         this.#connection = connection;
-        this.#bases = new Bases();
+        this.#bases = new BasePages();
         // The peer may have restarted with another version.
         this.acceptsDeltas = false;
         this.#connectedMs = clock.monotonicMs();
-        this.#unackedMs = undefined;
+        this.#firstUnackedMs = undefined;
         this.#unackedBytes = 0;
         this.#failures = 0;
         connection.send(encodeConnect(self, cluster()));
@@ -190,7 +190,7 @@ export class PeerLink {
       () => {
         this.#connecting = false;
         const newest = this.#queue.at(-1);
-        this.#lost();
+        this.#onConnectionLost();
         // Reconnect for the newest message. A candidate requests votes only every few seconds, so its request must go
         // out as soon as the network is back.
         if (this.#closed || newest === undefined || clock.monotonicMs() - this.#lastQueuedMs > 2 * silenceMs) return;
@@ -200,17 +200,17 @@ export class PeerLink {
     );
   }
 
-  #ended(connection: Connection): void {
+  #onConnectionEnded(connection: Connection): void {
     // A replaced connection reports its end later. Ignore that.
     if (connection !== this.#connection) return;
     this.#connection = undefined;
     connection.destroy();
-    this.#lost();
+    this.#onConnectionLost();
   }
 
-  #lost(): void {
+  #onConnectionLost(): void {
     this.#queue = [];
     this.#notBeforeMs = Math.max(this.#dialledMs, this.#connectedMs) + delayOf(BACKOFF, this.#failures++);
-    if (!this.#closed) this.#unreachable();
+    if (!this.#closed) this.#onUnreachable();
   }
 }

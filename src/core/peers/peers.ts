@@ -64,11 +64,11 @@ export class Peers {
   send(to: RaftPeer, message: Exclude<RaftMessage, InstallSnapshot>): void {
     // Raft may still send messages when a disk write completes during shutdown.
     if (this.#isClosed) return;
-    this.#link(to).send(this.#announcing(message));
+    this.#linkTo(to).send(this.#withDeltaSupport(message));
   }
 
   /** Sets the feature bit in a response that allows its receiver to send page deltas (design rules, "Page deltas"). */
-  #announcing(message: Exclude<RaftMessage, InstallSnapshot>): Exclude<RaftMessage, InstallSnapshot> {
+  #withDeltaSupport(message: Exclude<RaftMessage, InstallSnapshot>): Exclude<RaftMessage, InstallSnapshot> {
     if (!isResult(message) || message.features === undefined) return message;
     if (this.#options.clock.monotonicMs() < this.#deltasFromMs) return message;
     return { ...message, features: withDeltas(message.features) };
@@ -97,11 +97,11 @@ export class Peers {
         if (link?.peer.id === peer.id && isResult(message)) link.acceptsDeltas = acceptsDeltas(message.features);
         this.#events.message(peer, message);
       },
-      heard: () => this.#links.get(from.address)?.heard(),
+      onActivity: () => this.#links.get(from.address)?.onPeerActivity(),
       snapshot: (peer, message, size) => this.#events.snapshot(peer, message, size),
-      saved: bytes => (this.#deltaSavedBytes += bytes),
-      buffered: difference => this.#buffered(difference),
-      gone: (gone, error) => this.#gone(gone, error),
+      onBytesSaved: bytes => (this.#deltaSavedBytes += bytes),
+      onBufferChange: difference => this.#trackBufferedBytes(difference),
+      onClosed: (gone, error) => this.#onInboundClosed(gone, error),
     });
     this.#inbound.add(inbound);
     this.#checkPeer(inbound);
@@ -115,7 +115,7 @@ export class Peers {
   /** Must be called when this node learns its cluster id. Reconnects, so that the other members learn it too. */
   clusterChanged(): void {
     for (const inbound of this.#inbound) this.#checkPeer(inbound);
-    for (const link of this.#links.values()) link.renew();
+    for (const link of this.#links.values()) link.reconnect();
   }
 
   #checkPeer(inbound: PeerInbound): void {
@@ -150,17 +150,17 @@ export class Peers {
     for (const inbound of this.#inbound) inbound.abort();
   }
 
-  #link(peer: RaftPeer): PeerLink {
+  #linkTo(peer: RaftPeer): PeerLink {
     const link = this.#links.get(peer.address);
     if (link?.peer.id === peer.id) return link;
     // Close any existing link, because its address now belongs to a server with another id.
     link?.close();
-    const made = new PeerLink(peer, this.#options, () => this.#events.unreachable(peer.id));
-    this.#links.set(peer.address, made);
-    return made;
+    const created = new PeerLink(peer, this.#options, () => this.#events.unreachable(peer.id));
+    this.#links.set(peer.address, created);
+    return created;
   }
 
-  #buffered(difference: number): void {
+  #trackBufferedBytes(difference: number): void {
     this.#bufferedBytes += difference;
     const { maxBufferedBytes = DEFAULT_MAX_BUFFERED_BYTES } = this.#options;
     if (difference <= 0 || this.#bufferedBytes <= maxBufferedBytes) return;
@@ -168,7 +168,7 @@ export class Peers {
     largest!.abort(new DecodeError('incomplete messages exceed the memory limit', 0));
   }
 
-  #gone(inbound: PeerInbound, error: DecodeError | undefined): void {
+  #onInboundClosed(inbound: PeerInbound, error: DecodeError | undefined): void {
     this.#inbound.delete(inbound);
     if (error === undefined) return;
     const { id, address } = inbound.from;

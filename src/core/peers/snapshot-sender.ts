@@ -6,7 +6,7 @@
 import type { Connection, Net } from '../../base/host/types.ts';
 import type { RaftPeer } from '../raft/index.ts';
 
-const CONNECT_MS = 5000;
+const CONNECT_TIMEOUT_MS = 5000;
 /** Maximum bytes buffered on the connection before sending pauses. */
 const MAX_PENDING_BYTES = 1024 * 1024;
 
@@ -21,7 +21,7 @@ export async function sendSnapshot(
   header: Uint8Array,
   chunks: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  const attach = await net.connect(to.address, CONNECT_MS);
+  const attach = await net.connect(to.address, CONNECT_TIMEOUT_MS);
   let wake: (() => void) | undefined;
   let isLost = false;
   const lost = (): void => {
@@ -34,7 +34,7 @@ export async function sendSnapshot(
     ended: lost,
     closed: lost,
   });
-  const taken = async (limit: number): Promise<void> => {
+  const waitForDrain = async (limit: number): Promise<void> => {
     while (connection.pendingBytes > limit && !isLost) await new Promise<void>(resolve => (wake = resolve));
     if (isLost) throw new Error(`the connection to ${to.address} was lost`);
   };
@@ -43,9 +43,9 @@ export async function sendSnapshot(
     connection.send(header);
     for await (const chunk of chunks) {
       connection.send(chunk);
-      await taken(MAX_PENDING_BYTES);
+      await waitForDrain(MAX_PENDING_BYTES);
     }
-    await taken(0);
+    await waitForDrain(0);
     connection.end();
   } catch (error) {
     connection.destroy();

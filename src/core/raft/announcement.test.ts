@@ -33,11 +33,11 @@ function write(single: Single): number {
 test('the leader sends a new commit index once to each follower that has requested commit announcements', () => {
   const single = leader();
   const index = write(single);
-  assert.equal(single.raft.hasUnannounced, true);
+  assert.equal(single.raft.hasUnannouncedCommit, true);
   const { term } = single.raft;
   const message = append(term, index, term, [], index);
   assert.deepEqual(sent(single.step({ kind: 'announce', index })), [{ to: 3, message }]);
-  assert.equal(single.raft.hasUnannounced, false);
+  assert.equal(single.raft.hasUnannouncedCommit, false);
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
@@ -45,7 +45,7 @@ test('the leader sends no commit announcement if new entries carry the commit in
   const single = leader();
   const index = write(single);
   single.step({ kind: 'propose', entries: [COMMAND] });
-  assert.equal(single.raft.hasUnannounced, false);
+  assert.equal(single.raft.hasUnannouncedCommit, false);
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 
@@ -54,7 +54,7 @@ test('a scheduled commit announcement is skipped if a later entry has already ca
   const first = write(single);
   const second = write(single);
   assert.deepEqual(single.step({ kind: 'announce', index: first }), [], 'the second entry has carried the first index');
-  assert.equal(single.raft.hasUnannounced, true);
+  assert.equal(single.raft.hasUnannouncedCommit, true);
   assert.equal(single.step({ kind: 'announce', index: second }).length, 1);
 });
 
@@ -69,7 +69,7 @@ test('the leader announces no commits if no follower requests announcements', ()
   ] as const)
     single.acknowledge(from, last, features);
   const index = write(single);
-  assert.equal(single.raft.hasUnannounced, false);
+  assert.equal(single.raft.hasUnannouncedCommit, false);
   assert.deepEqual(single.step({ kind: 'announce', index }), []);
 });
 

@@ -29,7 +29,7 @@ export const NO_CAPABILITIES: Capabilities = {
 
 export function capabilitiesOf(members: readonly PeerProgress[]): Capabilities {
   return {
-    hasOldMembers: members.some(({ isOld }) => isOld !== false),
+    hasOldMembers: members.some(({ isLegacyVersion }) => isLegacyVersion !== false),
     acceptsParts: members.every(({ acceptsParts }) => acceptsParts !== false),
     acceptsForks: members.every(({ acceptsForks }) => acceptsForks !== false),
     hasPagedMembers: members.every(({ hasPageFile }) => hasPageFile !== false),

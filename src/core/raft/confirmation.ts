@@ -47,11 +47,11 @@ export class Confirmation {
   readonly #leader: { readonly firstIndex: Index };
   readonly #reads: Reads;
   /** The number of the newest round that probed all voters. */
-  #askedAll = 0;
+  #lastFullRound = 0;
   /** Whether the next round must probe all voters. */
-  #mustAskAll = true;
+  #mustProbeAll = true;
   /** The fastest voters. A round probes only these unless it must probe all voters. */
-  #fastest: readonly PeerProgress[] = [];
+  #fastestVoters: readonly PeerProgress[] = [];
 
   constructor(core: Core, progress: ReadonlyMap<ServerId, PeerProgress>, leader: { readonly firstIndex: Index }) {
     this.#core = core;
@@ -64,7 +64,7 @@ export class Confirmation {
     const core = this.#core;
     if (this.hasLease(core.nowMs)) {
       core.emit({ kind: 'readFinished', request, confirmed: true });
-      this.#reads.touch(core.nowMs);
+      this.#reads.recordLeaseRead(core.nowMs);
       return;
     }
     this.#reads.add(request, core.nowMs);
@@ -88,31 +88,36 @@ export class Confirmation {
    */
   get #canUseLeases(): boolean {
     const { current, committed, isChanging } = this.#core.configurations;
-    const isOurs = ({ id, role }: RaftServer): boolean =>
+    const supportsLeases = ({ id, role }: RaftServer): boolean =>
       role !== 'voter' || id === this.#core.id || this.#progress.get(id)?.electionTimeoutMs !== undefined;
-    return current.servers.every(isOurs) && (!isChanging || committed.servers.every(isOurs));
+    return current.servers.every(supportsLeases) && (!isChanging || committed.servers.every(supportsLeases));
   }
 
   /** Resends probes that may have been lost, and renews the lease. */
   tick(): void {
     const { nowMs, settings } = this.#core;
-    this.#mustAskAll = true;
-    const number = this.#reads.repeat(nowMs, settings.heartbeatMs, settings.electionTimeoutMs);
+    this.#mustProbeAll = true;
+    const number = this.#reads.startRoundIfDue(nowMs, settings.heartbeatMs, settings.electionTimeoutMs);
     if (number !== undefined) this.#probe(number);
   }
 
   /** Probes all voters if the oldest round has been unanswered for `READ_PATIENCE_MS`. */
-  hurry(): void {
+  probeAllIfOverdue(): void {
     const { nowMs } = this.#core;
-    const { oldest } = this.#reads;
-    if (oldest === undefined || oldest.number <= this.#askedAll || nowMs - oldest.sentMs < READ_PATIENCE_MS) return;
+    const { oldestRound } = this.#reads;
+    if (
+      oldestRound === undefined ||
+      oldestRound.number <= this.#lastFullRound ||
+      nowMs - oldestRound.sentMs < READ_PATIENCE_MS
+    )
+      return;
     // Reset the response times, so that later rounds probe the voters that respond first.
     for (const progress of this.#progress.values()) progress.responseMs = Infinity;
     this.#probe(this.#reads.startRound(nowMs));
   }
 
   /** Handles a voter's response to the probe with this number. */
-  answered(progress: PeerProgress, number: number): void {
+  onProbeResult(progress: PeerProgress, number: number): void {
     const sentMs = this.#reads.sentAt(number);
     if (sentMs === undefined) return;
     progress.responseMs = this.#core.nowMs - sentMs;
@@ -128,7 +133,7 @@ export class Confirmation {
   complete(): void {
     const core = this.#core;
     // Before the barrier is committed, this node does not know which entries earlier leaders have committed.
-    if (this.#reads.oldest === undefined || core.commitIndex < this.#leader.firstIndex) return;
+    if (this.#reads.oldestRound === undefined || core.commitIndex < this.#leader.firstIndex) return;
     const confirmed = this.#reads.complete(this.#otherVoters(), core.configurations.isVoter);
     for (const request of confirmed) core.emit({ kind: 'readFinished', request, confirmed: true });
     if (confirmed.length > 0) this.#startRounds();
@@ -151,24 +156,24 @@ export class Confirmation {
 
   #probe(number: number): void {
     const core = this.#core;
-    for (const { peer } of this.#asked(number)) core.send(peer, { kind: 'readProbe', term: core.term, number });
+    for (const { peer } of this.#votersToProbe(number)) core.send(peer, { kind: 'readProbe', term: core.term, number });
     this.complete();
   }
 
   /** Returns the voters to probe in the round with this number. */
-  #asked(number: number): readonly PeerProgress[] {
+  #votersToProbe(number: number): readonly PeerProgress[] {
     const others = this.#otherVoters();
     const own = this.#core.configurations.isVoter ? 1 : 0;
     const needed = majorityOf(others.length + own) - own;
-    if (!this.#mustAskAll) {
-      if (!isStillFastest(this.#fastest, others, needed)) {
+    if (!this.#mustProbeAll) {
+      if (!isStillFastest(this.#fastestVoters, others, needed)) {
         const answering = others.filter(({ responseMs }) => responseMs < Infinity);
-        this.#fastest = answering.sort((a, b) => a.responseMs - b.responseMs).slice(0, needed);
+        this.#fastestVoters = answering.sort((a, b) => a.responseMs - b.responseMs).slice(0, needed);
       }
-      if (this.#fastest.length === needed) return this.#fastest;
+      if (this.#fastestVoters.length === needed) return this.#fastestVoters;
     }
-    this.#mustAskAll = false;
-    this.#askedAll = number;
+    this.#mustProbeAll = false;
+    this.#lastFullRound = number;
     return others;
   }
 

@@ -3,7 +3,7 @@
  *
  * Invariants
  * 1. Term and vote are durable before any message or log write that belongs to the term leaves the core. Such outputs
- *    wait in `#held` until `storeTerm` is answered (Raft paper, figure 2: "updated on stable storage before
+ *    wait in `#heldOutputs` until `storeTerm` is answered (Raft paper, figure 2: "updated on stable storage before
  *    responding").
  * 2. commitIndex <= storedIndex <= log.lastIndex: this node counts an entry as committed only if its own disk has it.
  * 3. storedIndex counts only entries that are still in the log. If entries were truncated while they were being
@@ -16,7 +16,7 @@ import type { Configuration } from './configuration.ts';
 import { encodeFeatures } from './features.ts';
 import { Configurations } from './membership.ts';
 import type { InstallSnapshot, RaftMessage } from './messages.ts';
-import { settingsOf, type LoadedState, type RaftOptions, type RaftSettings } from './options.ts';
+import { resolveSettings, type LoadedState, type RaftOptions, type RaftSettings } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Demotion } from './restoration.ts';
 import type {
@@ -35,7 +35,7 @@ import type {
 import { Witness } from './witness.ts';
 
 /** Maximum number of outputs held until the term is durable. Further messages are dropped, which Raft tolerates. */
-const MAX_HELD = 10_000;
+const MAX_HELD_OUTPUTS = 10_000;
 
 export class Core {
   readonly settings: RaftSettings;
@@ -62,8 +62,8 @@ export class Core {
   storeFailed = false;
   /** The latest demotion of a voter that lost entries. Cleared once this node has tried to promote that member again. */
   demotion: Demotion | undefined = undefined;
-  /** Addresses, by id, of verified members that this node's log does not list yet (see `addProven`). */
-  readonly #proven = new Map<ServerId, string>();
+  /** Addresses, by id, of verified members that this node's log does not list yet (see `addVerifiedMember`). */
+  readonly #verifiedMembers = new Map<ServerId, string>();
   /** The leadership transfer for which this node stepped down. The request is answered when the next leader is known. */
   #transfer: { readonly request: RequestId; readonly endMs: number } | undefined = undefined;
   #term: Term;
@@ -72,10 +72,10 @@ export class Core {
   #termWrites = 0;
   readonly #truncations = new Queue<Index>();
   #outputs: RaftOutput[] = [];
-  readonly #held = new Queue<RaftOutput>();
+  readonly #heldOutputs = new Queue<RaftOutput>();
 
   constructor(options: RaftOptions, state: LoadedState) {
-    this.settings = settingsOf(options);
+    this.settings = resolveSettings(options);
     this.features = this.#encodeFeatures();
     this.log = state.log;
     this.witness = new Witness(this, this.settings.witnessIndex);
@@ -138,7 +138,7 @@ export class Core {
   }
 
   /** Whether all of the log is durable: no write or truncation is in progress, and writing works. */
-  get isSettled(): boolean {
+  get isLogDurable(): boolean {
     return this.storedIndex === this.log.lastIndex && this.#truncations.length === 0 && !this.storeFailed;
   }
 
@@ -148,13 +148,14 @@ export class Core {
    */
   mayBeMember({ id, address, isSameCluster }: PeerSender): boolean {
     const { configurations } = this;
-    if (isSameCluster === true || !configurations.names(this.id) || configurations.names(id, address)) return true;
-    return this.#proven.get(id) === address;
+    if (isSameCluster === true || !configurations.includesServer(this.id) || configurations.includesServer(id, address))
+      return true;
+    return this.#verifiedMembers.get(id) === address;
   }
 
   /** Records that a peer is a member of this cluster, although this node's log does not name it yet. */
-  addProven({ id, address }: RaftPeer): void {
-    this.#proven.set(id, address);
+  addVerifiedMember({ id, address }: RaftPeer): void {
+    this.#verifiedMembers.set(id, address);
   }
 
   begin(nowMs: number): void {
@@ -177,16 +178,16 @@ export class Core {
   }
 
   /** Emits an output that must not be sent before the term is durable. */
-  #emitInTerm(output: RaftOutput): void {
+  #emitWhenTermIsDurable(output: RaftOutput): void {
     if (!this.#isTermDirty && this.#termWrites === 0) {
       this.#outputs.push(output);
-    } else if (output.kind !== 'send' || this.#held.length < MAX_HELD) {
-      this.#held.push(output);
+    } else if (output.kind !== 'send' || this.#heldOutputs.length < MAX_HELD_OUTPUTS) {
+      this.#heldOutputs.push(output);
     }
   }
 
   send(to: RaftPeer, message: Exclude<RaftMessage, InstallSnapshot>): void {
-    this.#emitInTerm({ kind: 'send', to, message });
+    this.#emitWhenTermIsDurable({ kind: 'send', to, message });
   }
 
   finish(request: RequestId, error: RaftErrorCode | undefined): void {
@@ -212,7 +213,7 @@ export class Core {
     assert(this.#termWrites > 0, 'termStored answers a storeTerm');
     this.#termWrites--;
     if (this.#termWrites > 0 || this.#isTermDirty) return false;
-    for (const output of this.#held.drain()) this.#outputs.push(output);
+    for (const output of this.#heldOutputs.drain()) this.#outputs.push(output);
     return true;
   }
 
@@ -233,7 +234,7 @@ export class Core {
    * Defers the answer to a transfer request until the next leader is known. If no leader appears within one election timeout, the
    * transfer still succeeds, because this node has stepped down.
    */
-  transferred(request: RequestId): void {
+  finishTransferOnNewLeader(request: RequestId): void {
     this.#transfer = { request, endMs: this.nowMs + this.settings.electionTimeoutMs };
     if (this.leader !== undefined) this.#endTransfer(undefined);
   }
@@ -251,22 +252,22 @@ export class Core {
   append(entries: readonly RaftEntry[]): void {
     const firstIndex = this.log.lastIndex + 1;
     for (const entry of entries) this.log.append(entry);
-    this.#emitInTerm({ kind: 'append', firstIndex, entries });
+    this.#emitWhenTermIsDurable({ kind: 'append', firstIndex, entries });
   }
 
   truncate(firstIndex: Index): void {
     assert(firstIndex > this.commitIndex, 'committed entries are never removed');
     this.#dropFrom(firstIndex);
     this.#truncations.push(firstIndex);
-    this.#emitInTerm({ kind: 'truncate', firstIndex });
+    this.#emitWhenTermIsDurable({ kind: 'truncate', firstIndex });
   }
 
-  truncated(): void {
+  onTruncated(): void {
     assert(this.#truncations.shift() !== undefined, 'truncated answers a truncate');
   }
 
   /** Sets the last durable index. Returns whether it has grown. */
-  stored(index: Index): boolean {
+  onStored(index: Index): boolean {
     let valid = index;
     // The host answers in order, so this write happened before the unanswered truncations removed part of it.
     for (const truncation of this.#truncations) valid = Math.min(valid, truncation - 1);
@@ -280,7 +281,7 @@ export class Core {
   dropUnstored(): void {
     this.storeFailed = true;
     // `append`s that the host has not seen yet are dropped too. Truncations still have to be carried out.
-    for (const output of this.#held.drain()) if (output.kind !== 'append') this.#held.push(output);
+    for (const output of this.#heldOutputs.drain()) if (output.kind !== 'append') this.#heldOutputs.push(output);
     const firstLost = this.storedIndex + 1;
     if (this.log.lastIndex >= firstLost) this.#dropFrom(firstLost);
   }
@@ -310,7 +311,7 @@ export class Core {
   }
 
   installSnapshot(snapshot: SnapshotInfo): void {
-    this.#emitInTerm({ kind: 'installSnapshot', snapshot });
+    this.#emitWhenTermIsDurable({ kind: 'installSnapshot', snapshot });
   }
 
   snapshotInstalled(snapshot: SnapshotInfo): void {

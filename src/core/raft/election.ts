@@ -19,13 +19,13 @@ import type { Transitions } from './roles.ts';
 import type { RaftPeer, ServerId, Term } from './types.ts';
 
 /** After a node has granted a vote, it ignores `campaign` for this long, so that the other candidate can win. */
-const GRANT_MS = 100;
+const VOTE_GRACE_MS = 100;
 
 /**
  * A sole voter skips a random number of terms below this limit in each election (design rules, "Terms of an only voter"). The
  * limit is low so that a member that missed thousands of restarts still accepts the term (see `messageError`).
  */
-const SKIPPED_TERMS = 1000;
+const MAX_SKIPPED_TERMS = 1000;
 
 /** The leader that this node last heard from, and when. */
 interface LastLeader {
@@ -39,15 +39,15 @@ export class Election {
   readonly #transitions: Transitions;
   readonly #random: SeededRandom;
   #phase: 'preVote' | 'vote' | 'takeover' = 'preVote';
-  readonly #granted = new Set<ServerId>();
+  readonly #votesReceived = new Set<ServerId>();
   #timeoutMs = 0;
   #lastContactMs = 0;
   /** Whether `forgiveLateTick` has already extended the timeout since the last contact with the leader. */
   #hasForgivenLateTick = false;
   #refuseUntilMs = -Infinity;
   /** When this node last granted a vote or a pre-vote. */
-  #grantedMs = -Infinity;
-  #followed: LastLeader | undefined = undefined;
+  #lastGrantMs = -Infinity;
+  #lastLeader: LastLeader | undefined = undefined;
   /** A TimeoutNow deferred until this node's log is durable. C leaders send TimeoutNow without waiting for durability. */
   #pendingTimeoutNow: { readonly from: RaftPeer; readonly message: TimeoutNow } | undefined = undefined;
   /** Whether a received snapshot is currently replacing the log. */
@@ -91,16 +91,16 @@ export class Election {
 
   /** Restarts the timer, because the leader of the current term has sent a message. */
   heardFromLeader(leader: RaftPeer): void {
-    this.#followed = { leader, term: this.#core.term, atMs: this.#core.nowMs };
+    this.#lastLeader = { leader, term: this.#core.term, atMs: this.#core.nowMs };
     this.restartTimer();
   }
 
   /** Returns whether a leader other than this peer has sent a message within the last election timeout. */
   hasOtherLeader({ id, address }: RaftPeer): boolean {
     const { nowMs, settings } = this.#core;
-    const followed = this.#followed;
-    if (followed === undefined || nowMs - followed.atMs >= settings.electionTimeoutMs) return false;
-    return followed.leader.id !== id || followed.leader.address !== address;
+    const lastLeader = this.#lastLeader;
+    if (lastLeader === undefined || nowMs - lastLeader.atMs >= settings.electionTimeoutMs) return false;
+    return lastLeader.leader.id !== id || lastLeader.leader.address !== address;
   }
 
   /** Restarts the timer with the same timeout: the leader is alive, or this node has voted for another candidate. */
@@ -132,27 +132,29 @@ export class Election {
   }
 
   get leaderHeardMs(): number {
-    return this.#followed?.atMs ?? -Infinity;
+    return this.#lastLeader?.atMs ?? -Infinity;
   }
 
   /** Forgets the leader, so that this node can vote for another one. */
   leaderGone(leader: ServerId): void {
     const core = this.#core;
     if (core.settings.leases || core.role !== 'follower' || core.leader?.id !== leader) return;
-    this.#followed = undefined;
+    this.#lastLeader = undefined;
     core.setLeader(undefined);
   }
 
   /** Asks for pre-votes without waiting for the election timeout, unless this node has just granted a vote. */
   campaign(): void {
     const core = this.#core;
-    if (core.role === 'leader' || core.leader !== undefined || core.nowMs - this.#grantedMs < GRANT_MS) return;
+    if (core.role === 'leader' || core.leader !== undefined || core.nowMs - this.#lastGrantMs < VOTE_GRACE_MS) return;
     if (this.#mayCampaign) this.#startPreVote();
   }
 
   get #mayCampaign(): boolean {
-    const { configurations, witness, isSettled } = this.#core;
-    return configurations.mayLead && isSettled && !this.isInstalling && !(witness.isHeld && configurations.isOnlyVoter);
+    const { configurations, witness, isLogDurable } = this.#core;
+    return (
+      configurations.mayLead && isLogDurable && !this.isInstalling && !(witness.isHeld && configurations.isOnlyVoter)
+    );
   }
 
   /**
@@ -165,7 +167,7 @@ export class Election {
     if ((core.role === 'candidate' && this.#phase === 'takeover') || !this.#mayCampaign) return;
     const leaseEndMs = Math.max(this.#refuseUntilMs, leases ? this.leaderHeardMs + electionTimeoutMs : -Infinity);
     if (core.nowMs < leaseEndMs) return;
-    this.#startTerm(this.#random.below(SKIPPED_TERMS));
+    this.#startTerm(this.#random.below(MAX_SKIPPED_TERMS));
     this.#phase = 'takeover';
   }
 
@@ -175,18 +177,18 @@ export class Election {
     core.setLeader(undefined);
     this.resetTimer();
     this.#phase = 'preVote';
-    this.#granted.clear();
-    this.#request(false);
+    this.#votesReceived.clear();
+    this.#requestVotes(false);
     this.#countVote(core.id);
   }
 
   /** Starts an election in a new term, with a vote for this node. */
   #startElection(disruptLeader: boolean): void {
     const core = this.#core;
-    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(SKIPPED_TERMS) : 0);
+    this.#startTerm(core.configurations.isOnlyVoter ? this.#random.below(MAX_SKIPPED_TERMS) : 0);
     this.#phase = 'vote';
-    this.#granted.clear();
-    this.#request(disruptLeader);
+    this.#votesReceived.clear();
+    this.#requestVotes(disruptLeader);
   }
 
   #startTerm(skipped: number): void {
@@ -197,7 +199,7 @@ export class Election {
     this.resetTimer();
   }
 
-  #request(disruptLeader: boolean): void {
+  #requestVotes(disruptLeader: boolean): void {
     const core = this.#core;
     const preVote = this.#phase === 'preVote';
     for (const { id, address } of core.configurations.voters) {
@@ -219,9 +221,9 @@ export class Election {
 
   #countVote(voter: ServerId): void {
     const core = this.#core;
-    this.#granted.add(voter);
+    this.#votesReceived.add(voter);
     const { voters } = core.configurations;
-    if (voters.filter(({ id }) => this.#granted.has(id)).length < majorityOf(voters.length)) return;
+    if (voters.filter(({ id }) => this.#votesReceived.has(id)).length < majorityOf(voters.length)) return;
     if (this.#phase === 'preVote') this.#startElection(false);
     else this.#transitions.becomeLeader();
   }
@@ -236,8 +238,8 @@ export class Election {
 
   requestVote(from: RaftPeer, message: RequestVote): void {
     const core = this.#core;
-    const granted = this.#decide(message);
-    if (granted) this.#grantedMs = core.nowMs;
+    const granted = this.#decideVote(message);
+    if (granted) this.#lastGrantMs = core.nowMs;
     if (granted && !message.preVote) {
       if (core.votedFor === undefined) core.setTerm(core.term, message.candidate);
       this.restartTimer();
@@ -249,7 +251,7 @@ export class Election {
   }
 
   /** Returns whether to grant the vote. Adopts the candidate's higher term, except in a pre-vote or while a leader may be alive. */
-  #decide(message: RequestVote): boolean {
+  #decideVote(message: RequestVote): boolean {
     const core = this.#core;
     if (!message.disruptLeader && this.#hasLeader(message)) return false;
     if (!message.preVote && message.term > core.term) this.#transitions.becomeFollower(message.term, undefined);
@@ -266,10 +268,10 @@ export class Election {
   #hasLeader({ candidate, term }: RequestVote): boolean {
     const { role, leader, nowMs, settings } = this.#core;
     if (role === 'leader' || nowMs < this.#refuseUntilMs) return true;
-    const followed = this.#followed;
+    const lastLeader = this.#lastLeader;
     // If the leader itself asks for votes in a later term, it no longer leads.
-    if (followed === undefined || (followed.leader.id === candidate && term > followed.term)) return false;
-    return leader !== undefined || nowMs - followed.atMs < settings.electionTimeoutMs;
+    if (lastLeader === undefined || (lastLeader.leader.id === candidate && term > lastLeader.term)) return false;
+    return leader !== undefined || nowMs - lastLeader.atMs < settings.electionTimeoutMs;
   }
 
   requestVoteResult(from: RaftPeer, message: RequestVoteResult): void {
@@ -296,12 +298,12 @@ export class Election {
     const isFollowing = core.role === 'follower' && core.leader?.id === from.id && message.term === core.term;
     if (!isFollowing || this.isInstalling || !core.configurations.isVoter) return;
     if (core.log.lastIndex !== message.lastIndex || core.log.lastTerm !== message.lastTerm) return;
-    if (core.isSettled) this.#startElection(true);
+    if (core.isLogDurable) this.#startElection(true);
     else this.#pendingTimeoutNow = { from, message };
   }
 
   /** Retries the deferred TimeoutNow, if any. Called after a write or a truncation has become durable. */
-  stored(): void {
+  onStored(): void {
     const pending = this.#pendingTimeoutNow;
     if (pending !== undefined) this.timeoutNow(pending.from, pending.message);
   }

@@ -70,11 +70,11 @@ export function acceptsDeltas(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & ACCEPTS_DELTAS) !== 0n;
 }
 
-export function fences(features: bigint | undefined): boolean {
+export function supportsFencing(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & FENCES) !== 0n;
 }
 
-export function freezes(features: bigint | undefined): boolean {
+export function supportsFreezing(features: bigint | undefined): boolean {
   return isDqliteNode(features) && (features & FREEZES) !== 0n;
 }
 

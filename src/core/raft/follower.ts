@@ -14,7 +14,7 @@ import type { Transitions } from './roles.ts';
 import type { RaftEntry, Index, RaftPeer, PeerSender, SnapshotInfo, Term } from './types.ts';
 
 /** A snapshot whose data is arriving. */
-interface Receiving {
+interface SnapshotTransfer {
   readonly from: RaftPeer;
   readonly index: Index;
   progressMs: number;
@@ -30,7 +30,7 @@ function tryDecode(data: Uint8Array): Configuration | undefined {
 }
 
 /** Error message suffix: the only known cause of conflicting committed entries, and the remedy. */
-const OLDER_COPY =
+const OLDER_COPY_ADVICE =
   ': one of the two nodes was restored from an older copy. Restart the node that has less data with an empty directory';
 
 export class Follower {
@@ -47,8 +47,8 @@ export class Follower {
   reportedCommit: Index | undefined = 0;
   /** The last index of each AppendEntries that is not acknowledged yet, because its entries are not durable. */
   #unacknowledged: Index[] = [];
-  #receiving: Receiving | undefined = undefined;
-  #installing: SnapshotInfo | undefined = undefined;
+  #incomingSnapshot: SnapshotTransfer | undefined = undefined;
+  #installingSnapshot: SnapshotInfo | undefined = undefined;
 
   constructor(core: Core, election: Election, transitions: Transitions) {
     this.#core = core;
@@ -77,16 +77,16 @@ export class Follower {
     if (!core.mayBeMember(from) && !this.#proveMembership(from, message)) return;
     if (!this.#follow(from, message.term)) return;
     this.reportedCommit = message.commitIndex;
-    if (this.#installing !== undefined && message.entries.length > 0) return;
+    if (this.#installingSnapshot !== undefined && message.entries.length > 0) return;
     const { previousIndex, entries } = message;
     if (!this.#matches(previousIndex, message.previousTerm)) {
       if (previousIndex <= core.commitIndex) {
-        this.#violation(
+        this.#reportViolation(
           from,
-          `its entry ${previousIndex} has term ${message.previousTerm}, which differs from the committed entry${OLDER_COPY}`,
+          `its entry ${previousIndex} has term ${message.previousTerm}, which differs from the committed entry${OLDER_COPY_ADVICE}`,
         );
       } else {
-        this.#answer(from, previousIndex, this.#hint(message));
+        this.#sendResult(from, previousIndex, this.#matchHint(message));
       }
       return;
     }
@@ -96,7 +96,7 @@ export class Follower {
     this.#leaderCommit = Math.max(this.#leaderCommit, message.commitIndex);
     this.#commit();
     if (isNew) this.#unacknowledged.push(this.#matchIndex);
-    else this.#answer(from, 0, Math.min(core.storedIndex, this.#matchIndex));
+    else this.#sendResult(from, 0, Math.min(core.storedIndex, this.#matchIndex));
   }
 
   /**
@@ -105,11 +105,11 @@ export class Follower {
    */
   #rejectOldLeader(from: PeerSender, rejected: Index): void {
     const core = this.#core;
-    if (core.mayBeMember(from)) this.#answer(from, rejected, core.log.lastIndex);
+    if (core.mayBeMember(from)) this.#sendResult(from, rejected, core.log.lastIndex);
   }
 
   /** Returns the highest index below the previous index where the log may match the leader's. */
-  #hint({ previousIndex, previousTerm }: AppendEntries): Index {
+  #matchHint({ previousIndex, previousTerm }: AppendEntries): Index {
     const { log, commitIndex } = this.#core;
     return Math.max(log.lastIndexOfTerm(Math.min(previousIndex - 1, log.lastIndex), previousTerm), commitIndex);
   }
@@ -130,13 +130,13 @@ export class Follower {
       if (configuration === undefined) break;
       changes.push(configuration);
       const server = findServer(configuration, from.id);
-      if (server?.address !== from.address || !core.configurations.leadTo(...changes)) continue;
-      core.addProven(from);
+      if (server?.address !== from.address || !core.configurations.canPrecede(...changes)) continue;
+      core.addVerifiedMember(from);
       return true;
     }
     if (previousIndex > core.commitIndex && !this.#matches(previousIndex, previousTerm)) {
       const { features } = core;
-      const lastIndex = this.#hint(message);
+      const lastIndex = this.#matchHint(message);
       core.send(from, { kind: 'appendEntriesResult', term, rejected: previousIndex, lastIndex, features });
     } else if (entries.length > 0) {
       core.emit({ kind: 'readMembers', from });
@@ -160,14 +160,14 @@ export class Follower {
   }
 
   /** Commits and acknowledges entries, after more of the log has become durable. */
-  stored(): void {
+  onStored(): void {
     const core = this.#core;
     this.#commit();
     const isComplete = this.#unacknowledged.some(index => index <= core.storedIndex);
     if (!isComplete || core.leader === undefined) return;
     // One response acknowledges all messages that are now durable, so there are never more responses than messages.
     this.#unacknowledged = this.#unacknowledged.filter(index => index > core.storedIndex);
-    this.#answer(core.leader, 0, Math.min(core.storedIndex, this.#matchIndex));
+    this.#sendResult(core.leader, 0, Math.min(core.storedIndex, this.#matchIndex));
   }
 
   storeFailed(): void {
@@ -182,48 +182,49 @@ export class Follower {
       return;
     }
     if (!core.mayBeMember(from)) {
-      if (!core.configurations.leadTo(message.configuration)) {
+      if (!core.configurations.canPrecede(message.configuration)) {
         core.emit({ kind: 'readMembers', from });
         return;
       }
-      core.addProven(from);
+      core.addVerifiedMember(from);
     }
-    if (!this.#follow(from, message.term) || this.#installing !== undefined) return;
+    if (!this.#follow(from, message.term) || this.#installingSnapshot !== undefined) return;
     if (this.#acknowledgeIfKnown(from, message)) return;
     if (core.storeFailed) {
-      this.#answer(from, message.lastIndex, core.log.lastIndex);
+      this.#sendResult(from, message.lastIndex, core.log.lastIndex);
       return;
     }
     const { electionTimeoutMs } = core.settings;
-    const { from: sender, progressMs = -Infinity } = this.#receiving ?? {};
+    const { from: sender, progressMs = -Infinity } = this.#incomingSnapshot ?? {};
     // Ignore a repeated offer only if it comes from the current sender. The previous leader may have died mid-transfer,
     // and ignoring the new leader's offer would make this node wait for a retry.
     if (sender?.id === from.id && core.nowMs - progressMs < electionTimeoutMs) return;
-    this.#receiving = { from, index: message.lastIndex, progressMs: core.nowMs };
+    this.#incomingSnapshot = { from, index: message.lastIndex, progressMs: core.nowMs };
     core.emit({ kind: 'receiveSnapshot', from, message });
   }
 
   snapshotProgress(from: RaftPeer): void {
     const core = this.#core;
-    if (this.#receiving?.from.id !== from.id) return;
-    this.#receiving.progressMs = core.nowMs;
+    if (this.#incomingSnapshot?.from.id !== from.id) return;
+    this.#incomingSnapshot.progressMs = core.nowMs;
     // A C leader's heartbeats wait behind its snapshot on the same connection, so the snapshot's data counts as a
     // heartbeat.
     if (core.leader?.id === from.id) this.#election.restartTimer();
   }
 
   snapshotNotReceived(from: RaftPeer, message: InstallSnapshot): void {
-    this.#receiving = undefined;
+    this.#incomingSnapshot = undefined;
     const core = this.#core;
     if (core.leader?.id === from.id && core.term === message.term) {
-      this.#answer(from, message.lastIndex, core.log.lastIndex);
+      this.#sendResult(from, message.lastIndex, core.log.lastIndex);
     }
   }
 
   snapshotReceived(from: RaftPeer, message: InstallSnapshot): void {
     const core = this.#core;
-    this.#receiving = undefined;
-    const isWanted = core.role === 'follower' && this.#installing === undefined && !this.#isKnown(message);
+    this.#incomingSnapshot = undefined;
+    const isWanted =
+      core.role === 'follower' && this.#installingSnapshot === undefined && !this.#hasLastEntryOf(message);
     // Do not replace the log while writing to it fails.
     if (!isWanted || core.storeFailed) {
       core.emit({ kind: 'discardSnapshot', from, message });
@@ -231,39 +232,42 @@ export class Follower {
       else if (core.leader?.id === from.id) this.#acknowledgeIfKnown(from, message);
       return;
     }
-    this.#installing = {
+    this.#installingSnapshot = {
       index: message.lastIndex,
       term: message.lastTerm,
       configuration: message.configuration,
       configurationIndex: message.configurationIndex,
     };
     this.#election.isInstalling = true;
-    core.installSnapshot(this.#installing);
+    core.installSnapshot(this.#installingSnapshot);
   }
 
   snapshotInstalled(): void {
     const core = this.#core;
-    const snapshot = this.#installing;
+    const snapshot = this.#installingSnapshot;
     if (snapshot === undefined) return;
-    this.#installing = undefined;
+    this.#installingSnapshot = undefined;
     this.#election.isInstalling = false;
     this.#election.restartTimer();
     core.snapshotInstalled(snapshot);
     // The snapshot holds committed entries only, and those are the same on every member.
     this.#matchIndex = Math.max(this.#matchIndex, snapshot.index);
     this.#unacknowledged = [];
-    if (core.leader !== undefined) this.#answer(core.leader, 0, snapshot.index);
+    if (core.leader !== undefined) this.#sendResult(core.leader, 0, snapshot.index);
   }
 
   /** Follows the sender if it can be the leader of `term`. Returns whether it can. */
   #follow(from: RaftPeer, term: Term): boolean {
     const core = this.#core;
     if (term === core.term && core.role === 'leader') {
-      this.#violation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
+      this.#reportViolation(from, `it claims to be the leader in term ${term}, but this node is the leader`);
       return false;
     }
     if (term === core.term && core.leader !== undefined && core.leader.id !== from.id) {
-      this.#violation(from, `it claims to be the leader in term ${term}, but node ${core.leader.id} is the leader`);
+      this.#reportViolation(
+        from,
+        `it claims to be the leader in term ${term}, but node ${core.leader.id} is the leader`,
+      );
       return false;
     }
     if (term > core.term || core.role !== 'follower') this.#transitions.becomeFollower(term, from);
@@ -294,7 +298,7 @@ export class Follower {
     }
     if (position === entries.length) return false;
     if (index <= core.commitIndex) {
-      this.#violation(from, `its entry ${index} differs from the committed entry${OLDER_COPY}`);
+      this.#reportViolation(from, `its entry ${index} differs from the committed entry${OLDER_COPY_ADVICE}`);
       return undefined;
     }
     const fresh = position === 0 ? entries : entries.slice(position);
@@ -320,11 +324,11 @@ export class Follower {
         configuration = decodeConfiguration(data);
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
-        this.#violation(from, `its entry ${at} is not a valid configuration: ${error.message}`);
+        this.#reportViolation(from, `its entry ${at} is not a valid configuration: ${error.message}`);
         return undefined;
       }
       if (voters(configuration).length === 0) {
-        this.#violation(from, `its entry ${at} leaves the cluster without a voter`);
+        this.#reportViolation(from, `its entry ${at} leaves the cluster without a voter`);
         return undefined;
       }
       found.push({ at, configuration });
@@ -334,14 +338,14 @@ export class Follower {
 
   #commit(): void {
     const core = this.#core;
-    if (this.#installing !== undefined) return;
+    if (this.#installingSnapshot !== undefined) return;
     const index = Math.min(this.#leaderCommit, this.#matchIndex, core.storedIndex);
     if (index > core.commitIndex) core.commit(index);
     if (index > 0 && index === this.#leaderCommit) core.witness.caughtUp();
   }
 
   /** Returns whether this node has the last entry of the snapshot already. */
-  #isKnown({ lastIndex, lastTerm }: InstallSnapshot): boolean {
+  #hasLastEntryOf({ lastIndex, lastTerm }: InstallSnapshot): boolean {
     const { commitIndex, log } = this.#core;
     return lastIndex <= commitIndex || log.termAt(lastIndex) === lastTerm;
   }
@@ -352,19 +356,19 @@ export class Follower {
    */
   #acknowledgeIfKnown(from: RaftPeer, message: InstallSnapshot): boolean {
     const core = this.#core;
-    if (!this.#isKnown(message)) return false;
+    if (!this.#hasLastEntryOf(message)) return false;
     this.#matchIndex = Math.max(this.#matchIndex, message.lastIndex);
-    if (core.storedIndex >= message.lastIndex) this.#answer(from, 0, message.lastIndex);
+    if (core.storedIndex >= message.lastIndex) this.#sendResult(from, 0, message.lastIndex);
     else this.#unacknowledged.push(message.lastIndex);
     return true;
   }
 
-  #answer(to: RaftPeer, rejected: Index, lastIndex: Index): void {
+  #sendResult(to: RaftPeer, rejected: Index, lastIndex: Index): void {
     const { term, features } = this.#core;
     this.#core.send(to, { kind: 'appendEntriesResult', term, rejected, lastIndex, features });
   }
 
-  #violation(from: RaftPeer, reason: string): void {
+  #reportViolation(from: RaftPeer, reason: string): void {
     this.#core.emit({ kind: 'violation', peer: from.id, reason });
   }
 }

@@ -66,9 +66,9 @@ export class Leader {
   /** The request whose change is in the log but not committed. */
   #changeRequest: RequestId | undefined = undefined;
   /** A change that waits until the barrier is committed. */
-  #deferred: RequestedChange | undefined = undefined;
+  #changeAwaitingBarrier: RequestedChange | undefined = undefined;
   /** A change that waits for the witness to close the current configuration (that is, to rule out a takeover in it). */
-  #closing: RequestedChange | undefined = undefined;
+  #changeAwaitingWitness: RequestedChange | undefined = undefined;
   #promotion: Promotion | undefined = undefined;
   #transfer: Transfer | undefined = undefined;
 
@@ -105,7 +105,7 @@ export class Leader {
   }
 
   /** Whether a member that asked for commit announcements has not been sent the latest commit index. */
-  get hasUnannounced(): boolean {
+  get hasUnannouncedCommit(): boolean {
     for (const progress of this.#progress.values()) if (progress.isMissingCommit(this.#core.commitIndex)) return true;
     return false;
   }
@@ -121,7 +121,7 @@ export class Leader {
   }
 
   /** The oldest entry that a member will need after the snapshot that it is receiving. */
-  get oldestNeeded(): Index | undefined {
+  get oldestNeededIndex(): Index | undefined {
     let oldest: Index | undefined;
     for (const { state, snapshotIndex } of this.#progress.values()) {
       if (state === 'snapshot') oldest = Math.min(oldest ?? Infinity, snapshotIndex + 1);
@@ -147,7 +147,7 @@ export class Leader {
     const promotion = this.#promotion;
     const promoted = promotion && this.#progress.get(promotion.server);
     // A C member may be silent while it writes a snapshot, so its silence does not end the promotion.
-    const heardMs = promoted === undefined || promoted.state === 'snapshot' ? core.nowMs : promoted.heardMs;
+    const heardMs = promoted === undefined || promoted.state === 'snapshot' ? core.nowMs : promoted.lastReplyMs;
     if (promotion?.hasFailed(core.nowMs, heardMs) === true) this.#endPromotion('noConnection');
     const transfer = this.#transfer;
     if (transfer !== undefined && core.nowMs - transfer.startMs >= electionTimeoutMs) {
@@ -157,12 +157,12 @@ export class Leader {
       // sends no further response.
       if (this.#promotion !== undefined) this.#checkPromotion(this.#progress.get(this.#promotion.server));
     }
-    this.#forgetLostEntries();
-    this.#restore();
+    this.#resetStandbysWithLostEntries();
+    this.#restoreVoter();
   }
 
   /** Demotes a voter that has lost acknowledged entries to a spare, and later promotes it again. */
-  #restore(): void {
+  #restoreVoter(): void {
     const core = this.#core;
     if (!this.canPropose || this.#isChanging || core.commitIndex < this.firstIndex) return;
     const change = nextRestoration(core.configurations, this.#progress, core.demotion);
@@ -173,7 +173,7 @@ export class Leader {
   }
 
   /** Appends a barrier that records the demotion of `server`, so that any later leader knows to promote it again. */
-  #noteDemotion(server: ServerId): void {
+  #recordDemotion(server: ServerId): void {
     const core = this.#core;
     core.emit({ kind: 'lostEntries', peer: server });
     this.#append([{ type: 'barrier', data: encodeDemotion(server) }]);
@@ -181,7 +181,7 @@ export class Leader {
   }
 
   /** Resets the progress of each standby that has lost entries, such as a former voter restored from an old copy. */
-  #forgetLostEntries(): void {
+  #resetStandbysWithLostEntries(): void {
     for (const [id, { hasLostEntries }] of this.#progress) {
       if (!hasLostEntries || findServer(this.#core.configurations.current, id)?.role !== 'standby') continue;
       this.#progress.delete(id);
@@ -196,39 +196,39 @@ export class Leader {
   }
 
   /** Commits what a majority has stored, after more of this node's own log has become durable. */
-  stored(): void {
+  onStored(): void {
     this.#commit();
     this.#checkTransfer();
   }
 
-  result(from: RaftPeer, message: AppendEntriesResult): void {
-    const progress = this.#noteReply(from, message.features);
+  onAppendResult(from: RaftPeer, message: AppendEntriesResult): void {
+    const progress = this.#recordReply(from, message.features);
     if (progress === undefined) return;
     if (message.rejected > 0) {
-      this.#replicator.rejected(progress, message.rejected, message.lastIndex);
+      this.#replicator.onRejected(progress, message.rejected, message.lastIndex);
       return;
     }
-    const isMore = this.#replicator.accepted(progress, message.lastIndex);
-    if (!isMore) return;
+    const hasAdvanced = this.#replicator.onAccepted(progress, message.lastIndex);
+    if (!hasAdvanced) return;
     this.#commit();
     this.#checkPromotion(progress);
     this.#checkTransfer();
   }
 
-  probeResult(from: RaftPeer, message: ReadProbeResult): void {
-    const progress = this.#noteReply(from, message.features);
+  onProbeResult(from: RaftPeer, message: ReadProbeResult): void {
+    const progress = this.#recordReply(from, message.features);
     if (progress === undefined) return;
     if (message.number === 0) this.#replicator.livenessProbeAnswered(progress);
-    this.confirmation.answered(progress, message.number);
+    this.confirmation.onProbeResult(progress, message.number);
   }
 
   announce(index: Index): void {
     for (const progress of this.#progress.values()) this.#replicator.announce(progress, index);
   }
 
-  unreachable(peer: ServerId): void {
+  onUnreachable(peer: ServerId): void {
     const progress = this.#progress.get(peer);
-    if (progress !== undefined) this.#replicator.unreachable(progress);
+    if (progress !== undefined) this.#replicator.onUnreachable(progress);
   }
 
   entriesRead(peer: ServerId, firstIndex: Index, entries: readonly RaftEntry[]): void {
@@ -243,13 +243,13 @@ export class Leader {
 
   change(request: RequestId, change: MembershipChange): void {
     const core = this.#core;
-    const error = this.#refusal(change);
+    const error = this.#changeError(change);
     if (error !== undefined) {
       core.finish(request, error);
     } else if (core.commitIndex < this.firstIndex) {
       // A change before the first commit of a term could conflict with one of an earlier leader (raft-dev, 2015, "bug
       // in single-server membership changes").
-      this.#deferred = { request, change };
+      this.#changeAwaitingBarrier = { request, change };
     } else if (change.kind === 'assign' && change.role === 'voter' && !this.#isUpToDate(change.id)) {
       const { nowMs, log, settings } = core;
       this.#promotion = new Promotion(change.id, request, log.lastIndex, nowMs, settings.electionTimeoutMs);
@@ -263,7 +263,7 @@ export class Leader {
    * Appends the current configuration again. This needs no witness close, so it works even if the witness store is lost: the
    * voters stay the same, so nothing commits without the peer, and a peer that has the entry cannot use an earlier claim.
    */
-  renew(request: RequestId): void {
+  renewConfiguration(request: RequestId): void {
     const core = this.#core;
     if (!this.canPropose) core.finish(request, 'notLeader');
     else if (this.#isChanging || !core.witness.mayArm || core.witness.isClaimed) core.finish(request, 'cannotChange');
@@ -271,12 +271,12 @@ export class Leader {
   }
 
   /** Appends or rejects the change that was waiting for the witness to close the configuration. */
-  closeEnded(isClosed: boolean): void {
+  onWitnessCloseResult(isClosed: boolean): void {
     const core = this.#core;
-    const closing = this.#closing;
+    const closing = this.#changeAwaitingWitness;
     if (closing === undefined) return;
-    this.#closing = undefined;
-    if (this.canPropose && isClosed) return this.#appendAllowed(closing);
+    this.#changeAwaitingWitness = undefined;
+    if (this.canPropose && isClosed) return this.#appendApprovedChange(closing);
     // If the rejected change was the promotion of a spare, stop replicating to that spare.
     this.#syncProgress();
     core.finish(closing.request, this.canPropose ? 'notClosed' : 'notLeader');
@@ -298,7 +298,7 @@ export class Leader {
       core.finish(request, 'cannotChange');
       return;
     }
-    const chosen = target === 0n ? this.#successor() : this.#progress.get(target);
+    const chosen = target === 0n ? this.#chooseSuccessor() : this.#progress.get(target);
     const isVoter = chosen !== undefined && core.configurations.voters.some(({ id }) => id === chosen.peer.id);
     if (!isVoter) {
       core.finish(request, target === 0n ? 'notFound' : 'badId');
@@ -312,7 +312,7 @@ export class Leader {
    * Handles the loss of entries that could not be written, which may include a membership change. Called only on a leader without
    * peers, because a leader with peers steps down instead.
    */
-  unstoredDropped(): void {
+  onUnstoredEntriesDropped(): void {
     this.#leadWithoutBarrier();
     // Resume replication to members that the dropped change had removed.
     this.#syncProgress();
@@ -341,12 +341,12 @@ export class Leader {
   end(): void {
     const core = this.#core;
     this.confirmation.end();
-    if (this.#deferred !== undefined) core.finish(this.#deferred.request, 'notLeader');
-    if (this.#closing !== undefined) core.finish(this.#closing.request, 'notLeader');
+    if (this.#changeAwaitingBarrier !== undefined) core.finish(this.#changeAwaitingBarrier.request, 'notLeader');
+    if (this.#changeAwaitingWitness !== undefined) core.finish(this.#changeAwaitingWitness.request, 'notLeader');
     this.#endPromotion('notLeader');
     // The next leader may still commit the change, so its outcome is unknown.
     if (this.#changeRequest !== undefined) core.finish(this.#changeRequest, 'leadershipLost');
-    if (this.#transfer?.isSent === true) core.transferred(this.#transfer.request);
+    if (this.#transfer?.isSent === true) core.finishTransferOnNewLeader(this.#transfer.request);
     else if (this.#transfer !== undefined) core.finish(this.#transfer.request, 'leadershipLost');
   }
 
@@ -360,19 +360,19 @@ export class Leader {
   #appendChange(request: RequestId, change: MembershipChange): void {
     const core = this.#core;
     if (core.witness.mustClose) {
-      this.#closing = { request, change };
-      if (core.witness.isClaimed) this.closeEnded(false);
+      this.#changeAwaitingWitness = { request, change };
+      if (core.witness.isClaimed) this.onWitnessCloseResult(false);
       else core.witness.request('close');
       return;
     }
-    this.#appendAllowed({ request, change });
+    this.#appendApprovedChange({ request, change });
   }
 
-  #appendAllowed({ request, change }: RequestedChange): void {
+  #appendApprovedChange({ request, change }: RequestedChange): void {
     const core = this.#core;
     this.#appendConfiguration(request, changedConfiguration(core.configurations.current, change));
     if (request === INTERNAL_REQUEST && change.kind === 'assign' && change.role === 'spare')
-      this.#noteDemotion(change.id);
+      this.#recordDemotion(change.id);
   }
 
   #appendConfiguration(request: RequestId, next: Configuration): void {
@@ -397,7 +397,7 @@ export class Leader {
       if (id === core.id || this.#progress.has(id)) continue;
       if (role === 'spare' && this.#promotion?.server !== id) continue;
       const progress = new PeerProgress({ id, address }, core.log.lastIndex + 1);
-      progress.heardMs = core.nowMs;
+      progress.lastReplyMs = core.nowMs;
       // This member has not received the log so far, so earlier leaders may have appended entries that shrink a
       // database, which C dqlite 1.11.1 cannot apply. Voters are exempt: they caught up before their promotion.
       const known = findServer(core.configurations.committed, id)?.role ?? 'spare';
@@ -412,12 +412,12 @@ export class Leader {
     this.capabilities = capabilitiesOf([...this.#progress.values()]);
   }
 
-  #noteReply(from: RaftPeer, features: bigint | undefined): PeerProgress | undefined {
+  #recordReply(from: RaftPeer, features: bigint | undefined): PeerProgress | undefined {
     const progress = this.#progress.get(from.id);
     if (progress === undefined) return undefined;
     progress.isActive = true;
-    progress.heardMs = this.#core.nowMs;
-    if (progress.noteFeatures(features)) this.#updateCapabilities();
+    progress.lastReplyMs = this.#core.nowMs;
+    if (progress.recordFeatures(features)) this.#updateCapabilities();
     return progress;
   }
 
@@ -449,9 +449,9 @@ export class Leader {
     if (isChanged) this.#changeCommitted();
     if (core.role !== 'leader') return;
     this.confirmation.complete();
-    const deferred = this.#deferred;
+    const deferred = this.#changeAwaitingBarrier;
     if (deferred === undefined) return;
-    this.#deferred = undefined;
+    this.#changeAwaitingBarrier = undefined;
     this.change(deferred.request, deferred.change);
   }
 
@@ -476,20 +476,20 @@ export class Leader {
     if (core.configurations.isVoter || core.configurations.isChanging) return;
     // This leader is no longer a voter. Announce the commit to the other members, then ask the most up-to-date voter to
     // take over, so that the cluster need not wait for an election timeout.
-    const successor = this.#successor();
+    const successor = this.#chooseSuccessor();
     for (const progress of this.#progress.values()) this.#replicator.heartbeat(progress);
     if (successor !== undefined && successor.match === core.log.lastIndex) this.#sendTimeoutNow(successor);
     this.#transitions.becomeFollower(core.term, undefined);
   }
 
-  #refusal(change: MembershipChange): RaftErrorCode | undefined {
+  #changeError(change: MembershipChange): RaftErrorCode | undefined {
     if (!this.canPropose) return 'notLeader';
     if (this.#isChanging) return 'cannotChange';
     return changeError(this.#core.configurations.current, change);
   }
 
   get #isChanging(): boolean {
-    const isWaiting = this.#deferred !== undefined || this.#closing !== undefined;
+    const isWaiting = this.#changeAwaitingBarrier !== undefined || this.#changeAwaitingWitness !== undefined;
     return this.#core.configurations.isChanging || this.#promotion !== undefined || isWaiting;
   }
 
@@ -502,7 +502,7 @@ export class Leader {
     const core = this.#core;
     const promotion = this.#promotion;
     if (progress === undefined || promotion?.server !== progress.peer.id || !this.canPropose) return;
-    if (!promotion.progress(progress.match, core.log.lastIndex, core.nowMs)) return;
+    if (!promotion.recordProgress(progress.match, core.log.lastIndex, core.nowMs)) return;
     this.#promotion = undefined;
     this.#appendChange(promotion.request, { kind: 'assign', id: promotion.server, role: 'voter' });
   }
@@ -516,7 +516,7 @@ export class Leader {
   }
 
   /** Returns the voter with the highest match index. Prefers those that have replied lately, and are not damaged. */
-  #successor(): PeerProgress | undefined {
+  #chooseSuccessor(): PeerProgress | undefined {
     const core = this.#core;
     const candidates = core.configurations.voters.flatMap(({ id }) => this.#progress.get(id) ?? []);
     const active = candidates.filter(({ isActive, isTrusted }) => isActive && isTrusted);

@@ -66,7 +66,7 @@ export class Configurations {
   }
 
   /** Returns whether the committed or an uncommitted configuration has a member with this id and, if given, address. */
-  names(id: ServerId, address?: string): boolean {
+  includesServer(id: ServerId, address?: string): boolean {
     const isNamed = ({ configuration }: IndexedConfiguration): boolean => {
       const server = findServer(configuration, id);
       return server !== undefined && (address === undefined || server.address === address);
@@ -79,12 +79,12 @@ export class Configurations {
    * Each must share a member other than this node with an earlier configuration, unless it has no other members. Both id and
    * address must match, because the bootstrap nodes of different clusters usually have the same id.
    */
-  leadTo(...later: readonly { readonly servers: readonly RaftPeer[] }[]): boolean {
+  canPrecede(...later: readonly { readonly servers: readonly RaftPeer[] }[]): boolean {
     const known: RaftPeer[] = [];
     for (const { servers } of later) {
       const others = servers.filter(({ id }) => id !== this.#self);
       const isKnown = ({ id, address }: RaftPeer): boolean =>
-        this.names(id, address) || known.some(server => server.id === id && server.address === address);
+        this.includesServer(id, address) || known.some(server => server.id === id && server.address === address);
       if (others.length > 0 && !others.some(isKnown)) return false;
       known.push(...others);
     }
@@ -110,7 +110,7 @@ export class Configurations {
   /** Removes the configurations from `index` on. Returns whether the current configuration changed. */
   truncate(index: Index): boolean {
     const count = this.#uncommitted.length;
-    this.#uncommitted = this.#uncommitted.filter(placed => placed.index < index);
+    this.#uncommitted = this.#uncommitted.filter(entry => entry.index < index);
     this.#update();
     return this.#uncommitted.length !== count;
   }

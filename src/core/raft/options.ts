@@ -86,6 +86,6 @@ const DEFAULTS = {
   isFork: () => false,
 } as const;
 
-export function settingsOf(options: RaftOptions): RaftSettings {
+export function resolveSettings(options: RaftOptions): RaftSettings {
   return { ...DEFAULTS, ...options };
 }

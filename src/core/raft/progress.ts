@@ -18,8 +18,8 @@ import {
   acceptsSharedPages,
   acceptsParts,
   electionTimeoutOf,
-  fences,
-  freezes,
+  supportsFencing,
+  supportsFreezing,
   hasPageFile,
   isDamaged,
   wantsCommits,
@@ -50,7 +50,7 @@ interface UnackedMessage {
  * the leader gets one rejection per heartbeat, the member does not count towards a majority meanwhile, and a leader without a
  * majority steps down after one election timeout.
  */
-const MAX_REFUSED_MATCHES = 5;
+const LOST_ENTRY_REJECTIONS = 5;
 
 /** Maximum number of unanswered messages to track. Those with the highest last index are dropped first, which is safe. */
 const MAX_UNACKED = 64;
@@ -69,7 +69,7 @@ export class PeerProgress {
   /** Whether the member has replied since the last quorum check. */
   isActive = false;
   /** When the member last replied, or when this leader began to replicate to it. */
-  heardMs: number = -Infinity;
+  lastReplyMs: number = -Infinity;
   /** How long the member took to answer its last read probe; Infinity if the response is overdue or no probe was sent. */
   responseMs: number = Infinity;
   /** The number of the newest read probe that the member has answered. */
@@ -93,7 +93,7 @@ export class PeerProgress {
    */
   isVersionKnown = false;
   /** Whether the member runs C dqlite 1.11.1, whose results have 24 bytes; undefined before the first result. */
-  isOld: boolean | undefined = undefined;
+  isLegacyVersion: boolean | undefined = undefined;
   /** Entries up to this index may shrink a database: earlier leaders appended them before this member received the log. */
   maybeShrunkIndex: Index = 0;
   /** Whether the member can apply parts of transactions, and forks; undefined before the first reply. */
@@ -120,11 +120,11 @@ export class PeerProgress {
   /** To repair the member, the leader sends a snapshot instead of the entries up to this index (see `repair.ts`). */
   repairIndex: Index = 0;
   /** During a repair, the deadline for the snapshot transfer to start. Otherwise, the earliest time for the next repair. */
-  repairMs: number = -Infinity;
+  repairDeadlineMs: number = -Infinity;
   /** The number of snapshots that have failed to repair the current damage. */
   failedRepairs = 0;
   /** The number of rejections in a row of an entry that the member had acknowledged. */
-  refusedMatches = 0;
+  rejectionsOfAckedEntry = 0;
   /** The feature word of the last reply, cached because decoding it for each reply would allocate a dozen BigInts. */
   #features: bigint | undefined = undefined;
   readonly #inflight = new Queue<InflightMessage>();
@@ -146,12 +146,12 @@ export class PeerProgress {
    * because it may have forgotten its term and vote too.
    */
   get isTrusted(): boolean {
-    return this.refusedMatches === 0;
+    return this.rejectionsOfAckedEntry === 0;
   }
 
   /** Whether the member lacks entries that it had acknowledged. */
   get hasLostEntries(): boolean {
-    return this.refusedMatches >= MAX_REFUSED_MATCHES;
+    return this.rejectionsOfAckedEntry >= LOST_ENTRY_REJECTIONS;
   }
 
   /**
@@ -176,11 +176,11 @@ export class PeerProgress {
   }
 
   /** Records the feature word of a reply. Returns whether the member's features may have changed. */
-  noteFeatures(features: bigint | undefined): boolean {
+  recordFeatures(features: bigint | undefined): boolean {
     if (this.isVersionKnown && features === this.#features) return false;
     this.#features = features;
     this.isVersionKnown = true;
-    this.isOld = features === undefined;
+    this.isLegacyVersion = features === undefined;
     this.electionTimeoutMs = electionTimeoutOf(features);
     this.acceptsParts = acceptsParts(features);
     this.acceptsForks = acceptsForks(features);
@@ -188,13 +188,13 @@ export class PeerProgress {
     this.isDamaged = isDamaged(features);
     if (!this.isDamaged) this.failedRepairs = 0;
     this.hasPageFile = hasPageFile(features);
-    this.fences = fences(features);
-    this.freezes = freezes(features);
+    this.fences = supportsFencing(features);
+    this.freezes = supportsFreezing(features);
     this.wantsCommits = wantsCommits(features);
     return true;
   }
 
-  probe(next: Index): void {
+  enterProbeState(next: Index): void {
     this.state = 'probe';
     this.next = Math.max(next, this.match + 1);
     this.isWaiting = false;
@@ -202,7 +202,7 @@ export class PeerProgress {
     this.#inflightBytes = 0;
   }
 
-  pipeline(): void {
+  enterPipelineState(): void {
     this.state = 'pipeline';
     this.next = this.match + 1;
     this.isWaiting = false;
@@ -216,7 +216,7 @@ export class PeerProgress {
       this.nextSnapshotMs = nowMs + Math.min(SNAPSHOT_PAUSE_MS * 2 ** this.failedSnapshots, MAX_SNAPSHOT_PAUSE_MS);
     }
     this.failedSnapshots++;
-    this.probe(this.match + 1);
+    this.enterProbeState(this.match + 1);
   }
 
   startSnapshot(index: Index): void {
@@ -229,7 +229,7 @@ export class PeerProgress {
   }
 
   /** Records that an AppendEntries with `count` entries was sent. */
-  sent(previousIndex: Index, count: number, bytes: number, barrierIndex: Index): void {
+  recordSent(previousIndex: Index, count: number, bytes: number, barrierIndex: Index): void {
     const lastIndex = previousIndex + count;
     if (this.mayOverstateMatch(barrierIndex)) this.#addUnacked({ previousIndex, lastIndex });
     if (this.state === 'probe') this.isWaiting = true;
@@ -258,7 +258,7 @@ export class PeerProgress {
     return message === undefined ? this.match : Math.min(lastIndex, message.lastIndex);
   }
 
-  acknowledged(index: Index): void {
+  recordAck(index: Index): void {
     this.match = index;
     this.next = Math.max(this.next, index + 1);
     for (let first = this.#inflight.peek(); first !== undefined && first.lastIndex <= index;) {
@@ -269,7 +269,7 @@ export class PeerProgress {
   }
 
   /** Notes the rejection of a message with this previous index. */
-  rejected(previousIndex: Index): void {
+  recordRejection(previousIndex: Index): void {
     const position = this.#unacked.findIndex(message => message.previousIndex === previousIndex);
     if (position !== -1) this.#unacked.splice(position, 1);
   }

@@ -32,7 +32,7 @@ export class Promotion {
   }
 
   /** Records the server's new match index, which may end the round. Returns whether the server has caught up. */
-  progress(match: Index, lastIndex: Index, nowMs: number): boolean {
+  recordProgress(match: Index, lastIndex: Index, nowMs: number): boolean {
     if (match < this.#target) return false;
     if (match === lastIndex || nowMs - this.#startMs < this.#electionTimeoutMs) return true;
     this.#round++;

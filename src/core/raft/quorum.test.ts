@@ -71,14 +71,14 @@ test('the latest configuration stays in effect across commits and truncations', 
 test('an ambiguous acknowledgement from a C dqlite node is attributed to the pending message with the lowest last index', () => {
   const progress = new PeerProgress({ id: 2n, address: 'n2' }, 1);
   const barrierIndex = 100;
-  progress.sent(40, 10, 80, barrierIndex);
-  progress.sent(40, 10, 80, barrierIndex);
+  progress.recordSent(40, 10, 80, barrierIndex);
+  progress.recordSent(40, 10, 80, barrierIndex);
   assert.equal(progress.provenMatch(90, barrierIndex), 50);
-  progress.acknowledged(50);
-  progress.sent(50, 10, 80, barrierIndex);
+  progress.recordAck(50);
+  progress.recordSent(50, 10, 80, barrierIndex);
   assert.equal(progress.provenMatch(90, barrierIndex), 50, 'perhaps the second answer to what was sent twice');
   assert.equal(progress.provenMatch(90, barrierIndex), 60);
   assert.equal(progress.provenMatch(90, barrierIndex), 50, 'nothing is left to answer: it shows nothing new');
-  progress.acknowledged(100);
+  progress.recordAck(100);
   assert.equal(progress.provenMatch(120, barrierIndex), 120, 'it has an entry of this leadership');
 });

@@ -12,7 +12,7 @@ import { Election } from './election.ts';
 import { Follower } from './follower.ts';
 import { Leader } from './leader.ts';
 import type { InstallSnapshot, RaftMessage } from './messages.ts';
-import { messageError } from './oddities.ts';
+import { messageError } from './message-validation.ts';
 import type { LoadedState, RaftOptions } from './options.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Transitions } from './roles.ts';
@@ -32,7 +32,7 @@ import type {
 import type { Witness } from './witness.ts';
 
 /** Returns the warning about a peer whose cluster has none of the members that this node knows. Such a peer is ignored. */
-const unknownCluster = (peer: RaftPeer, self: ServerId): string =>
+const unknownClusterMessage = (peer: RaftPeer, self: ServerId): string =>
   'its cluster has a member with the address of this node, but this node knows none of the other members. If they were all ' +
   'replaced while this node was down, this node must rejoin: stop it, move its directory aside, and start it with ' +
   `"dqlite-node serve --join ${peer.address}" and its usual options. If that is a different cluster, remove the member from it: ` +
@@ -42,7 +42,7 @@ const unknownCluster = (peer: RaftPeer, self: ServerId): string =>
  * The message kinds from which a node learns of a new leader. TimeoutNow is excluded, because a node accepts it only from the
  * leader that it already follows.
  */
-const SENT_BY_LEADERS = { appendEntries: true, readProbe: true, installSnapshot: true };
+const LEADER_MESSAGE_KINDS = { appendEntries: true, readProbe: true, installSnapshot: true };
 
 /**
  * Every member keeps this much recent entry data in memory, so that a new leader can usually update followers without reading its
@@ -110,7 +110,7 @@ export class Raft {
   }
 
   get witness(): Readonly<
-    Pick<Witness, 'index' | 'peer' | 'decision' | 'isArmed' | 'isBound' | 'isInStep' | 'isHeld' | 'mayArm'>
+    Pick<Witness, 'index' | 'peer' | 'decision' | 'isArmed' | 'isBound' | 'hasCaughtUp' | 'isHeld' | 'mayArm'>
   > {
     return this.#core.witness;
   }
@@ -183,13 +183,13 @@ export class Raft {
   }
 
   /** On a leader, whether a member is still waiting for the announcement of the latest commit. See `announce`. */
-  get hasUnannounced(): boolean {
-    return this.#leader?.hasUnannounced === true;
+  get hasUnannouncedCommit(): boolean {
+    return this.#leader?.hasUnannouncedCommit === true;
   }
 
   /** Leader: the oldest entry that must stay on disk, because a member will need it after its current snapshot. */
-  get oldestNeeded(): Index | undefined {
-    return this.#leader?.oldestNeeded;
+  get oldestNeededIndex(): Index | undefined {
+    return this.#leader?.oldestNeededIndex;
   }
 
   /** Returns whether this node holds a leader lease at `nowMs`. The lease confirms reads executed before that time. */
@@ -237,13 +237,13 @@ export class Raft {
         if (core.leader === undefined) this.#election.leadIfOnlyVoter();
         break;
       case 'found':
-        this.#found(input.snapshot);
+        this.#bootstrap(input.snapshot);
         break;
       case 'tick':
         this.#tick(nowMs);
         break;
       case 'received':
-        if (this.#isAccepted(input.from, input.message)) this.#received(input.from, input.message);
+        if (this.#isAccepted(input.from, input.message)) this.#dispatchMessage(input.from, input.message);
         break;
       case 'membersRead':
         this.#membersRead(input.from, input.servers);
@@ -255,7 +255,7 @@ export class Raft {
         this.#election.campaign();
         break;
       case 'unreachable':
-        this.#leader?.unreachable(input.peer);
+        this.#leader?.onUnreachable(input.peer);
         break;
       case 'propose':
         this.#leader?.propose(input.entries);
@@ -276,7 +276,7 @@ export class Raft {
         }
         break;
       case 'hurry':
-        this.#leader?.confirmation.hurry();
+        this.#leader?.confirmation.probeAllIfOverdue();
         break;
       case 'bind':
         core.witness.bind(input.index, input.term);
@@ -291,17 +291,17 @@ export class Raft {
         this.#witnessAnswered(input.index, input.decision);
         break;
       case 'closeFailed':
-        this.#leader?.closeEnded(false);
+        this.#leader?.onWitnessCloseResult(false);
         break;
       case 'notArmed':
-        this.#leader?.closeEnded(!core.witness.isBound);
+        this.#leader?.onWitnessCloseResult(!core.witness.isBound);
         break;
       case 'witnessUsed':
         core.witness.isUsed = true;
         break;
       case 'renew':
         if (this.#leader === undefined) core.finish(input.request, 'notLeader');
-        else this.#leader.renew(input.request);
+        else this.#leader.renewConfiguration(input.request);
         break;
       case 'wantCommits':
         core.wantCommits(input.isWanted);
@@ -313,12 +313,12 @@ export class Raft {
         if (core.termStored()) this.#election.termStored();
         break;
       case 'stored':
-        if (!core.stored(input.index)) break;
+        if (!core.onStored(input.index)) break;
         if (this.#leader === undefined) {
-          this.#follower.stored();
-          this.#election.stored();
+          this.#follower.onStored();
+          this.#election.onStored();
         } else {
-          this.#leader.stored();
+          this.#leader.onStored();
         }
         break;
       case 'storeFailed':
@@ -330,8 +330,8 @@ export class Raft {
         this.#leader?.appendBarrier();
         break;
       case 'truncated':
-        core.truncated();
-        this.#election.stored();
+        core.onTruncated();
+        this.#election.onStored();
         break;
       case 'entriesRead':
         this.#leader?.entriesRead(input.peer, input.firstIndex, input.entries);
@@ -379,8 +379,8 @@ export class Raft {
 
   #witnessAnswered(index: Index, decision: WitnessDecision | undefined): void {
     const core = this.#core;
-    if (!core.witness.answered(index, decision)) return;
-    if (core.witness.isBound) this.#leader?.closeEnded(decision === 'closed');
+    if (!core.witness.onStoreResponse(index, decision)) return;
+    if (core.witness.isBound) this.#leader?.onWitnessCloseResult(decision === 'closed');
     // The peer will take over, so clients need not wait for the quorum check.
     if (this.#leader !== undefined && core.witness.isClaimed && !core.witness.hasWon)
       this.#becomeFollower(core.term, undefined);
@@ -392,7 +392,7 @@ export class Raft {
     else this.#leader.takeOver(this.#core.witness.peer!.id);
   }
 
-  #found(snapshot: SnapshotInfo | undefined): void {
+  #bootstrap(snapshot: SnapshotInfo | undefined): void {
     const core = this.#core;
     assert(core.log.lastIndex === 0 && core.term <= 1, 'only a node without a log founds a cluster');
     const configuration: Configuration = { servers: [{ ...core.self, role: 'voter' }] };
@@ -422,7 +422,7 @@ export class Raft {
    * Returns whether to handle a message. Any process that can connect can claim to be a member. A sender that this
    * node's configurations do not name may still be a new member, added by an entry that this node lacks. Its message is
    * ignored if this node leads, is the only voter, or has heard from another leader within an election timeout.
-   * Otherwise the messages in `SENT_BY_LEADERS` are handled, and others only if the sender may be a member
+   * Otherwise the messages in `LEADER_MESSAGE_KINDS` are handled, and others only if the sender may be a member
    * (`mayBeMember`).
    */
   #isAccepted(from: PeerSender, message: RaftMessage): boolean {
@@ -430,14 +430,14 @@ export class Raft {
     // After winning the witness's decision, this node waits for the peer's lease to expire. Any response could extend
     // it.
     if (core.witness.hasWon) return false;
-    const oddity = messageError(from, message, core.term);
-    if (oddity !== undefined) {
-      core.emit({ kind: 'violation', peer: from.id, reason: oddity });
+    const reason = messageError(from, message, core.term);
+    if (reason !== undefined) {
+      core.emit({ kind: 'violation', peer: from.id, reason });
       return false;
     }
     const { configurations } = core;
-    const isFromLeader = message.kind in SENT_BY_LEADERS;
-    if (configurations.names(from.id, isFromLeader ? from.address : undefined)) return true;
+    const isFromLeader = message.kind in LEADER_MESSAGE_KINDS;
+    if (configurations.includesServer(from.id, isFromLeader ? from.address : undefined)) return true;
     if (core.role === 'leader' || configurations.isOnlyVoter || this.#election.hasOtherLeader(from)) return false;
     if (isFromLeader || core.mayBeMember(from)) return true;
     // Never vote for a candidate of another cluster: it could win with this vote and overwrite committed entries there.
@@ -452,11 +452,11 @@ export class Raft {
   #membersRead(from: RaftPeer, servers: readonly RaftPeer[]): void {
     const core = this.#core;
     const isMember = servers.some(({ id, address }) => id === from.id && address === from.address);
-    if (isMember && core.configurations.leadTo({ servers })) core.addProven(from);
-    else core.emit({ kind: 'violation', peer: from.id, reason: unknownCluster(from, core.id) });
+    if (isMember && core.configurations.canPrecede({ servers })) core.addVerifiedMember(from);
+    else core.emit({ kind: 'violation', peer: from.id, reason: unknownClusterMessage(from, core.id) });
   }
 
-  #received(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void {
+  #dispatchMessage(from: PeerSender, message: Exclude<RaftMessage, InstallSnapshot>): void {
     const core = this.#core;
     switch (message.kind) {
       case 'requestVote':
@@ -477,12 +477,12 @@ export class Raft {
       case 'appendEntriesResult':
       case 'readProbeResult':
         // This node sends requests only to members, so it adopts a higher term only from a member's response.
-        if (message.term > core.term && core.configurations.names(from.id)) {
+        if (message.term > core.term && core.configurations.includesServer(from.id)) {
           this.#becomeFollower(message.term, undefined);
         }
         if (this.#leader === undefined || message.term !== core.term) return;
-        if (message.kind === 'appendEntriesResult') this.#leader.result(from, message);
-        else this.#leader.probeResult(from, message);
+        if (message.kind === 'appendEntriesResult') this.#leader.onAppendResult(from, message);
+        else this.#leader.onProbeResult(from, message);
         return;
     }
   }
@@ -494,7 +494,7 @@ export class Raft {
     if (mustEnd) this.#becomeFollower(core.term, undefined);
     core.dropUnstored();
     if (this.#leader === undefined) this.#follower.storeFailed();
-    else this.#leader.unstoredDropped();
+    else this.#leader.onUnstoredEntriesDropped();
     // A leader without peers continues leading. But if the lost entries had removed the other members, it has peers
     // again, and must step down too.
     if (this.#leader?.hasPeers === true) this.#becomeFollower(core.term, undefined);

@@ -36,15 +36,15 @@ const MAX_ROUNDS = 4;
 const MAX_REPEATED_ROUNDS = 16;
 /** The length of a lease, as a fraction of the election timeout. */
 const LEASE_FRACTION = 0.8;
-/** A probe number consists of the term, modulo `TERMS`, and a counter. All numbers are safe integers. */
-const TERMS = 2 ** 20;
+/** A probe number consists of the term, modulo `TERM_MODULUS`, and a counter. All numbers are safe integers. */
+const TERM_MODULUS = 2 ** 20;
 const PROBES_PER_TERM = 2 ** 32;
 
 export class Reads {
   readonly #rounds = new Queue<Round>();
-  #waiting: RequestId[] = [];
+  #waitingReads: RequestId[] = [];
   /** When the newest probes were sent. Their numbers are consecutive, up to `#lastNumber`. */
-  readonly #sent = new Queue<number>();
+  readonly #probeTimesMs = new Queue<number>();
   #lastNumber: number;
   #lastReadMs = -Infinity;
   /** Whether responses to probes extend a lease. */
@@ -52,7 +52,7 @@ export class Reads {
 
   constructor(term: Term, isLeasing: boolean) {
     // Include the term so that probe numbers never repeat: a voter may answer a probe from an earlier term or run late.
-    this.#lastNumber = (term % TERMS) * PROBES_PER_TERM;
+    this.#lastNumber = (term % TERM_MODULUS) * PROBES_PER_TERM;
     this.isLeasing = isLeasing;
   }
 
@@ -65,28 +65,28 @@ export class Reads {
   }
 
   add(request: RequestId, nowMs: number): void {
-    this.#waiting.push(request);
+    this.#waitingReads.push(request);
     this.#lastReadMs = nowMs;
   }
 
   /** Records that a lease confirmed a read, so that the next heartbeats renew the lease. */
-  touch(nowMs: number): void {
+  recordLeaseRead(nowMs: number): void {
     this.#lastReadMs = nowMs;
   }
 
   /** The oldest round that waits for answers. */
-  get oldest(): Pick<Round, 'number' | 'sentMs'> | undefined {
+  get oldestRound(): Pick<Round, 'number' | 'sentMs'> | undefined {
     return this.#rounds.peek();
   }
 
   /** Starts a round if reads are waiting and fewer than `MAX_ROUNDS` rounds are unanswered. Returns its probe number. */
   nextRound(nowMs: number): number | undefined {
-    if (this.#waiting.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
+    if (this.#waitingReads.length === 0 || this.#rounds.length >= MAX_ROUNDS) return undefined;
     return this.startRound(nowMs);
   }
 
   /** At each heartbeat: starts a round if answers are overdue or the lease needs renewal. Returns its probe number. */
-  repeat(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
+  startRoundIfDue(nowMs: number, heartbeatMs: number, electionTimeoutMs: number): number | undefined {
     const oldest = this.#rounds.peek();
     const isOverdue = oldest !== undefined && nowMs - oldest.sentMs >= heartbeatMs;
     const isLeaseWanted = this.isLeasing && nowMs - this.#lastReadMs < electionTimeoutMs;
@@ -103,17 +103,19 @@ export class Reads {
       const oldest = this.#rounds.shift()!;
       this.#rounds.peek()!.requests.push(...oldest.requests);
     }
-    this.#rounds.push({ number, sentMs: nowMs, requests: this.#waiting });
-    this.#waiting = [];
-    this.#sent.push(nowMs);
-    if (this.#sent.length > 2 * MAX_REPEATED_ROUNDS) this.#sent.shift();
+    this.#rounds.push({ number, sentMs: nowMs, requests: this.#waitingReads });
+    this.#waitingReads = [];
+    this.#probeTimesMs.push(nowMs);
+    if (this.#probeTimesMs.length > 2 * MAX_REPEATED_ROUNDS) this.#probeTimesMs.shift();
     return number;
   }
 
   /** Returns when a probe was sent; undefined if it is not among the newest ones. */
   sentAt(number: number): number | undefined {
     const age = this.#lastNumber - number;
-    return age >= 0 && age < this.#sent.length ? this.#sent.at(this.#sent.length - 1 - age) : undefined;
+    return age >= 0 && age < this.#probeTimesMs.length
+      ? this.#probeTimesMs.at(this.#probeTimesMs.length - 1 - age)
+      : undefined;
   }
 
   /** Removes the confirmed reads and returns them. `others`: the voters without the leader. */
@@ -140,8 +142,8 @@ export class Reads {
 
   /** Removes and returns all waiting reads. Called when the leadership ends. */
   drain(): RequestId[] {
-    const requests = [...this.#rounds.drain().flatMap(round => round.requests), ...this.#waiting];
-    this.#waiting = [];
+    const requests = [...this.#rounds.drain().flatMap(round => round.requests), ...this.#waitingReads];
+    this.#waitingReads = [];
     return requests;
   }
 }

@@ -19,14 +19,14 @@ const isInRepair = ({ repairIndex, match }: PeerProgress): boolean => repairInde
  * Whether the other voters can commit entries while this member receives none. A voter that is being probed counts only
  * during the transfer of the snapshot, which is too expensive to cancel for a reconnection.
  */
-function canDoWithout(core: Core, members: Members, member: PeerProgress): boolean {
+function hasQuorumWithout(core: Core, members: Members, member: PeerProgress): boolean {
   const { voters } = core.configurations;
   const isAvailable = (other: PeerProgress | undefined): boolean =>
     (other?.state === 'pipeline' || (other?.state === 'probe' && member.state === 'snapshot')) &&
     other !== member &&
     other.isTrusted &&
     !isInRepair(other) &&
-    core.nowMs - other.heardMs < core.settings.electionTimeoutMs;
+    core.nowMs - other.lastReplyMs < core.settings.electionTimeoutMs;
   return voters.filter(({ id }) => id === core.id || isAvailable(members.get(id))).length >= majorityOf(voters.length);
 }
 
@@ -37,16 +37,16 @@ export function abandonStalledRepairs(core: Core, members: Members): void {
     if (member.state === 'snapshot') {
       // Keep the transfer if the member's next entry is no longer in the log: it would need the snapshot anyway.
       const canResume = member.match + 1 >= core.log.firstIndex && core.log.termAt(member.match) !== undefined;
-      if (!canResume || canDoWithout(core, members, member)) continue;
-      member.probe(member.match + 1);
+      if (!canResume || hasQuorumWithout(core, members, member)) continue;
+      member.enterProbeState(member.match + 1);
     } else if (member.snapshotIndex >= member.repairIndex) {
       member.failedRepairs++;
-    } else if (core.nowMs < member.repairMs && !core.isDamaged && canDoWithout(core, members, member)) {
+    } else if (core.nowMs < member.repairDeadlineMs && !core.isDamaged && hasQuorumWithout(core, members, member)) {
       continue;
     }
     member.repairIndex = 0;
     const pauseMs = core.settings.installSnapshotTimeoutMs * 2 ** Math.min(member.failedRepairs, MAX_DOUBLINGS);
-    member.repairMs = core.nowMs + pauseMs;
+    member.repairDeadlineMs = core.nowMs + pauseMs;
   }
 }
 
@@ -55,10 +55,10 @@ export function beginRepair(core: Core, members: Members): boolean {
   if (core.isDamaged) return false;
   for (const member of members.values()) {
     const isDue =
-      member.isDamaged && member.state === 'pipeline' && !isInRepair(member) && core.nowMs >= member.repairMs;
-    if (!isDue || !canDoWithout(core, members, member)) continue;
+      member.isDamaged && member.state === 'pipeline' && !isInRepair(member) && core.nowMs >= member.repairDeadlineMs;
+    if (!isDue || !hasQuorumWithout(core, members, member)) continue;
     member.repairIndex = core.log.lastIndex + 1;
-    member.repairMs = core.nowMs + core.settings.installSnapshotTimeoutMs;
+    member.repairDeadlineMs = core.nowMs + core.settings.installSnapshotTimeoutMs;
     return true;
   }
   return false;

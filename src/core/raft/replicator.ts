@@ -56,49 +56,49 @@ export class LogReplicator {
   }
 
   /** Handles an acknowledgement. Returns whether the match index has grown. */
-  accepted(progress: PeerProgress, lastIndex: Index): boolean {
+  onAccepted(progress: PeerProgress, lastIndex: Index): boolean {
     const { log } = this.#core;
-    progress.refusedMatches = 0;
+    progress.rejectionsOfAckedEntry = 0;
     const index = Math.min(progress.provenMatch(lastIndex, this.#barrierIndex), log.lastIndex);
-    const isMore = index > progress.match;
-    if (isMore) {
-      progress.acknowledged(index);
+    const hasAdvanced = index > progress.match;
+    if (hasAdvanced) {
+      progress.recordAck(index);
       progress.failedSnapshots = 0;
       progress.nextSnapshotMs = -Infinity;
     }
     if (progress.state === 'snapshot') {
-      if (progress.match < progress.snapshotIndex) return isMore;
-      progress.probe(progress.match + 1);
+      if (progress.match < progress.snapshotIndex) return hasAdvanced;
+      progress.enterProbeState(progress.match + 1);
     }
-    if (progress.state === 'probe' && (isMore || progress.next === progress.match + 1)) {
+    if (progress.state === 'probe' && (hasAdvanced || progress.next === progress.match + 1)) {
       // While the responses of a C member are ambiguous, send one message at a time.
-      if (!progress.mayOverstateMatch(this.#barrierIndex)) progress.pipeline();
-      else if (isMore) progress.probe(progress.match + 1);
+      if (!progress.mayOverstateMatch(this.#barrierIndex)) progress.enterPipelineState();
+      else if (hasAdvanced) progress.enterProbeState(progress.match + 1);
       // The member reported a higher index than this response can prove. Send the next message immediately to verify
       // it.
       else if (lastIndex > index) progress.isWaiting = false;
     }
     this.replicate(progress);
-    return isMore;
+    return hasAdvanced;
   }
 
-  rejected(progress: PeerProgress, rejected: Index, hint: Index): void {
-    progress.rejected(rejected);
+  onRejected(progress: PeerProgress, rejected: Index, hint: Index): void {
+    progress.recordRejection(rejected);
     switch (progress.state) {
       case 'probe': {
         if (rejected !== progress.next - 1) return;
         // Either this is a late response to an old message, or the member has lost entries. The next heartbeat retries.
         if (rejected <= progress.match) {
-          progress.refusedMatches++;
+          progress.rejectionsOfAckedEntry++;
           return;
         }
-        progress.probe(Math.max(1, Math.min(rejected, hint + 1)));
+        progress.enterProbeState(Math.max(1, Math.min(rejected, hint + 1)));
         this.replicate(progress);
         return;
       }
       case 'pipeline':
         if (rejected < progress.match) return;
-        progress.probe(progress.match + 1);
+        progress.enterProbeState(progress.match + 1);
         this.replicate(progress);
         return;
       case 'snapshot':
@@ -116,11 +116,11 @@ export class LogReplicator {
     this.replicate(progress);
   }
 
-  unreachable(progress: PeerProgress): void {
+  onUnreachable(progress: PeerProgress): void {
     progress.isVersionKnown = false;
     // Snapshots have a separate connection. The host reports its end with `snapshotNotSent`.
     if (progress.state === 'snapshot' && progress.snapshotDeadlineMs === Infinity) return;
-    progress.probe(progress.resumeIndex);
+    progress.enterProbeState(progress.resumeIndex);
     progress.isWaiting = true;
   }
 
@@ -131,7 +131,7 @@ export class LogReplicator {
       progress.snapshotDeadlineMs = nowMs + settings.installSnapshotTimeoutMs;
       return;
     }
-    progress.probe(progress.match + 1);
+    progress.enterProbeState(progress.match + 1);
     progress.isWaiting = true;
   }
 
@@ -141,7 +141,7 @@ export class LogReplicator {
     const isWanted = progress.state !== 'snapshot' && progress.next === firstIndex && !progress.isWaiting;
     const isCurrent = entries.every((entry, i) => log.termAt(firstIndex + i) === entry.term);
     if (isWanted && isCurrent && entries.length > 0 && log.termAt(firstIndex - 1) !== undefined) {
-      const applicable = this.#applicable(progress, firstIndex, entries);
+      const applicable = this.#applicableEntries(progress, firstIndex, entries);
       if (applicable.length > 0) this.#send(progress, firstIndex - 1, applicable);
       this.replicate(progress);
     } else if (entries.length > 0) {
@@ -165,17 +165,17 @@ export class LogReplicator {
     const { next } = progress;
     // A member that has not replied yet is assumed to run C dqlite 1.11.1. If that assumption calls for a snapshot,
     // `#sendSnapshot` sends only a liveness probe.
-    const needsSnapshot = next <= this.#unsafeIndex(progress);
+    const needsSnapshot = next <= this.#lastWithheldIndex(progress);
     if (needsSnapshot || log.termAt(next - 1) === undefined || next < log.firstIndex) {
       this.#sendSnapshot(progress);
       return false;
     }
     if (next <= log.lastIndex && next < log.dataIndex) {
-      this.#read(progress);
+      this.#requestDiskRead(progress);
       return false;
     }
     const entries = next > log.lastIndex ? [] : log.slice(next, settings.maxBatchBytes);
-    const applicable = this.#applicable(progress, next, entries);
+    const applicable = this.#applicableEntries(progress, next, entries);
     if (entries.length > 0 && applicable.length === 0) {
       this.#sendSnapshot(progress);
       return false;
@@ -185,17 +185,24 @@ export class LogReplicator {
   }
 
   /** Returns the last entry that the member may be unable to apply, or must not get before its repair; otherwise 0. */
-  #unsafeIndex(progress: PeerProgress): Index {
-    const { isVersionKnown, isOld, acceptsParts, acceptsForks, maybeShrunkIndex, withheldPart, withheldFork } =
-      progress;
-    const shrunk = isVersionKnown && isOld === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
+  #lastWithheldIndex(progress: PeerProgress): Index {
+    const {
+      isVersionKnown,
+      isLegacyVersion,
+      acceptsParts,
+      acceptsForks,
+      maybeShrunkIndex,
+      withheldPart,
+      withheldFork,
+    } = progress;
+    const shrunk = isVersionKnown && isLegacyVersion === false ? 0 : Math.max(this.#core.shrunkIndex, maybeShrunkIndex);
     const part = isVersionKnown && acceptsParts === true ? 0 : withheldPart;
     const fork = isVersionKnown && acceptsForks === true ? 0 : withheldFork;
     return Math.max(shrunk, part, fork, progress.repairIndex);
   }
 
   /** Returns the entries before the first part of a transaction or fork that the member cannot apply. */
-  #applicable(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): readonly RaftEntry[] {
+  #applicableEntries(progress: PeerProgress, firstIndex: Index, entries: readonly RaftEntry[]): readonly RaftEntry[] {
     const acceptsParts = progress.isVersionKnown && progress.acceptsParts === true;
     if (acceptsParts && progress.acceptsForks === true) return entries;
     const { isPart, isFork } = this.#core.settings;
@@ -217,7 +224,7 @@ export class LogReplicator {
       this.#sendLivenessProbe(progress);
     } else {
       // The member's next entries were compacted into a new snapshot.
-      progress.probe(progress.match + 1);
+      progress.enterProbeState(progress.match + 1);
       this.#sendEntries(progress);
     }
   }
@@ -239,13 +246,13 @@ export class LogReplicator {
     for (const entry of entries) bytes += entry.data.length;
     this.sentIndex = Math.max(this.sentIndex, previousIndex + entries.length);
     progress.lastSentMs = core.nowMs;
-    progress.sent(previousIndex, entries.length, bytes, this.#barrierIndex);
+    progress.recordSent(previousIndex, entries.length, bytes, this.#barrierIndex);
     const { term, commitIndex } = core;
     progress.announcedCommit = commitIndex;
     core.send(progress.peer, { kind: 'appendEntries', term, previousIndex, previousTerm, commitIndex, entries });
   }
 
-  #read(progress: PeerProgress): void {
+  #requestDiskRead(progress: PeerProgress): void {
     if (progress.isReading) return;
     const { log, settings } = this.#core;
     progress.isReading = true;
@@ -263,15 +270,15 @@ export class LogReplicator {
     const { nowMs, settings, snapshot } = core;
     if (!progress.isActive || !progress.isVersionKnown) {
       // The member may be down or may not need a snapshot. Probe it first, because a snapshot can be gigabytes.
-      progress.probe(progress.resumeIndex);
+      progress.enterProbeState(progress.resumeIndex);
       this.#sendLivenessProbe(progress);
       return;
     }
-    const wanted = Math.max(1, this.#unsafeIndex(progress));
+    const wanted = Math.max(1, this.#lastWithheldIndex(progress));
     const isMissing = snapshot === undefined || snapshot.index < wanted;
     if (isMissing || nowMs < progress.nextSnapshotMs) {
       if (isMissing) core.emit({ kind: 'takeSnapshot', index: wanted });
-      progress.probe(progress.match + 1);
+      progress.enterProbeState(progress.match + 1);
       // Every probe response calls this method again, so send at most one probe per heartbeat interval.
       if (nowMs - progress.lastSentMs >= settings.heartbeatMs) this.#sendLivenessProbe(progress);
       else progress.isWaiting = true;

@@ -19,23 +19,23 @@ export interface Demotion {
 }
 
 /** The first 8 bytes of a demotion barrier: "restore" and a NUL. The server id follows. C dqlite sees an ordinary barrier. */
-const MARK = 0x0065726f_74736572n;
-const SIZE = 16;
+const DEMOTION_MAGIC = 0x0065726f_74736572n;
+const DEMOTION_SIZE = 16;
 
 /** Returns the data of the barrier that records the demotion of `server`. */
 export function encodeDemotion(server: ServerId): Uint8Array {
-  const data = new Uint8Array(SIZE);
+  const data = new Uint8Array(DEMOTION_SIZE);
   const view = new DataView(data.buffer);
-  view.setBigUint64(0, MARK, true);
+  view.setBigUint64(0, DEMOTION_MAGIC, true);
   view.setBigUint64(8, server, true);
   return data;
 }
 
 /** Returns the server id in a demotion barrier; undefined for other barriers. */
 export function decodeDemotion(data: Uint8Array): ServerId | undefined {
-  if (data.length !== SIZE) return undefined;
-  const view = new DataView(data.buffer, data.byteOffset, SIZE);
-  return view.getBigUint64(0, true) === MARK ? view.getBigUint64(8, true) : undefined;
+  if (data.length !== DEMOTION_SIZE) return undefined;
+  const view = new DataView(data.buffer, data.byteOffset, DEMOTION_SIZE);
+  return view.getBigUint64(0, true) === DEMOTION_MAGIC ? view.getBigUint64(8, true) : undefined;
 }
 
 /**

@@ -128,7 +128,7 @@ export type RaftInput =
   /** Sets whether this node asks its leader to announce each commit immediately. Needed when clients read its local replica. */
   | { readonly kind: 'wantCommits'; readonly isWanted: boolean }
   /**
-   * Sent up to about 1 ms after the entry at `index` commits, if `hasUnannounced` is true. The leader sends an empty
+   * Sent up to about 1 ms after the entry at `index` commits, if `hasUnannouncedCommit` is true. The leader sends an empty
    * AppendEntries to each follower that wants commit announcements and has received no message since.
    */
   | { readonly kind: 'announce'; readonly index: Index }

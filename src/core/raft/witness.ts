@@ -39,7 +39,7 @@ export class Witness {
   isArmed = false;
   decision: WitnessDecision | undefined = undefined;
   /** Whether this node has held all committed entries at some point since it started. Until then, its directory may be an old copy. */
-  isInStep = false;
+  hasCaughtUp = false;
   /** Whether this node is barred from leading as the only voter, because its directory may be an old copy. */
   isHeld = false;
 
@@ -104,7 +104,7 @@ export class Witness {
   peerLost(): void {
     const { storeFailed, isDamaged } = this.#core;
     if (!this.isBound || this.decision !== undefined || storeFailed || isDamaged) return;
-    if (this.isArmed && this.isInStep) this.request('claim');
+    if (this.isArmed && this.hasCaughtUp) this.request('claim');
   }
 
   request(action: 'arm' | 'claim' | 'close'): void {
@@ -112,7 +112,7 @@ export class Witness {
   }
 
   /** Records a response from the witness store. Returns whether it carries a decision that this node did not know. */
-  answered(index: Index, decision: WitnessDecision | undefined): boolean {
+  onStoreResponse(index: Index, decision: WitnessDecision | undefined): boolean {
     if (index !== this.index) return false;
     this.isArmed = true;
     if (decision === undefined || this.decision !== undefined) return false;
@@ -124,8 +124,8 @@ export class Witness {
   caughtUp(): void {
     const { log, commitIndex, term } = this.#core;
     // A new leader does not know what is committed before it has committed an entry of its own term.
-    if (this.isInStep || log.termAt(commitIndex) !== term) return;
-    this.isInStep = true;
+    if (this.hasCaughtUp || log.termAt(commitIndex) !== term) return;
+    this.hasCaughtUp = true;
     this.isHeld = false;
   }
 }

@@ -5,7 +5,7 @@ import type { CoreLoop } from './core-loop.ts';
 
 /** Commits one entry after each pause, and returns how long the leader waits before it announces each commit. */
 function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[] {
-  const raft = { commitIndex: 0, log: { lastIndex: 0 }, hasUnannounced: false };
+  const raft = { commitIndex: 0, log: { lastIndex: 0 }, hasUnannouncedCommit: false };
   const waitsMs: number[] = [];
   const due: (() => void)[] = [];
   let nowMs = 0;
@@ -14,17 +14,17 @@ function waitsAfter(pausesMs: readonly number[], hasNextEntry = false): number[]
     due.push(callback);
   };
   const clock = { monotonicMs: () => nowMs, setTimer, defer: (callback: () => void) => setTimer(0, callback) };
-  const guardedStep = (): boolean => (raft.hasUnannounced = false);
+  const guardedStep = (): boolean => (raft.hasUnannouncedCommit = false);
   const announcements = new CommitAnnouncer({ raft, clock, guardedStep, isStopped: false } as unknown as CoreLoop);
-  announcements.stepped();
+  announcements.afterStep();
   for (const pauseMs of pausesMs) {
     nowMs += pauseMs;
     raft.log.lastIndex = raft.commitIndex + (hasNextEntry ? 2 : 1);
-    announcements.stepped();
+    announcements.afterStep();
     nowMs += 1;
     raft.commitIndex++;
-    raft.hasUnannounced = true;
-    announcements.stepped();
+    raft.hasUnannouncedCommit = true;
+    announcements.afterStep();
     due.shift()!();
   }
   return waitsMs;

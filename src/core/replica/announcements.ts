@@ -6,15 +6,15 @@
 import type { CoreLoop } from './core-loop.ts';
 
 /** How long to delay an announcement. A busy leader sends more entries within this time, and they carry the commit index. */
-const ANNOUNCE_MS = 1;
+const ANNOUNCE_DELAY_MS = 1;
 /** If the last gap between a commit and the next entry was shorter than this, the leader counts as busy. */
 const SHORT_PAUSE_MS = 0.5;
 
 export class CommitAnnouncer {
   readonly #loop: CoreLoop;
   /** The number of clients that read this node's local replica. */
-  #readers = 0;
-  #isWaiting = false;
+  #readerCount = 0;
+  #isScheduled = false;
   /** The time since which all entries have been committed; undefined while any entry is uncommitted. */
   #idleSinceMs: number | undefined = undefined;
   #lastPauseMs = Infinity;
@@ -25,19 +25,19 @@ export class CommitAnnouncer {
 
   /** Registers a client that reads this node's local replica. Returns a function that unregisters it. */
   addLocalReader(): () => void {
-    this.#count(1);
-    return () => this.#count(-1);
+    this.#adjustReaderCount(1);
+    return () => this.#adjustReaderCount(-1);
   }
 
-  #count(change: 1 | -1): void {
-    const had = this.#readers > 0;
-    this.#readers += change;
-    const isWanted = this.#readers > 0;
-    if (isWanted !== had) this.#loop.guardedStep({ kind: 'wantCommits', isWanted });
+  #adjustReaderCount(change: 1 | -1): void {
+    const hadReaders = this.#readerCount > 0;
+    this.#readerCount += change;
+    const isWanted = this.#readerCount > 0;
+    if (isWanted !== hadReaders) this.#loop.guardedStep({ kind: 'wantCommits', isWanted });
   }
 
   /** Must be called after each step of the core. */
-  stepped(): void {
+  afterStep(): void {
     const { raft, clock } = this.#loop;
     const isIdle = raft.commitIndex === raft.log.lastIndex;
     if (isIdle) this.#idleSinceMs ??= clock.monotonicMs();
@@ -45,15 +45,15 @@ export class CommitAnnouncer {
       this.#lastPauseMs = clock.monotonicMs() - this.#idleSinceMs;
       this.#idleSinceMs = undefined;
     }
-    if (this.#isWaiting || !raft.hasUnannounced) return;
-    this.#isWaiting = true;
+    if (this.#isScheduled || !raft.hasUnannouncedCommit) return;
+    this.#isScheduled = true;
     const index = raft.commitIndex;
     const announce = (): void => {
-      this.#isWaiting = false;
+      this.#isScheduled = false;
       if (!this.#loop.isStopped) this.#loop.guardedStep({ kind: 'announce', index });
     };
     // Defer the announcement, so that the client that wrote gets its response first.
     if (isIdle && this.#lastPauseMs >= SHORT_PAUSE_MS) clock.defer(announce);
-    else clock.setTimer(ANNOUNCE_MS, announce);
+    else clock.setTimer(ANNOUNCE_DELAY_MS, announce);
   }
 }

@@ -13,7 +13,7 @@ export interface ApplierEvents {
   /** Called after applying an obstacle: an entry that some dqlite versions cannot apply. */
   obstacleApplied(index: Index, obstacle: ObstacleKind): void;
   /** Called when an entry needs a damaged slot of the page file. Resolves with true if a retry can succeed without the slot. */
-  unreadable(slot: number): Promise<boolean>;
+  slotUnreadable(slot: number): Promise<boolean>;
   /** Called when an entry completes the last unfinished multi-part transaction. More entries may be applied right after. */
   transactionsComplete(): void;
   /** Called when all committed entries have been applied. */
@@ -59,7 +59,7 @@ export class Applier {
    * Returns the position of the first entry in a message that this node could not apply, and the reason. `logBytes` is the size
    * of the stored entries that may not be applied yet.
    */
-  refusalOf(
+  findInapplicableEntry(
     { entries, previousIndex }: AppendEntries,
     logBytes: number,
   ): { position: number; reason: string } | undefined {
@@ -110,7 +110,7 @@ export class Applier {
   #continueAfter(work: Promise<void>): void {
     const loop = this.#loop;
     const retryIfPossible = async (error: unknown): Promise<void> => {
-      if (!(error instanceof DamagedSlot && (await this.#events.unreadable(error.slot)))) throw error;
+      if (!(error instanceof DamagedSlot && (await this.#events.slotUnreadable(error.slot)))) throw error;
     };
     work.catch(retryIfPossible).then(
       () => {
@@ -146,7 +146,7 @@ export class Applier {
 
   /** Applies a barrier, which changes no database but may carry the cluster identity or a demotion record. */
   #applyBarrier(index: Index, data: Uint8Array): void {
-    this.#identity.committed(data);
+    this.#identity.onBarrierCommitted(data);
     const server = decodeDemotion(data);
     if (server !== undefined) this.#loop.step({ kind: 'demoted', server, index });
   }

@@ -18,30 +18,31 @@ interface IdentityFile {
   write(self: RaftPeer, changes: Readonly<Record<string, string>>): Promise<void>;
 }
 
-const SIZE = 16;
+const ID_BYTES = 16;
 /** The first bytes of the entry's data. C dqlite treats the entry as an ordinary barrier. */
-const ENTRY_MARK = encodeUtf8('cluster\0');
-const KEY = 'cluster';
+const ENTRY_MAGIC = encodeUtf8('cluster\0');
+const CLUSTER_KEY = 'cluster';
 const PROVISIONAL_KEY = 'provisional-cluster';
 
 export function newClusterId(random: Random): string {
-  const bytes = new Uint8Array(SIZE);
+  const bytes = new Uint8Array(ID_BYTES);
   random.fill(bytes);
   return encodeHex(bytes);
 }
 
 /** Returns the data of the log entry that carries the cluster's identity. */
 function encodeClusterEntry(id: string): Uint8Array {
-  const data = new Uint8Array(ENTRY_MARK.length + SIZE);
-  data.set(ENTRY_MARK);
-  data.set(decodeHex(id), ENTRY_MARK.length);
+  const data = new Uint8Array(ENTRY_MAGIC.length + ID_BYTES);
+  data.set(ENTRY_MAGIC);
+  data.set(decodeHex(id), ENTRY_MAGIC.length);
   return data;
 }
 
 /** Returns the identity in a barrier's data; undefined for an ordinary barrier. */
 function decodeClusterEntry(data: Uint8Array): string | undefined {
-  if (data.length !== ENTRY_MARK.length + SIZE || ENTRY_MARK.some((byte, i) => data[i] !== byte)) return undefined;
-  return encodeHex(data.subarray(ENTRY_MARK.length));
+  if (data.length !== ENTRY_MAGIC.length + ID_BYTES || ENTRY_MAGIC.some((byte, i) => data[i] !== byte))
+    return undefined;
+  return encodeHex(data.subarray(ENTRY_MAGIC.length));
 }
 
 export class ClusterIdentity {
@@ -51,11 +52,11 @@ export class ClusterIdentity {
   readonly #warnings: PeerWarnings;
   #id: string | undefined;
   /** The term in which this node proposed an identity. */
-  #proposedIn: Term = 0;
+  #proposedInTerm: Term = 0;
   /** Returns false while this leader is asking the other members whether they already archive under a provisional id. */
   mayCreate: () => boolean = () => true;
   /** Called when this node learns the identity. */
-  changed: () => void = () => {};
+  onChange: () => void = () => {};
   /** Settles when the identity is on the disk. Never rejects. */
   saved: Promise<void> = Promise.resolve();
 
@@ -64,7 +65,7 @@ export class ClusterIdentity {
     this.#file = file;
     this.#logger = logger;
     this.#warnings = new PeerWarnings(clock, logger);
-    this.#id = file.note(KEY);
+    this.#id = file.note(CLUSTER_KEY);
   }
 
   /** The identity as 32 hexadecimal digits; undefined if it is not known yet. */
@@ -79,7 +80,7 @@ export class ClusterIdentity {
   }
 
   /** Persists the provisional id. Rejects with FileError. */
-  keepProvisionalId(id: string): Promise<void> {
+  saveProvisionalId(id: string): Promise<void> {
     return this.#file.write(this.#self, { [PROVISIONAL_KEY]: id });
   }
 
@@ -90,14 +91,14 @@ export class ClusterIdentity {
     if (this.#id !== undefined) return;
     this.#id = id;
     this.#logger.info({ cluster: id }, 'cluster id assigned');
-    this.saved = this.#file.write(this.#self, { [KEY]: id }).catch((error: unknown) => {
+    this.saved = this.#file.write(this.#self, { [CLUSTER_KEY]: id }).catch((error: unknown) => {
       this.#logger.warn({ error: messageOf(error) }, 'the cluster id could not be written');
     });
-    this.changed();
+    this.onChange();
   }
 
   /** Learns the identity if the committed barrier carries one. */
-  committed(data: Uint8Array): void {
+  onBarrierCommitted(data: Uint8Array): void {
     if (this.#id !== undefined) return;
     const cluster = decodeClusterEntry(data);
     if (cluster !== undefined) this.learn(cluster);
@@ -108,7 +109,7 @@ export class ClusterIdentity {
    * identity, and a leader adopts another voter's. If all voters follow this leader and none has an identity, returns the data of
    * a barrier that the leader must propose.
    */
-  seek(raft: Raft, peers: Peers, isLeading: boolean, random: Random): Uint8Array | undefined {
+  discover(raft: Raft, peers: Peers, isLeading: boolean, random: Random): Uint8Array | undefined {
     const { leader, role, term, committedConfiguration } = raft;
     const voters = committedConfiguration.servers.filter(server => server.role === 'voter');
     if (role !== 'leader') {
@@ -118,7 +119,7 @@ export class ClusterIdentity {
       return undefined;
     }
     // One proposal per term is enough: this node learns the identity when the entry is committed.
-    if (!isLeading || !raft.canPropose || this.#proposedIn === term) return undefined;
+    if (!isLeading || !raft.canPropose || this.#proposedInTerm === term) return undefined;
     // Trust only voters that have acknowledged this term's barrier: a member of another cluster may answer at a voter's
     // address.
     const follows = ({ id }: RaftPeer): boolean => (raft.progress?.get(id)?.match ?? 0) >= raft.barrierIndex!;
@@ -129,7 +130,7 @@ export class ClusterIdentity {
     if (cluster !== undefined) this.learn(cluster);
     if (cluster !== undefined || others.includes(undefined)) return undefined;
     if (this.provisionalId === undefined && !this.mayCreate()) return undefined;
-    this.#proposedIn = term;
+    this.#proposedInTerm = term;
     return encodeClusterEntry(this.provisionalId ?? newClusterId(random));
   }
 

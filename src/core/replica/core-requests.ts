@@ -12,7 +12,7 @@ import type { CoreLoop } from './core-loop.ts';
 /** How long open transactions get to finish before a leadership transfer. */
 const HANDOVER_GRACE_MS = 500;
 
-export type Finished = (error: RaftErrorCode | undefined) => void;
+export type FinishCallback = (error: RaftErrorCode | undefined) => void;
 
 /** Reads that wait for the same confirmation. */
 interface Round {
@@ -23,17 +23,17 @@ interface Round {
 export class CoreRequests {
   readonly #loop: CoreLoop;
   readonly #electionTimeoutMs: number;
-  readonly #waiting = new Map<RequestId, Finished>();
+  readonly #callbacks = new Map<RequestId, FinishCallback>();
   #lastId: RequestId = 0;
   /** Reads from this event loop turn that are waiting for a leadership confirmation. */
   #reads: ((leads: boolean) => void)[] = [];
   /** The number of read requests that the core has not answered yet. */
-  #unconfirmed = 0;
-  #isHurrying = false;
+  #unconfirmedCount = 0;
+  #hasProbeTimer = false;
   /** Whether the last confirmation covered a single read, which suggests that there is only one caller. */
   #wasSingleRead = true;
   /** The round that `confirmDuring` started ahead of the currently running read, which may join it. */
-  #early: Round | undefined = undefined;
+  #earlyRound: Round | undefined = undefined;
 
   constructor(loop: CoreLoop, electionTimeoutMs: number) {
     this.#loop = loop;
@@ -42,21 +42,21 @@ export class CoreRequests {
 
   /** Called when the core has finished a request. */
   finish(id: RequestId, error: RaftErrorCode | undefined): void {
-    const finished = this.#waiting.get(id);
-    this.#waiting.delete(id);
+    const finished = this.#callbacks.get(id);
+    this.#callbacks.delete(id);
     finished?.(error);
   }
 
-  #begin(finished: Finished): RequestId {
+  #register(finished: FinishCallback): RequestId {
     const id = ++this.#lastId;
-    this.#waiting.set(id, finished);
+    this.#callbacks.set(id, finished);
     return id;
   }
 
   /** Combines the reads of one turn of the event loop into one request, which costs one round of probes. */
   confirmLeadership(confirmed: (leads: boolean) => void): void {
-    const early = this.#early;
-    this.#early = undefined;
+    const early = this.#earlyRound;
+    this.#earlyRound = undefined;
     if (early?.isOver === false) {
       early.reads.push(confirmed);
       return;
@@ -68,18 +68,18 @@ export class CoreRequests {
   /** Runs `read`. If there seems to be a single caller, starts the confirmation first, so that it overlaps with the read. */
   confirmDuring(read: () => void): void {
     const { raft, clock } = this.#loop;
-    const isBusy = this.#reads.length > 0 || this.#unconfirmed > 0 || !this.#wasSingleRead;
+    const isBusy = this.#reads.length > 0 || this.#unconfirmedCount > 0 || !this.#wasSingleRead;
     if (isBusy || raft.hasLease(clock.monotonicMs())) {
       read();
       return;
     }
     const round: Round = { reads: [], isOver: false };
     this.#loop.guard(() => this.#confirm(round));
-    this.#early = round;
+    this.#earlyRound = round;
     try {
       read();
     } finally {
-      this.#early = undefined;
+      this.#earlyRound = undefined;
     }
   }
 
@@ -90,33 +90,34 @@ export class CoreRequests {
   }
 
   #confirm(round: Round): void {
-    this.#unconfirmed++;
-    const request = this.#begin(error => {
-      this.#unconfirmed--;
+    this.#unconfirmedCount++;
+    const request = this.#register(error => {
+      this.#unconfirmedCount--;
       round.isOver = true;
       for (const confirmed of round.reads) confirmed(error === undefined);
     });
     this.#loop.step({ kind: 'read', request });
-    this.#hurry();
+    this.#scheduleProbeTimeout();
   }
 
   /** Sends `hurry` inputs while reads are unconfirmed. Each is deferred so that pending responses are handled first. */
-  #hurry(): void {
-    if (this.#isHurrying || this.#unconfirmed === 0) return;
-    this.#isHurrying = true;
+  #scheduleProbeTimeout(): void {
+    if (this.#hasProbeTimer || this.#unconfirmedCount === 0) return;
+    this.#hasProbeTimer = true;
     const { clock } = this.#loop;
     const hurry = (): void => {
-      this.#isHurrying = false;
+      this.#hasProbeTimer = false;
       if (this.#loop.isStopped) return;
       this.#loop.guardedStep({ kind: 'hurry' });
-      this.#hurry();
+      this.#scheduleProbeTimeout();
     };
     clock.setTimer(READ_PATIENCE_MS, () => clock.defer(hurry));
   }
 
-  change(change: MembershipChange, finished: Finished): void {
+  change(change: MembershipChange, finished: FinishCallback): void {
     const { engine, raft } = this.#loop;
-    const begin = (done: Finished): void => this.#loop.step({ kind: 'change', request: this.#begin(done), change });
+    const begin = (done: FinishCallback): void =>
+      this.#loop.step({ kind: 'change', request: this.#register(done), change });
     // Wait until the log is applied. Only then does the leader know which entries shrink databases, and thus whether
     // the new member needs a snapshot (design rules, "Shrinking databases").
     if (change.kind === 'assign' && change.id !== raft.id) return engine.whenReady(() => begin(finished));
@@ -125,20 +126,20 @@ export class CoreRequests {
     else begin(finished);
   }
 
-  renew(finished: Finished): void {
-    this.#loop.step({ kind: 'renew', request: this.#begin(finished) });
+  renew(finished: FinishCallback): void {
+    this.#loop.step({ kind: 'renew', request: this.#register(finished) });
   }
 
   /** Makes another voter the leader (design rules, "Drain"). */
-  transfer(target: ServerId, finished: Finished): void {
-    this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#begin(done), target }), finished);
+  transfer(target: ServerId, finished: FinishCallback): void {
+    this.#handOver(done => this.#loop.step({ kind: 'transfer', request: this.#register(done), target }), finished);
   }
 
   /**
    * Waits up to one election timeout for all executed writes to commit, then calls `begin`, which ends this leadership. Writes
    * still uncommitted by then have an unknown outcome for their clients.
    */
-  #handOver(begin: (finished: Finished) => void, finished: Finished): void {
+  #handOver(begin: (finished: FinishCallback) => void, finished: FinishCallback): void {
     const { engine, raft } = this.#loop;
     if (raft.role !== 'leader' || raft.isOnlyVoter) return begin(finished);
     void engine.drain(HANDOVER_GRACE_MS, this.#electionTimeoutMs).then(() =>

@@ -7,9 +7,9 @@ import type { CoreLoop } from './core-loop.ts';
 const INTERVAL_MS = 2000;
 /** Checks that keep failing or hanging for this long are reported as a finding. */
 const OVERDUE_MS = 8000;
-const NAMED_FILES = 3;
+const MAX_LISTED_FILES = 3;
 
-const DETACHED =
+const DETACHED_MESSAGE =
   'the file "pages" was removed or replaced, so each snapshot copies all databases: restart this node to create it again';
 
 export class FileWatch {
@@ -43,17 +43,17 @@ export class FileWatch {
     if (misplacedFiles.length > 0) {
       const cause = this.#error === undefined ? '' : ` (${this.#error})`;
       const message =
-        `another program removed, replaced or added ${listed(misplacedFiles)} in the data directory: ` +
+        `another program removed, replaced or added ${formatFileNames(misplacedFiles)} in the data directory: ` +
         `do not stop this node until it has repaired that${cause}`;
       findings.push({ kind: 'files-lost', severity: 'unsafe-restart', message });
     } else if (clock.monotonicMs() - (this.#pendingSinceMs ?? Infinity) > OVERDUE_MS) {
       const message = `the data directory cannot be checked (${this.#error ?? 'the disk does not respond'}): check the disk`;
       findings.push({ kind: 'files-unchecked', severity: 'problem', message });
     } else if (log.pages?.isDetached === true) {
-      findings.push({ kind: 'page-file-detached', severity: 'warning', message: DETACHED });
+      findings.push({ kind: 'page-file-detached', severity: 'warning', message: DETACHED_MESSAGE });
     }
     if (filesSetAside.length > 0) {
-      const message = `this node set aside ${listed(filesSetAside)}, which it does not need: find the cause, then delete them`;
+      const message = `this node set aside ${formatFileNames(filesSetAside)}, which it does not need: find the cause, then delete them`;
       findings.push({ kind: 'files-set-aside', severity: 'warning', message });
     }
     return findings;
@@ -76,7 +76,7 @@ export class FileWatch {
   }
 }
 
-function listed(names: readonly string[]): string {
-  const more = names.length > NAMED_FILES ? ` and ${names.length - NAMED_FILES} more` : '';
-  return names.slice(0, NAMED_FILES).join(', ') + more;
+function formatFileNames(names: readonly string[]): string {
+  const more = names.length > MAX_LISTED_FILES ? ` and ${names.length - MAX_LISTED_FILES} more` : '';
+  return names.slice(0, MAX_LISTED_FILES).join(', ') + more;
 }

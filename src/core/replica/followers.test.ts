@@ -13,7 +13,7 @@ class World {
   readonly lines: string[] = [];
   nowMs = 0;
   lastIndex = 10;
-  readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, heardMs: 0 };
+  readonly member = { peer: { id: 2n, address: 'b:1' }, match: 10, lastReplyMs: 0 };
   progress = new Map([[2n, this.member]]) as object as Raft['progress'];
   readonly followers: Followers;
 
@@ -28,7 +28,7 @@ class World {
     for (let ms = 0; ms < seconds * 1000; ms += TICK_MS) {
       this.nowMs += TICK_MS;
       this.lastIndex++;
-      if (isHeard) this.member.heardMs = this.nowMs;
+      if (isHeard) this.member.lastReplyMs = this.nowMs;
       if (isHeard && isFollowing) this.member.match = this.lastIndex;
       this.followers.sample({ progress: this.progress, log: { lastIndex: this.lastIndex } }, this.nowMs);
     }

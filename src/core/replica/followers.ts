@@ -34,7 +34,7 @@ export class Followers {
   readonly #limitMs: number;
   /** The last index of the log at different times since this node became leader, the oldest first. */
   #samples: Sample[] = [];
-  readonly #seen = new Map<ServerId, FollowerRecord>();
+  readonly #records = new Map<ServerId, FollowerRecord>();
   /** The core's progress map at the last sample. A different map means that a new leadership has begun. */
   #progress: Raft['progress'] = undefined;
 
@@ -49,17 +49,17 @@ export class Followers {
     if (progress !== this.#progress) {
       this.#progress = progress;
       this.#samples = [];
-      this.#seen.clear();
+      this.#records.clear();
     }
     if (progress === undefined) return;
     if (this.#samples.at(-1)?.lastIndex !== lastIndex) this.#samples.push({ ms: nowMs, lastIndex });
     if (this.#samples.length > MAX_SAMPLES) this.#samples = downsample(this.#samples, nowMs);
-    for (const id of this.#seen.keys()) if (!progress.has(id)) this.#seen.delete(id);
-    for (const [id, member] of progress) this.#note(id, member, lastIndex, nowMs);
+    for (const id of this.#records.keys()) if (!progress.has(id)) this.#records.delete(id);
+    for (const [id, member] of progress) this.#updateState(id, member, lastIndex, nowMs);
   }
 
   stateOf(member: Progress, nowMs: number): State {
-    if (nowMs - member.heardMs >= this.#limitMs) return 'gone';
+    if (nowMs - member.lastReplyMs >= this.#limitMs) return 'gone';
     return this.lagMs(member, nowMs) >= this.#limitMs ? 'behind' : 'upToDate';
   }
 
@@ -69,10 +69,10 @@ export class Followers {
     return sample === undefined ? 0 : nowMs - sample.ms;
   }
 
-  #note(id: ServerId, member: Progress, lastIndex: number, nowMs: number): void {
+  #updateState(id: ServerId, member: Progress, lastIndex: number, nowMs: number): void {
     const state = this.stateOf(member, nowMs);
-    const seen = this.#seen.get(id) ?? { state, sinceMs: nowMs, logged: 'upToDate' };
-    this.#seen.set(id, seen);
+    const seen = this.#records.get(id) ?? { state, sinceMs: nowMs, logged: 'upToDate' };
+    this.#records.set(id, seen);
     if (seen.state !== state) {
       seen.state = state;
       seen.sinceMs = nowMs;
@@ -80,7 +80,7 @@ export class Followers {
     if (seen.logged === state || nowMs - seen.sinceMs < LOG_AFTER_MS) return;
     const peer = `${id} ${member.peer.address}`;
     if (state === 'gone') {
-      const silentSeconds = Math.round((nowMs - member.heardMs) / 1000);
+      const silentSeconds = Math.round((nowMs - member.lastReplyMs) / 1000);
       this.#logger.warn({ peer, silentSeconds }, 'a member is gone');
     } else if (state === 'behind') {
       const entries = lastIndex - member.match;

@@ -31,8 +31,8 @@ type Changes = Readonly<Record<string, string | undefined>>;
 
 export const ID_FILE = 'dqlite-node-id';
 const FIRST_LINE = /^(\d+) (.+)$/;
-const FURTHER_LINE = /^(\S+) (.+)$/;
-const CLUSTER = /^[0-9a-f]{32}$/;
+const NOTE_LINE = /^(\S+) (.+)$/;
+const CLUSTER_ID_PATTERN = /^[0-9a-f]{32}$/;
 
 export class IdFile {
   readonly #files: Files;
@@ -41,7 +41,7 @@ export class IdFile {
   #notes: ReadonlyMap<string, string>;
   #isChanged = false;
   /** Settles when no write is in progress. Never rejects. */
-  #written: Promise<void> = Promise.resolve();
+  #lastWrite: Promise<void> = Promise.resolve();
 
   private constructor(files: Files, directory: string, self: Identity | undefined, notes: ReadonlyMap<string, string>) {
     this.#files = files;
@@ -59,7 +59,7 @@ export class IdFile {
       .split('\n')
       .map(line => line.trimEnd());
     const [, id, address] = FIRST_LINE.exec(first) ?? [];
-    const notes = further.filter(line => line !== '').map(line => FURTHER_LINE.exec(line));
+    const notes = further.filter(line => line !== '').map(line => NOTE_LINE.exec(line));
     if (id === undefined || address === undefined || notes.includes(null)) {
       throw new DqliteError('CONFIGURATION', `${path} does not identify a node`, {
         hint: 'correct the file: the first line must be "<id> <address>", and any other lines "<key> <value>"',
@@ -67,7 +67,7 @@ export class IdFile {
     }
     const values = new Map(notes.map(match => [match![1]!, match![2]!]));
     const cluster = values.get('cluster');
-    if (cluster !== undefined && !CLUSTER.test(cluster)) {
+    if (cluster !== undefined && !CLUSTER_ID_PATTERN.test(cluster)) {
       throw new DqliteError('CONFIGURATION', `${path}: invalid cluster id: ${cluster}`, {
         hint: 'the cluster id must have 32 hexadecimal digits: correct the "cluster" line, or remove it so that the node fetches the id again',
       });
@@ -110,8 +110,8 @@ export class IdFile {
     this.change(self, changes);
     this.#isChanged = false;
     const lines = [`${self.id} ${self.address}`, ...[...this.#notes].map(([key, value]) => `${key} ${value}`), ''];
-    const written = this.#written.then(() => this.#replace(lines.join('\n')));
-    this.#written = written.catch(() => {});
+    const written = this.#lastWrite.then(() => this.#replace(lines.join('\n')));
+    this.#lastWrite = written.catch(() => {});
     return written;
   }
 

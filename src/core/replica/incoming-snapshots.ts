@@ -15,7 +15,7 @@ import {
 import type { CoreLoop } from './core-loop.ts';
 
 /** How long a failure to store a snapshot is reported. A leader retries sooner, unless it has made this node a spare. */
-const REPORTED_MS = 15 * 60_000;
+const FAILURE_REPORT_MS = 15 * 60_000;
 
 /** The size of a snapshot without databases. */
 const EMPTY_SNAPSHOT_BYTES = 16;
@@ -27,16 +27,16 @@ interface SnapshotKey {
 
 export class IncomingSnapshots {
   readonly #loop: CoreLoop;
-  readonly #complaints: PeerWarnings;
-  readonly #complete: ReceivedSnapshot[] = [];
+  readonly #warnings: PeerWarnings;
+  readonly #receivedSnapshots: ReceivedSnapshot[] = [];
   /** Whether the core wants the snapshot that was just offered. */
   #isWanted = false;
   /** The last snapshot that this node could not store. */
   #failure: { readonly index: Index; readonly reason: string; readonly ms: number } | undefined = undefined;
 
-  constructor(loop: CoreLoop, complaints: PeerWarnings) {
+  constructor(loop: CoreLoop, warnings: PeerWarnings) {
     this.#loop = loop;
-    this.#complaints = complaints;
+    this.#warnings = warnings;
   }
 
   /**
@@ -48,7 +48,7 @@ export class IncomingSnapshots {
     const isMember = findServer(raft.configuration, from.id) !== undefined;
     if (size <= EMPTY_SNAPSHOT_BYTES && engine.hasContent && !isMember) {
       const reason = "it is not a member, and its snapshot contains none of this node's databases";
-      this.#complaints.warn(String(from.id), reason);
+      this.#warnings.warn(String(from.id), reason);
       return undefined;
     }
     this.#isWanted = false;
@@ -62,7 +62,7 @@ export class IncomingSnapshots {
   /** Reports that this node could not store a snapshot, until its log has caught up to that snapshot's index. */
   get findings(): Finding[] {
     if (this.#failure === undefined || this.#loop.log.lastIndex >= this.#failure.index) return [];
-    if (this.#loop.clock.monotonicMs() - this.#failure.ms > REPORTED_MS) return [];
+    if (this.#loop.clock.monotonicMs() - this.#failure.ms > FAILURE_REPORT_MS) return [];
     const message = `this node cannot catch up, because it could not store the leader's snapshot: ${this.#failure.reason}`;
     return [{ kind: 'snapshot-not-stored', severity: 'problem', message }];
   }
@@ -108,7 +108,7 @@ export class IncomingSnapshots {
           const received = await fileFor(new Uint8Array(0));
           await received.finish();
           isOver = true;
-          this.#complete.push(received);
+          this.#receivedSnapshots.push(received);
           this.#loop.guardedStep({ kind: 'snapshotReceived', from, message });
         } catch (error) {
           giveUp(error);
@@ -120,8 +120,10 @@ export class IncomingSnapshots {
 
   /** Hands a fully received snapshot to the caller, which must install or discard it. */
   take({ index, term }: SnapshotKey): ReceivedSnapshot | undefined {
-    const position = this.#complete.findIndex(({ snapshot }) => snapshot.index === index && snapshot.term === term);
-    return position === -1 ? undefined : this.#complete.splice(position, 1)[0];
+    const position = this.#receivedSnapshots.findIndex(
+      ({ snapshot }) => snapshot.index === index && snapshot.term === term,
+    );
+    return position === -1 ? undefined : this.#receivedSnapshots.splice(position, 1)[0];
   }
 
   async discard(key: SnapshotKey): Promise<void> {

@@ -1,6 +1,6 @@
 export { ClusterIdentity, newClusterId } from './cluster-identity.ts';
 export { Followers } from './followers.ts';
-export { bindingOf } from './witness/notes.ts';
+export { readBinding } from './witness/notes.ts';
 export { describeWitness, detachWitness, witnessLocationOf } from './witness/recovery-plan.ts';
 export { retireWitness } from './witness/retire.ts';
 export type { WitnessState } from './witness/state.ts';

@@ -24,7 +24,7 @@ export const EXTRA_SILENCE_MS = 100;
 /**
  * The leader's address must accept a connection within this time. It is longer than a round trip to another continent.
  */
-export const RESPONSE_MS = 400;
+export const CONNECT_TIMEOUT_MS = 400;
 /** `#silenceMs` doubles at each check of a busy leader, and shrinks by this factor while heartbeats arrive. */
 const SILENCE_DECAY = 0.8;
 /**
@@ -55,14 +55,14 @@ export class LeaderWatch {
    * Schedules early campaigns after startup. An existing leader makes contact before they begin. If all members start together,
    * there is no leader, and they need not wait for an election timeout.
    */
-  started(): void {
+  start(): void {
     const { raft, clock } = this.#loop;
     if (raft.leader !== undefined || raft.usesLeases) return;
     const { electionTimeoutMs } = this.#options;
     // A restarted member that may owe a lease grants no votes for one election timeout, so wait that long.
     const waitMs = raft.mayOweLease ? electionTimeoutMs : this.#shortestSilenceMs;
     const endMs = clock.monotonicMs() + 2 * electionTimeoutMs;
-    this.#campaign(waitMs + this.#random(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
+    this.#campaign(waitMs + this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
   }
 
   /** Must be called when the known leader changes, or becomes unknown. */
@@ -72,12 +72,12 @@ export class LeaderWatch {
     if (raft.leader === undefined) return;
     this.#timer?.cancel();
     // With leases, no leader may be replaced before the election timeout.
-    if (raft.leader.id !== raft.id && !raft.usesLeases) void this.#begin(raft.leader);
+    if (raft.leader.id !== raft.id && !raft.usesLeases) void this.#startWatching(raft.leader);
   }
 
   /** Must be called when a connection to another member breaks. */
-  unreachable(peer: bigint): void {
-    if (this.#leader?.id === peer) this.#after(CHECK_DELAY_MS, () => this.#check());
+  onUnreachable(peer: bigint): void {
+    if (this.#leader?.id === peer) this.#schedule(CHECK_DELAY_MS, () => this.#check());
   }
 
   stop(): void {
@@ -89,24 +89,24 @@ export class LeaderWatch {
    * Starts watching a leader, but only if its address accepts a connection now. Behind some proxies and firewalls the address
    * never does, and a live leader would look dead.
    */
-  async #begin(leader: RaftPeer): Promise<void> {
-    const isReachable = await this.#options.accepts(leader.address, RESPONSE_MS);
+  async #startWatching(leader: RaftPeer): Promise<void> {
+    const isReachable = await this.#options.accepts(leader.address, CONNECT_TIMEOUT_MS);
     if (!isReachable || this.#loop.isStopped || this.#loop.raft.leader !== leader) return;
     this.#leader = leader;
     this.#silenceMs = this.#shortestSilenceMs;
-    this.#listen();
+    this.#checkSilence();
   }
 
   get #shortestSilenceMs(): number {
     return 2 * this.#options.heartbeatMs + EXTRA_SILENCE_MS;
   }
 
-  #listen(): void {
+  #checkSilence(): void {
     const { raft, clock } = this.#loop;
     const silentMs = clock.monotonicMs() - raft.leaderHeardMs;
     if (silentMs >= this.#silenceMs) return this.#check();
     this.#silenceMs = Math.max(this.#shortestSilenceMs, SILENCE_DECAY * this.#silenceMs);
-    this.#after(Math.max(0, this.#silenceMs - silentMs), () => this.#listen());
+    this.#schedule(Math.max(0, this.#silenceMs - silentMs), () => this.#checkSilence());
   }
 
   #check(): void {
@@ -114,36 +114,36 @@ export class LeaderWatch {
     if (leader === undefined) return;
     const { raft, clock } = this.#loop;
     const heardMs = raft.leaderHeardMs;
-    void this.#options.accepts(leader.address, RESPONSE_MS).then(isThere => {
+    void this.#options.accepts(leader.address, CONNECT_TIMEOUT_MS).then(isAlive => {
       if (this.#loop.isStopped || this.#leader !== leader) return;
-      if (isThere || raft.leaderHeardMs !== heardMs) {
+      if (isAlive || raft.leaderHeardMs !== heardMs) {
         // Back off, so that a busy leader, or a leader with slow heartbeats, is checked less often.
-        if (isThere) this.#silenceMs = Math.min(2 * this.#silenceMs, this.#options.electionTimeoutMs);
-        this.#after(this.#silenceMs, () => this.#listen());
+        if (isAlive) this.#silenceMs = Math.min(2 * this.#silenceMs, this.#options.electionTimeoutMs);
+        this.#schedule(this.#silenceMs, () => this.#checkSilence());
         return;
       }
       this.#loop.logger.warn({ leader: leader.address }, 'the leader is gone: another one is elected');
       this.#loop.guardedStep({ kind: 'leaderGone', leader: leader.id });
       const endMs = clock.monotonicMs() + this.#options.electionTimeoutMs;
-      this.#campaign(this.#random(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
+      this.#campaign(this.#randomDelay(FIRST_CAMPAIGN_MS), NEXT_CAMPAIGN_MS, endMs);
     });
   }
 
   /** Campaigns repeatedly until there is a leader or `endMs` is reached. After that, only the core's election timeout starts campaigns. */
   #campaign(delayMs: number, nextMs: number, endMs: number): void {
-    this.#after(delayMs, () => {
+    this.#schedule(delayMs, () => {
       const { raft, clock } = this.#loop;
       if (raft.leader !== undefined || clock.monotonicMs() >= endMs) return;
       this.#loop.step({ kind: 'campaign' });
-      this.#campaign(nextMs + this.#random(nextMs), 2 * nextMs, endMs);
+      this.#campaign(nextMs + this.#randomDelay(nextMs), 2 * nextMs, endMs);
     });
   }
 
-  #random(limitMs: number): number {
+  #randomDelay(limitMs: number): number {
     return this.#options.random.uint32() % limitMs;
   }
 
-  #after(delayMs: number, work: () => void): void {
+  #schedule(delayMs: number, work: () => void): void {
     this.#timer?.cancel();
     this.#timer = this.#loop.clock.setTimer(delayMs, () => {
       if (!this.#loop.isStopped) this.#loop.guard(work);

@@ -26,7 +26,7 @@ interface Append {
   last: Index;
 }
 
-type Work =
+type WriteJob =
   | Append
   | { readonly kind: 'truncate'; readonly firstIndex: Index }
   | { readonly kind: 'install'; readonly received: ReceivedSnapshot };
@@ -34,9 +34,9 @@ type Work =
 export class LogWriter {
   readonly #log: Log;
   readonly #events: LogWriterEvents;
-  #queue: Work[] = [];
-  #busy: Work['kind'] | undefined = undefined;
-  #idle: (() => void) | undefined = undefined;
+  #queue: WriteJob[] = [];
+  #runningKind: WriteJob['kind'] | undefined = undefined;
+  #onIdle: (() => void) | undefined = undefined;
   /** Settles when the snapshot in progress is written. Until then, truncations and snapshot installs must wait. */
   snapshotTaken: Promise<void> | undefined = undefined;
   /** Called before each write. Returns whether this thread may block on the disk, because no client or member needs the thread. */
@@ -45,16 +45,16 @@ export class LogWriter {
   /** Waits before another attempt. Resolves with false if the node is being stopped. */
   readonly #pause: () => Promise<boolean>;
 
-  readonly #observed: { readonly clock: Clock; readonly observer: DurationObserver | undefined } | undefined;
+  readonly #timing: { readonly clock: Clock; readonly observer: DurationObserver | undefined } | undefined;
 
   constructor(
     log: Log,
     events: LogWriterEvents,
     mayBlock: () => boolean,
     pause: () => Promise<boolean>,
-    observed?: { readonly clock: Clock; readonly observer: DurationObserver | undefined },
+    timing?: { readonly clock: Clock; readonly observer: DurationObserver | undefined },
   ) {
-    this.#observed = observed;
+    this.#timing = timing;
     this.#log = log;
     this.#events = events;
     this.#mayBlock = mayBlock;
@@ -62,12 +62,12 @@ export class LogWriter {
   }
 
   get isBusy(): boolean {
-    return this.#busy !== undefined;
+    return this.#runningKind !== undefined;
   }
 
   /** Whether a snapshot may be taken now: all running and queued writes are appends. */
   get allowsSnapshot(): boolean {
-    return (this.#busy ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
+    return (this.#runningKind ?? 'append') === 'append' && this.#queue.every(({ kind }) => kind === 'append');
   }
 
   append(entries: readonly RaftEntry[], last: Index): void {
@@ -78,43 +78,43 @@ export class LogWriter {
     } else {
       this.#queue.push({ kind: 'append', entries: [...entries], last });
     }
-    this.#next();
+    this.#startNext();
   }
 
   truncate(firstIndex: Index): void {
     this.#queue.push({ kind: 'truncate', firstIndex });
-    this.#next();
+    this.#startNext();
   }
 
   install(received: ReceivedSnapshot): void {
     this.#queue.push({ kind: 'install', received });
-    this.#next();
+    this.#startNext();
   }
 
   /** Resolves when nothing is being written. */
   async idle(): Promise<void> {
-    if (this.isBusy) await new Promise<void>(resolve => (this.#idle = resolve));
+    if (this.isBusy) await new Promise<void>(resolve => (this.#onIdle = resolve));
   }
 
-  #next(): void {
+  #startNext(): void {
     if (this.isBusy) return;
     const work = this.#queue.shift();
     if (work === undefined) {
-      this.#idle?.();
+      this.#onIdle?.();
       return;
     }
-    this.#busy = work.kind;
-    const startMs = this.#observed?.clock.monotonicMs() ?? 0;
-    const written = work.kind === 'append' ? this.#append(work) : this.#replace(work);
+    this.#runningKind = work.kind;
+    const startMs = this.#timing?.clock.monotonicMs() ?? 0;
+    const written = work.kind === 'append' ? this.#append(work) : this.#truncateOrInstall(work);
     written.then(
       () => {
-        this.#busy = undefined;
-        if (work.kind === 'append') this.#observed?.observer?.logWritten(this.#observed.clock.monotonicMs() - startMs);
+        this.#runningKind = undefined;
+        if (work.kind === 'append') this.#timing?.observer?.logWritten(this.#timing.clock.monotonicMs() - startMs);
         // Start the next write before answering clients, to keep the disk busy.
-        this.#next();
-        this.#done(work);
+        this.#startNext();
+        this.#reportDone(work);
       },
-      (error: unknown) => this.#failed(work, error),
+      (error: unknown) => this.#reportFailure(work, error),
     );
   }
 
@@ -126,7 +126,7 @@ export class LogWriter {
     }
   }
 
-  async #replace(work: Exclude<Work, Append>): Promise<void> {
+  async #truncateOrInstall(work: Exclude<WriteJob, Append>): Promise<void> {
     await this.snapshotTaken;
     return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
@@ -147,7 +147,7 @@ export class LogWriter {
     }
   }
 
-  #done(work: Work): void {
+  #reportDone(work: WriteJob): void {
     switch (work.kind) {
       case 'append':
         return this.#events.stored(work.entries, work.last);
@@ -158,11 +158,11 @@ export class LogWriter {
     }
   }
 
-  #failed(work: Work, error: unknown): void {
+  #reportFailure(work: WriteJob, error: unknown): void {
     const waiting = this.#queue;
     this.#queue = [];
-    this.#busy = undefined;
-    this.#idle?.();
+    this.#runningKind = undefined;
+    this.#onIdle?.();
     if (work.kind === 'append' && waiting.every(({ kind }) => kind === 'append')) this.#events.appendFailed(error);
     else this.#events.failed(error);
   }

@@ -29,17 +29,18 @@ const RECHECK_MS = 10_000;
 /** The minimum time between handovers because of damage, in case the other voters are damaged too. */
 const HANDOVER_PAUSE_MS = 60_000;
 
-const REPAIR =
+const REPAIR_HINT =
   'the leader replaces the data of this node as soon as the other voters have a quorum. If the leader runs C dqlite or ' +
   'an earlier version, create an empty file "pages-suspect" in the data directory, and restart this node with --join';
-const DEMOTE =
+const DEMOTE_HINT =
   'the cluster needs this node for its quorum. Use "dqlite-node cluster assign" to make another member a voter, and ' +
   'then this node a standby. The leader then replaces its data';
-const RESTORE =
+const RESTORE_HINT =
   'restore the database from the archive with "dqlite-node restore", or from a backup. Statements that do not need ' +
   'this page still work';
 
-const DETACHED = 'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
+const DETACHED_HINT =
+  'the node writes whole snapshots instead of root files. Restart it after the next "snapshot taken"';
 
 type Table = readonly [version: StoredVersion, number: number];
 
@@ -59,7 +60,7 @@ export class PageMaintenance {
   /** A description of the page file's damage; undefined while the file is intact. */
   damage: string | undefined = undefined;
   /** How often a snapshot from another node has replaced the databases. */
-  #replacements = 0;
+  #replacementCount = 0;
   /** The slot that failed its last verification; undefined if the read error did not identify a slot. */
   #damagedSlot: number | undefined = undefined;
   #nextRecheckMs = 0;
@@ -72,10 +73,10 @@ export class PageMaintenance {
   /** Whether the last sweep may have found room for pages from the end of the file. */
   #mayRelocate = false;
   /** The sizes of the file and the data when snapshots were last requested. */
-  #requestedFor = '';
+  #sizesAtLastRequest = '';
   /** The position of the next page table to scrub, in the list of all databases' tables. */
-  #scrubbed: number | undefined = undefined;
-  #listed: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
+  #scrubPosition: number | undefined = undefined;
+  #tableCache: { readonly databases?: readonly StoredDatabase[] | undefined; readonly tables: readonly Table[] } = {
     tables: [],
   };
 
@@ -98,8 +99,8 @@ export class PageMaintenance {
       this.#events.handoverWanted();
     }
     if (this.#running !== undefined || nowMs < this.#pausedUntilMs) return;
-    this.#running = this.#work()
-      .catch((error: unknown) => this.#failed(error))
+    this.#running = this.#runMaintenance()
+      .catch((error: unknown) => this.#handleFailure(error))
       .finally(() => (this.#running = undefined));
   }
 
@@ -110,21 +111,21 @@ export class PageMaintenance {
   async stop(hasFailed: boolean): Promise<void> {
     await this.#running;
     try {
-      await this.#isAtPath();
+      await this.#warnIfDetached();
       await this.#verifySuspect();
       if (hasFailed && this.damage !== undefined && !this.#isIndispensable) await this.#loop.log.markPagesSuspect();
     } catch (error) {
-      this.#failed(error);
+      this.#handleFailure(error);
     }
   }
 
   /** Must be called when the databases have the content of a snapshot from another node. */
   dataReplaced(): void {
-    this.#replacements++;
-    if (this.damage !== undefined) this.#recovered('the damaged data was replaced by a snapshot from another node');
+    this.#replacementCount++;
+    if (this.damage !== undefined) this.#clearDamage('the damaged data was replaced by a snapshot from another node');
   }
 
-  #recovered(message: string): void {
+  #clearDamage(message: string): void {
     const { logger, raft } = this.#loop;
     this.damage = undefined;
     raft.isDamaged = this.#pages.isDamaged = false;
@@ -154,10 +155,10 @@ export class PageMaintenance {
     if (this.damage !== undefined) await this.markTableLost(suspect);
   }
 
-  async #isAtPath(): Promise<void> {
+  async #warnIfDetached(): Promise<void> {
     if ((await this.#pages.isAtPath()) || this.#isDetachmentLogged) return;
     this.#isDetachmentLogged = true;
-    this.#loop.logger.warn({ hint: DETACHED }, 'the page file was removed or replaced');
+    this.#loop.logger.warn({ hint: DETACHED_HINT }, 'the page file was removed or replaced');
   }
 
   async #checkEnd(): Promise<void> {
@@ -167,9 +168,9 @@ export class PageMaintenance {
     await this.#verify(() => this.#pages.checkEnd(databases));
   }
 
-  async #work(): Promise<void> {
+  async #runMaintenance(): Promise<void> {
     const { slots } = this.#pages.file;
-    await this.#isAtPath();
+    await this.#warnIfDetached();
     // Large transactions write without syncing. Sync now, so that the next snapshot does not need one long sync.
     if (slots.takenCount !== this.#syncedCount) {
       this.#syncedCount = slots.takenCount;
@@ -187,16 +188,16 @@ export class PageMaintenance {
     const { clock } = this.#loop;
     const startMs = clock.monotonicMs();
     if (startMs < this.#nextRecheckMs) return;
-    const [replacements, versions] = [this.#replacements, this.#versions];
+    const [replacements, versions] = [this.#replacementCount, this.#versions];
     try {
       if (this.#damagedSlot !== undefined) await this.#pages.verifySlot(this.#damagedSlot, versions);
       for (const table of tablesOf(versions)) {
-        if (this.#loop.isStopped || replacements !== this.#replacements) return;
+        if (this.#loop.isStopped || replacements !== this.#replacementCount) return;
         await this.#pages.verifyTable(...table);
       }
-      if (replacements !== this.#replacements) return;
+      if (replacements !== this.#replacementCount) return;
       this.#pages.file.lostTables.clear();
-      this.#recovered('the damage has gone away: all pages are intact');
+      this.#clearDamage('the damage has gone away: all pages are intact');
     } catch (error) {
       if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
       if (error instanceof DamagedSlot) this.#damagedSlot = error.slot;
@@ -216,8 +217,8 @@ export class PageMaintenance {
     const isSparse = this.damage === undefined && slots.count > SPARSE_RATIO * needed + SPARE_FLUSHES * flushPages;
     if (isSparse && this.#mayRelocate) return this.#relocate(Math.ceil(TARGET_RATIO * needed + flushPages));
     const sizes = `${slots.count} ${needed}`;
-    if (isSparse && sizes !== this.#requestedFor) {
-      this.#requestedFor = sizes;
+    if (isSparse && sizes !== this.#sizesAtLastRequest) {
+      this.#sizesAtLastRequest = sizes;
       this.#events.snapshotsWanted();
     }
     // Forks share slots, so the databases can be much larger than the file.
@@ -233,8 +234,8 @@ export class PageMaintenance {
 
   async #relocate(limit: number): Promise<void> {
     this.#mayRelocate = false;
-    const most = Math.min(MOVED_PAGES, this.#pages.file.slots.freeBelow(limit));
-    if (most === 0 || (await this.#loop.engine.flusher.relocate(limit, most)) === 0) return;
+    const maxPages = Math.min(MOVED_PAGES, this.#pages.file.slots.freeBelow(limit));
+    if (maxPages === 0 || (await this.#loop.engine.flusher.relocate(limit, maxPages)) === 0) return;
     this.#mayRelocate = true;
     this.#events.snapshotsWanted();
   }
@@ -249,39 +250,39 @@ export class PageMaintenance {
     const due = Math.floor(((clock.wallMs() % SCRUB_MS) / SCRUB_MS) * tables.length) + 1;
     const first = Math.max(
       due - SCRUB_TABLES,
-      this.#scrubbed === undefined || due < this.#scrubbed ? due - 1 : this.#scrubbed,
+      this.#scrubPosition === undefined || due < this.#scrubPosition ? due - 1 : this.#scrubPosition,
     );
-    this.#scrubbed = due;
-    const replacements = this.#replacements;
+    this.#scrubPosition = due;
+    const replacements = this.#replacementCount;
     for (const [stored, table] of tables.slice(Math.max(0, first), due)) {
       await this.#verify(() => this.#pages.verifyTable(stored, table), replacements);
     }
   }
 
   #tablesOf(databases: readonly StoredDatabase[] | undefined): readonly Table[] {
-    if (databases === this.#listed.databases) return this.#listed.tables;
-    this.#listed = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
-    return this.#listed.tables;
+    if (databases === this.#tableCache.databases) return this.#tableCache.tables;
+    this.#tableCache = { databases, tables: tablesOf((databases ?? []).map(({ stored }) => stored)) };
+    return this.#tableCache.tables;
   }
 
   /** Runs `check`, and records damage if it fails twice, unless a snapshot has replaced the data since `replacements` was read. */
-  async #verify(check: () => Promise<void>, replacements: number = this.#replacements): Promise<void> {
+  async #verify(check: () => Promise<void>, replacements: number = this.#replacementCount): Promise<void> {
     try {
       await check().catch(check);
     } catch (error) {
       if (!(error instanceof DamagedSlot || error instanceof FileError)) throw error;
-      if (replacements === this.#replacements) this.#damaged(error);
+      if (replacements === this.#replacementCount) this.#recordDamage(error);
     }
   }
 
-  #damaged(error: DamagedSlot | FileError): void {
+  #recordDamage(error: DamagedSlot | FileError): void {
     const { clock, logger, raft } = this.#loop;
     if (this.damage !== undefined) return;
     const reason = error.message;
     this.#damagedSlot = error instanceof DamagedSlot ? error.slot : undefined;
     this.#nextRecheckMs = clock.monotonicMs() + RECHECK_MS;
     const isAlone = raft.configuration.servers.every(({ id, role }) => id === raft.id || role === 'spare');
-    const hint = isAlone ? RESTORE : this.#isIndispensable ? DEMOTE : REPAIR;
+    const hint = isAlone ? RESTORE_HINT : this.#isIndispensable ? DEMOTE_HINT : REPAIR_HINT;
     this.damage = `${reason}: ${hint}`;
     raft.isDamaged = this.#pages.isDamaged = true;
     logger.error({ error: reason, hint }, 'the page file is damaged');
@@ -294,10 +295,10 @@ export class PageMaintenance {
     return voters.length <= 2 && voters.some(({ id }) => id === raft.id);
   }
 
-  #failed(error: unknown): void {
+  #handleFailure(error: unknown): void {
     const { clock, logger, isStopped } = this.#loop;
     this.#pausedUntilMs = clock.monotonicMs() + FAILURE_PAUSE_MS;
-    if (error instanceof DamagedSlot) this.#pages.file.suspect(error.slot);
+    if (error instanceof DamagedSlot) this.#pages.file.reportSuspect(error.slot);
     if (!isStopped) logger.warn({ error: messageOf(error) }, 'maintenance of the page file failed');
   }
 }

@@ -38,11 +38,11 @@ import { Applier } from './applier.ts';
 import { CatchUp } from './catch-up.ts';
 import type { ClusterIdentity } from './cluster-identity.ts';
 import type { CoreLoop } from './core-loop.ts';
-import { CoreRequests, type Finished } from './core-requests.ts';
+import { CoreRequests, type FinishCallback } from './core-requests.ts';
 import type { Followers } from './followers.ts';
 import { FileWatch } from './file-watch.ts';
 import { IncomingSnapshots } from './incoming-snapshots.ts';
-import { MemberLookups, type ReadMembers } from './inquiries.ts';
+import { MemberLookups, type ReadMembers } from './member-lookups.ts';
 import { LeaderWatch } from './leader-watch.ts';
 import { LogWriter } from './log-writer.ts';
 import { PageMaintenance } from './page-maintenance.ts';
@@ -140,16 +140,16 @@ export class Replica implements Replicator, CoreLoop {
     this.#leaderWatch = new LeaderWatch(this, options);
     this.witness = new WitnessDriver(this, { ...options, ...options.witness });
     this.#peers = options.peers(this);
-    options.identity.changed = () => this.#peers.clusterChanged();
+    options.identity.onChange = () => this.#peers.clusterChanged();
     this.#applier = new Applier(this, options.identity, log.snapshot?.index ?? 0, {
       obstacleApplied: (index, obstacle) => {
         this.#snapshots.obstacleApplied(index);
         if (obstacle === 'shrink') this.step({ kind: 'shrunk', index });
       },
-      unreadable: async slot => (await this.#pageMaintenance?.markTableLost(slot)) === true,
-      transactionsComplete: () => this.#snapshots.consider(),
+      slotUnreadable: async slot => (await this.#pageMaintenance?.markTableLost(slot)) === true,
+      transactionsComplete: () => this.#snapshots.takeIfDue(),
       caughtUp: () => {
-        this.#snapshots.consider();
+        this.#snapshots.takeIfDue();
         for (const listener of this.#listeners) listener(this.#applier.lastIndex);
       },
     });
@@ -157,7 +157,7 @@ export class Replica implements Replicator, CoreLoop {
     this.#writer = new LogWriter(
       log,
       {
-        stored: (entries, last) => this.guard(() => this.#stored(entries, last)),
+        stored: (entries, last) => this.guard(() => this.#onEntriesStored(entries, last)),
         truncated: () => this.guardedStep({ kind: 'truncated' }),
         installed: received =>
           this.guard(() => this.#snapshots.restore(received, () => this.#snapshotLoaded(received))),
@@ -192,7 +192,7 @@ export class Replica implements Replicator, CoreLoop {
     // A sole voter that is still a follower must wait for an election timeout before it can lead (`Election.start`).
     // Requests wait for that, and so does the start of the node.
     if (this.raft.isOnlyVoter && this.raft.role === 'follower' && !isHeld) this.engine.electionWon();
-    this.#leaderWatch.started();
+    this.#leaderWatch.start();
     this.witness.tick();
     this.#tick();
   }
@@ -210,7 +210,7 @@ export class Replica implements Replicator, CoreLoop {
 
   /** Takes a snapshot of this entry or a later one soon. */
   wantSnapshot(index: Index): void {
-    this.#snapshots.want(index);
+    this.#snapshots.requestSnapshot(index);
   }
 
   /** A description of the damage to this node's page file, with the remedy; undefined if there is no damage. */
@@ -237,13 +237,13 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   /** Must be called when this node has become a member, or bootstraps a cluster. */
-  admitted(): void {
+  markAdmitted(): void {
     this.#isNew = false;
   }
 
   /** Makes this node the only member of a new cluster. */
-  found(): void {
-    this.admitted();
+  bootstrap(): void {
+    this.markAdmitted();
     this.step({ kind: 'found' });
   }
 
@@ -256,7 +256,7 @@ export class Replica implements Replicator, CoreLoop {
   #snapshotLoaded({ snapshot }: ReceivedSnapshot): void {
     // A new node accepts no snapshot from its peers, so this snapshot came from `bootstrapWith`.
     if (this.#isNew) {
-      this.admitted();
+      this.markAdmitted();
       return this.step({ kind: 'found', snapshot });
     }
     this.logger.info({ index: snapshot.index }, 'installed a snapshot from another node');
@@ -291,17 +291,17 @@ export class Replica implements Replicator, CoreLoop {
 
   // --- For clients ----------------------------------------------------------------------------------------------
 
-  change(change: MembershipChange, finished: Finished): void {
+  change(change: MembershipChange, finished: FinishCallback): void {
     this.#requests.change(change, finished);
   }
 
   /** Appends the latest configuration again, which gives it a new key in the witness. */
-  renew(finished: Finished): void {
+  renew(finished: FinishCallback): void {
     this.#requests.renew(finished);
   }
 
   /** Transfers leadership to `target`. If `target` is 0, the core chooses a voter. */
-  transfer(target: ServerId, finished: Finished): void {
+  transfer(target: ServerId, finished: FinishCallback): void {
     this.#requests.transfer(target, finished);
   }
 
@@ -327,7 +327,7 @@ export class Replica implements Replicator, CoreLoop {
    * Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them.
    */
   #dropUnsupported(from: RaftPeer, message: AppendEntries): AppendEntries {
-    const refusal = this.#applier.refusalOf(message, this.#snapshots.logBytes);
+    const refusal = this.#applier.findInapplicableEntry(message, this.#snapshots.logBytes);
     if (refusal === undefined) return message;
     const { position, reason } = refusal;
     const index = message.previousIndex + 1 + position;
@@ -346,8 +346,8 @@ export class Replica implements Replicator, CoreLoop {
 
   unreachable(peer: ServerId): void {
     this.guardedStep({ kind: 'unreachable', peer });
-    this.#leaderWatch.unreachable(peer);
-    this.witness.unreachable(peer);
+    this.#leaderWatch.onUnreachable(peer);
+    this.witness.onUnreachable(peer);
   }
 
   /** Whether this thread can block on the disk without delaying a client or member. */
@@ -363,7 +363,7 @@ export class Replica implements Replicator, CoreLoop {
    * the log as it is.
    */
   async stop(): Promise<void> {
-    if (!this.#hasFailed) await this.#snapshots.transactionsComplete();
+    if (!this.#hasFailed) await this.#snapshots.waitForTransactionParts();
     this.#ticker?.cancel();
     this.#leaderWatch.stop();
     this.#recovery.cancelRetry();
@@ -412,10 +412,10 @@ export class Replica implements Replicator, CoreLoop {
       this.#options.followers.sample(this.raft, nowMs);
       // Exclude time spent in long statements, which would delay any other leader just as much.
       const lateMs = nowMs - dueMs - this.engine.pause.takeLongMs();
-      if (this.#starvation.ticked(nowMs, lateMs)) this.#yieldLeadership();
-      if (this.#options.identity.id === undefined) this.guard(() => this.#seekIdentity());
+      if (this.#starvation.recordTick(nowMs, lateMs)) this.#yieldLeadership();
+      if (this.#options.identity.id === undefined) this.guard(() => this.#discoverIdentity());
       this.log.checkDirectory().catch((error: unknown) => this.fail(error));
-      if (this.#snapshots.hasPendingWork) this.#snapshots.consider();
+      if (this.#snapshots.hasPendingWork) this.#snapshots.takeIfDue();
       this.#pageMaintenance?.tick();
       this.#fileWatch.tick();
       this.guard(() => this.witness.tick());
@@ -435,9 +435,9 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   /** Looks for the identity of a cluster that was bootstrapped without one. */
-  #seekIdentity(): void {
+  #discoverIdentity(): void {
     const { identity, random } = this.#options;
-    const data = identity.seek(this.raft, this.#peers, this.engine.isLeading, random);
+    const data = identity.discover(this.raft, this.#peers, this.engine.isLeading, random);
     if (data !== undefined) this.step({ kind: 'propose', entries: [{ type: 'barrier', data }] });
   }
 
@@ -456,8 +456,8 @@ export class Replica implements Replicator, CoreLoop {
       this.#isExecuting = false;
     }
     this.#options.flush();
-    this.#announcements.stepped();
-    this.#recycle();
+    this.#announcements.afterStep();
+    this.#recycleBuffers();
   }
 
   #useCapabilities(): void {
@@ -471,7 +471,7 @@ export class Replica implements Replicator, CoreLoop {
   }
 
   /** Returns entry buffers to the pool, unless a message that refers to them still waits for the socket. */
-  #recycle(): void {
+  #recycleBuffers(): void {
     const { unusedData } = this.#applier;
     if (unusedData.length === 0) return;
     if (this.#peers.isIdle) for (const data of unusedData) this.engine.entryBuffers.release(data);
@@ -505,7 +505,7 @@ export class Replica implements Replicator, CoreLoop {
         void this.#catchUp.readEntries(output.peer, output.firstIndex, output.lastIndex, output.maxBytes);
         return;
       case 'takeSnapshot':
-        this.#snapshots.want(output.index);
+        this.#snapshots.requestSnapshot(output.index);
         return;
       case 'sendSnapshot':
         void this.#catchUp.sendSnapshot(output.to, output.message);
@@ -572,7 +572,7 @@ export class Replica implements Replicator, CoreLoop {
     this.engine.handoverEnded();
   }
 
-  #stored(entries: readonly RaftEntry[], last: Index): void {
+  #onEntriesStored(entries: readonly RaftEntry[], last: Index): void {
     this.#snapshots.entriesStored(entries);
     // Notify the engine only when the writer is idle: this write may have been just a barrier, with the engine's append
     // to follow.

@@ -10,9 +10,9 @@ import type { CoreLoop } from './core-loop.ts';
 import type { LogWriter } from './log-writer.ts';
 
 /** A snapshot is due when the log since the last one has this many bytes (design rules, "Snapshots"). */
-const LOG_BYTES = 64 * 1024 * 1024;
+const SNAPSHOT_LOG_BYTES = 64 * 1024 * 1024;
 /**
- * How much log is retained before a snapshot, as a multiple of `LOG_BYTES`. That usually reaches back to the previous snapshot.
+ * How much log is retained before a snapshot, as a multiple of `SNAPSHOT_LOG_BYTES`. That usually reaches back to the previous snapshot.
  * For a lagging member, up to the same multiple of the databases' size is retained.
  */
 const RETAINED_RATIO = 1.25;
@@ -31,16 +31,16 @@ const OBSTACLE_PAUSE_RATIO = 20;
 const RELEASE_PAUSE_MS = 1000;
 
 /** How long a stopping node waits for the remaining parts of a large transaction. */
-const PARTS_MS = 2000;
+const PARTS_TIMEOUT_MS = 2000;
 const POLL_MS = 10;
-const UNARCHIVED =
+const UNARCHIVED_WARNING =
   'the log keeps entries for the archive that other dqlite versions may be unable to apply: before using the ' +
   'directory with another version, start and stop the node once more while the archive works';
-const UNFINISHED =
+const UNFINISHED_WARNING =
   'the node is stopping in the middle of a large transaction: start and stop it once more before using the ' +
   'directory with another dqlite version';
 
-const CONVERTED =
+const CONVERTED_MESSAGE =
   'the databases are now in the page file: run "dqlite-node convert" before using this directory with C dqlite or a ' +
   'version before 0.5.0';
 
@@ -71,9 +71,9 @@ export class Snapshots {
   #obstaclePausedUntilMs = 0;
   #pausedUntilMs = 0;
   /** The number of snapshots to take even if nothing is written. */
-  #replacements = 0;
+  #forcedSnapshots = 0;
   /** The first entry that the archive needed when entries were last removed. */
-  #archiveNeeded: Index = 0;
+  #lastArchiveIndex: Index = 0;
   #releasePausedUntilMs = 0;
 
   constructor(loop: CoreLoop, applier: Applier, writer: LogWriter, options: SnapshotOptions) {
@@ -100,19 +100,19 @@ export class Snapshots {
   // --- Taking ---------------------------------------------------------------------------------------------------
 
   /** Called when a member needs a snapshot of at least this index. */
-  want(index: Index): void {
+  requestSnapshot(index: Index): void {
     this.#wantedIndex = index;
-    this.consider();
+    this.takeIfDue();
   }
 
   /** Replaces the snapshots on disk soon, so that the space of their pages becomes free. */
   replaceAll(): void {
-    this.#replacements = KEPT_SNAPSHOTS;
+    this.#forcedSnapshots = KEPT_SNAPSHOTS;
   }
 
   /** Whether a snapshot may become due without any new entry. */
   get hasPendingWork(): boolean {
-    return this.hasObstacle || this.#replacements > 0 || this.#isRepairDue || this.#isReleaseDue;
+    return this.hasObstacle || this.#forcedSnapshots > 0 || this.#isRepairDue || this.#isReleaseDue;
   }
 
   /**
@@ -122,9 +122,9 @@ export class Snapshots {
   get #isReleaseDue(): boolean {
     const { clock, log } = this.#loop;
     const index = log.snapshot?.index ?? -1;
-    if (this.#archiveNeeded > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
-    if ((this.#loop.archiveNeeds() ?? 0) <= this.#archiveNeeded) return false;
-    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * LOG_BYTES;
+    if (this.#lastArchiveIndex > index || clock.monotonicMs() < this.#releasePausedUntilMs) return false;
+    if ((this.#loop.archiveNeeds() ?? 0) <= this.#lastArchiveIndex) return false;
+    return log.bytesAfter(0) - log.bytesAfter(index) > RETAINED_RATIO * SNAPSHOT_LOG_BYTES;
   }
 
   /** Whether a snapshot taken now would replace a file that another process has removed or changed. */
@@ -140,7 +140,7 @@ export class Snapshots {
   }
 
   /** Takes a snapshot if one is due. */
-  consider(): void {
+  takeIfDue(): void {
     const { clock, engine, log, raft, isStopped } = this.#loop;
     const { lastIndex } = this.#applier;
     if (isStopped || this.#writer.snapshotTaken !== undefined || !this.#writer.allowsSnapshot) return;
@@ -150,25 +150,26 @@ export class Snapshots {
     }
     const isReplacing =
       this.#isRepairDue ||
-      (this.#replacements > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
+      (this.#forcedSnapshots > 0 && lastIndex > 0 && clock.monotonicMs() >= this.#obstaclePausedUntilMs);
     if ((lastIndex === this.#lastIndex && !isReplacing) || engine.splitTransactions.size > 0 || this.#applier.isPaused)
       return;
     const { snapshotThreshold } = this.#options;
     const isDueByEntries = snapshotThreshold > 0 && lastIndex - this.#lastIndex >= snapshotThreshold;
     const isWanted = this.#lastIndex < this.#wantedIndex && lastIndex >= this.#wantedIndex;
     // Without the page file, each snapshot copies all databases.
-    const dueBytes = log.pages?.isDetached === true ? Math.max(LOG_BYTES, engine.databaseBytes) : LOG_BYTES;
+    const dueBytes =
+      log.pages?.isDetached === true ? Math.max(SNAPSHOT_LOG_BYTES, engine.databaseBytes) : SNAPSHOT_LOG_BYTES;
     if (!isDueByEntries && !isWanted && this.#logBytes < dueBytes && !this.#isObstacleDue && !isReplacing) return;
     if (this.#isPaused) return;
     // The newest committed configuration must be part of the snapshot.
     if (raft.committedConfigurationIndex > lastIndex) return;
-    this.#writer.snapshotTaken = this.#take();
+    this.#writer.snapshotTaken = this.#takeSnapshot();
   }
 
   /** The first entry that a member or the archive still needs. */
-  get #oldestNeeded(): Index | undefined {
+  get #oldestNeededIndex(): Index | undefined {
     const { engine, log, raft } = this.#loop;
-    const needed = [raft.oldestNeeded, this.#loop.archiveNeeds()].filter(index => index !== undefined);
+    const needed = [raft.oldestNeededIndex, this.#loop.archiveNeeds()].filter(index => index !== undefined);
     // For large databases, even a long log is cheaper to send than a snapshot.
     for (const { resumeIndex: first } of this.#isPaged ? (raft.progress?.values() ?? []) : []) {
       const isReachable = first >= log.firstIndex;
@@ -183,7 +184,7 @@ export class Snapshots {
   }
 
   /** Writes the state of all databases at the last applied index. Other writes continue meanwhile. */
-  async #take(): Promise<void> {
+  async #takeSnapshot(): Promise<void> {
     const { clock, engine, log, logger, raft } = this.#loop;
     const index = this.#applier.lastIndex;
     const term = raft.log.termAt(index);
@@ -193,18 +194,18 @@ export class Snapshots {
     const configurationIndex = raft.committedConfigurationIndex;
     const startMs = clock.monotonicMs();
     const logBytesBefore = this.#logBytes;
-    const wasWhole = log.storedDatabases === undefined;
-    this.#replacements = Math.max(0, this.#replacements - 1);
+    const wasFullSnapshot = log.storedDatabases === undefined;
+    this.#forcedSnapshots = Math.max(0, this.#forcedSnapshots - 1);
     try {
       const snapshot = { index, term, configuration, configurationIndex };
       const needed = this.#loop.archiveNeeds() ?? 0;
       await log.writeSnapshot(snapshot, content, this.#retention);
-      this.#archiveNeeded = needed;
+      this.#lastArchiveIndex = needed;
       this.#lastIndex = index;
       this.#loop.step({ kind: 'snapshotTaken', snapshot, firstIndex: log.firstIndex });
       this.#logBytes -= logBytesBefore;
       logger.info({ index, bytes: content.size, ms: Math.round(clock.monotonicMs() - startMs) }, 'snapshot taken');
-      if (wasWhole && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED);
+      if (wasFullSnapshot && log.storedDatabases !== undefined) logger.info({ bytes: content.size }, CONVERTED_MESSAGE);
     } catch (error) {
       // The log is intact. Try again when it has grown enough for the next snapshot.
       this.#logBytes = 0;
@@ -220,9 +221,9 @@ export class Snapshots {
   get #retention(): LogRetention {
     return {
       entries: this.#options.snapshotTrailing,
-      bytes: RETAINED_RATIO * LOG_BYTES,
+      bytes: RETAINED_RATIO * SNAPSHOT_LOG_BYTES,
       after: this.#isObstacleNeeded ? 0 : this.#obstacleIndex,
-      from: this.#loop.isStopped ? this.#loop.archiveNeeds() : this.#oldestNeeded,
+      from: this.#loop.isStopped ? this.#loop.archiveNeeds() : this.#oldestNeededIndex,
     };
   }
 
@@ -256,7 +257,7 @@ export class Snapshots {
     try {
       const needed = this.#loop.archiveNeeds() ?? 0;
       await log.removeEntries(this.#retention);
-      this.#archiveNeeded = needed;
+      this.#lastArchiveIndex = needed;
       this.#loop.step({ kind: 'snapshotTaken', snapshot: log.snapshot!, firstIndex: log.firstIndex });
     } catch (error) {
       logger.warn({ error: messageOf(error) }, 'obsolete log segments could not be removed');
@@ -278,9 +279,9 @@ export class Snapshots {
   }
 
   /** Waits a limited time for the remaining parts of a large transaction, because no snapshot can be taken until they are applied. */
-  async transactionsComplete(): Promise<void> {
+  async waitForTransactionParts(): Promise<void> {
     const { clock, engine } = this.#loop;
-    const endMs = clock.monotonicMs() + PARTS_MS;
+    const endMs = clock.monotonicMs() + PARTS_TIMEOUT_MS;
     while (engine.splitTransactions.size > 0 && clock.monotonicMs() < endMs) await sleep(clock, POLL_MS, true);
   }
 
@@ -289,8 +290,8 @@ export class Snapshots {
     const { engine, raft } = this.#loop;
     const { lastIndex } = this.#applier;
     const isPossible = engine.splitTransactions.size === 0 && raft.committedConfigurationIndex <= lastIndex;
-    const isWorthIt = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
-    if (isPossible && (isWorthIt || this.#isRepairDue)) await this.#take();
+    const speedsUpStart = this.#isPaged && lastIndex > this.#lastIndex && this.#logBytes >= STOP_LOG_BYTES;
+    if (isPossible && (speedsUpStart || this.#isRepairDue)) await this.#takeSnapshot();
     await this.#removeObstacles();
   }
 
@@ -307,14 +308,14 @@ export class Snapshots {
       );
     }
     if (!this.hasObstacle) return;
-    if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED);
+    if (this.#isObstacleNeeded) return logger.warn({}, UNARCHIVED_WARNING);
     if (log.isRemovable(this.#obstacleIndex)) return this.#removeEntries();
     if (raft.committedConfigurationIndex > this.#applier.lastIndex) return;
     if (engine.splitTransactions.size > 0) {
-      logger.warn({}, UNFINISHED);
+      logger.warn({}, UNFINISHED_WARNING);
       return;
     }
-    await this.#take();
+    await this.#takeSnapshot();
   }
 
   // --- From another member --------------------------------------------------------------------------------------

@@ -23,7 +23,7 @@ export class StarvationDetector {
    * Records the delay of a tick. Returns true at the end of a window if late ticks took more than half of it. Each pause counts
    * as at most one election timeout, so a single long pause is not starvation.
    */
-  ticked(nowMs: number, lateMs: number): boolean {
+  recordTick(nowMs: number, lateMs: number): boolean {
     if (lateMs > this.#electionTimeoutMs / 2) this.#lostMs += Math.min(lateMs, this.#electionTimeoutMs);
     if (nowMs - this.#startMs < this.#windowMs) return false;
     const isStarved = this.#lostMs > (nowMs - this.#startMs) / 2;

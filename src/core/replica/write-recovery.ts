@@ -14,12 +14,12 @@ import type { CoreLoop } from './core-loop.ts';
 /** Time between attempts to write again. */
 const RETRY_MS = 1000;
 
-const diskFull = (): SqlError => new SqlError(SQLITE_FULL, 'database or disk is full');
+const diskFullError = (): SqlError => new SqlError(SQLITE_FULL, 'database or disk is full');
 
-const tooManyFiles = (): SqlError =>
+const tooManyFilesError = (): SqlError =>
   new SqlError(SQLITE_CANTOPEN, 'this node cannot write its log: too many open files and connections');
 
-const outcomeUnknown = (): SqlError =>
+const outcomeUnknownError = (): SqlError =>
   new SqlError(SQLITE_IOERR, 'disk I/O error: this node cannot write its log; the write may or may not be committed');
 
 export class WriteRecovery {
@@ -49,7 +49,7 @@ export class WriteRecovery {
         await log.storeTermAndVote(term, votedFor);
         break;
       } catch (error) {
-        if (!isOutOfResources(error) || this.#cannotStart) return this.#loop.fail(error);
+        if (!isOutOfResources(error) || this.#isStartPending) return this.#loop.fail(error);
         if (attempt === 1) {
           const message = 'term and vote cannot be stored: this node neither votes nor follows until they can be';
           logger.error({ error: messageOf(error) }, message);
@@ -61,7 +61,7 @@ export class WriteRecovery {
   }
 
   /** Whether this node is the only voter and has not led yet. `Node.start` is then still pending, and rejects with a write error. */
-  get #cannotStart(): boolean {
+  get #isStartPending(): boolean {
     return !this.#applier.hasLed && this.#loop.raft.isOnlyVoter;
   }
 
@@ -79,7 +79,7 @@ export class WriteRecovery {
     // Any error but a FileError means that the directory was deleted or replaced: nothing written there could be
     // acknowledged.
     if (!(error instanceof FileError)) return this.#loop.fail(error);
-    if (this.#cannotStart && !isOutOfResources(error)) return this.#loop.fail(error);
+    if (this.#isStartPending && !isOutOfResources(error)) return this.#loop.fail(error);
     // If there are other voters, they may have the entries. Then the core steps down, which undoes everything that was
     // executed. A sole voter continues leading, so undo it here.
     const isAlone = raft.isOnlyVoter;
@@ -89,15 +89,15 @@ export class WriteRecovery {
         ? 'the disk is full: writes are refused until there is space'
         : 'too many files and connections are open: writes are refused until there are fewer';
       logger.error({ error: messageOf(error) }, message);
-      const refusal = isFull ? diskFull : tooManyFiles;
-      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : outcomeUnknown);
+      const refusal = isFull ? diskFullError : tooManyFilesError;
+      if (isAlone) engine.writeFailed(log.isRepaired ? refusal : outcomeUnknownError);
       this.#loop.step({ kind: 'storeFailed' });
       this.#retryLater();
       return;
     }
     // After a failed sync the content of the disk is unknown, and a successful retry would not prove durability.
     logger.fatal({ error: messageOf(error) }, 'the log cannot be written: restart this node once the disk is well');
-    if (isAlone) engine.writeFailed(outcomeUnknown);
+    if (isAlone) engine.writeFailed(outcomeUnknownError);
     this.#loop.step({ kind: 'storeFailed' });
   }
 
@@ -105,7 +105,7 @@ export class WriteRecovery {
     const { clock, log } = this.#loop;
     this.#retryTimer = clock.setTimer(RETRY_MS, () => {
       this.#recovery = log.recover().then(
-        () => this.#loop.guard(() => this.#recovered()),
+        () => this.#loop.guard(() => this.#onRecovered()),
         () => {
           if (!this.#loop.isStopped) this.#retryLater();
         },
@@ -113,7 +113,7 @@ export class WriteRecovery {
     });
   }
 
-  #recovered(): void {
+  #onRecovered(): void {
     if (this.#loop.isStopped) return;
     this.#loop.logger.info({}, 'the log is writable again');
     this.#loop.engine.writeRecovered();

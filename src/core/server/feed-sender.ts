@@ -151,7 +151,7 @@ export class DatabaseWatchSender implements ProtocolHandler, DatabaseWatchSink {
     const problem = databaseWatchError(options);
     if (problem !== undefined) throw new SqlError(SQLITE_MISUSE, `WATCH without a database name: ${problem}`);
     const feeds = feedsOf(node);
-    const refusal = feeds.refusal();
+    const refusal = feeds.admissionError();
     if (refusal !== undefined) throw refusal;
     return connection => new DatabaseWatchSender(connection, feeds, user, options);
   }

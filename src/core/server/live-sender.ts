@@ -52,7 +52,7 @@ export class LiveSender implements ProtocolHandler {
     if (node.feeds === undefined) throw new SqlError(SQLITE_READONLY, 'a restore point has no live queries');
     const problem = nameError(name);
     if (problem !== undefined) throw new SqlError(SQLITE_CANTOPEN, problem);
-    const refusal = node.feeds.refusal();
+    const refusal = node.feeds.admissionError();
     if (refusal !== undefined) throw refusal;
     const session = node.engine.open(bytesKey(name), DIALECT, user, peer);
     return connection => new LiveSender(connection, node, user, session, strictNames);

@@ -1,7 +1,7 @@
 /** A read-only database whose pages are not in a page store, such as a database in the archive. */
 
 import { SQLITE_IOERR_SHORT_READ, SQLITE_OK } from '../../base/lib/sqlite-codes.ts';
-import { PAGE_SIZE, present } from '../pages/index.ts';
+import { PAGE_SIZE, toPresentedForm } from '../pages/index.ts';
 
 /** Immutable database pages. Methods may block. They throw SqlError, whose message is sent to the client. */
 export interface PageSource {
@@ -18,6 +18,6 @@ export function readSource(source: PageSource, heap: Uint8Array, target: number,
     return SQLITE_IOERR_SHORT_READ;
   }
   heap.set(source.page(page).subarray(within, within + size), target);
-  if (page === 1) present(heap, target, within, size, undefined, pageCount);
+  if (page === 1) toPresentedForm(heap, target, within, size, undefined, pageCount);
   return SQLITE_OK;
 }

@@ -30,7 +30,15 @@ import {
   SQLITE_NOTFOUND,
   SQLITE_OK,
 } from '../../base/lib/sqlite-codes.ts';
-import { HEADER_SIZE, PAGE_SIZE, present, sameHeader, sizeField, toStored, type WriteSet } from '../pages/index.ts';
+import {
+  HEADER_SIZE,
+  PAGE_SIZE,
+  toPresentedForm,
+  sameHeader,
+  sizeField,
+  toStoredForm,
+  type WriteSet,
+} from '../pages/index.ts';
 import {
   DEVICE_CHARACTERISTICS,
   FCNTL_COMMIT_PHASETWO,
@@ -279,7 +287,8 @@ export class Vfs {
       const hasWaited = isWritten
         ? set.read(page, heap, target, within, size)
         : store.read(page, version, heap, target, within, size);
-      if (page === 1) present(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
+      if (page === 1)
+        toPresentedForm(heap, target, within, size, isWritten ? undefined : version, store.sizeAt(version));
       if (!hasWaited) return SQLITE_OK;
       this.hasWaitedForDisk = true;
       if (this.failsReadsAfterDeadline && this.isPastDeadline()) return SQLITE_IOERR_READ;
@@ -326,7 +335,7 @@ export class Vfs {
       if (page === 1) {
         const refusal = file.validateHeader(heap, source);
         if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_IOERR_WRITE);
-        if (!store.mayHave(sizeField(heap, source)))
+        if (!store.allowsSize(sizeField(heap, source)))
           return this.#rejectWrite(file, databasesFullText(store), SQLITE_FULL);
         if (this.#isFirstPageSame(file, set, source)) {
           set.dropFirstPage();
@@ -336,7 +345,7 @@ export class Vfs {
       const refusal = set.has(page) ? undefined : transactionSizeError(set, store.limits, this.maxTransactionPages);
       if (refusal !== undefined) return this.#rejectWrite(file, refusal, SQLITE_FULL);
       set.write(page, heap, source);
-      if (page === 1) toStored(set.firstPage!, 0);
+      if (page === 1) toStoredForm(set.firstPage!, 0);
       return SQLITE_OK;
     } catch (error) {
       return this.#fail(error, SQLITE_IOERR_WRITE);

@@ -5,9 +5,16 @@ import { FileError, type Connection, type ConnectionHandlers, type Host, type Lo
 import { uint32At } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { bufferBytesOf, Engine, isFork, isPart, warmUp, type EngineOptions } from '../../core/engine/index.ts';
-import { type ExistingLog, Log, PAGES, type PageStorage, type Restore, UNFINISHED } from '../../core/log/index.ts';
+import {
+  type ExistingLog,
+  Log,
+  PAGE_FILE,
+  type PageStorage,
+  type RestoreSinkFactory,
+  UNFINISHED_FILE,
+} from '../../core/log/index.ts';
 import { Raft, type Configuration, type LoadedState } from '../../core/raft/index.ts';
-import { bindingOf, newClusterId } from '../../core/replica/index.ts';
+import { readBinding, newClusterId } from '../../core/replica/index.ts';
 import { restoreSingleNode } from '../bootstrap/auto-restore.ts';
 import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-access.ts';
@@ -52,7 +59,7 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
   let restorer: ReturnType<Engine['createRestorer']> | undefined;
   const limits = engineOptionsOf(options.engine, host.memory?.usableBytes());
   // If the newest snapshot is damaged, `Log.open` calls this again for an older one.
-  const restore: Restore = async pages => {
+  const restore: RestoreSinkFactory = async pages => {
     engine?.close();
     restorer?.abandon();
     engine = await newEngine(limits, { host, logger, directory }, pages!);
@@ -60,12 +67,12 @@ export async function openDirectory(options: NodeOptions, encryption: Encryption
     return restorer;
   };
   const names: string[] = await files.list(directory).catch(() => []);
-  if (names.includes(UNFINISHED)) {
+  if (names.includes(UNFINISHED_FILE)) {
     throw new DqliteError('CONFIGURATION', `${directory} contains an incomplete restore`, {
       hint: 'delete the directory, and run the restore again',
     });
   }
-  const mustHaveData = names.includes(PAGES) && !(await mayAwaitSnapshot(options, host));
+  const mustHaveData = names.includes(PAGE_FILE) && !(await mayAwaitSnapshot(options, host));
   let approved: CheckedFiles | undefined;
   const approve = async (found: ExistingLog): Promise<void> => {
     approved = await checkStart({ options, host, logger, encryption }, found);
@@ -210,7 +217,7 @@ async function loadRaft(
   const { leases = false, logCacheBytes: maxCacheBytes = 2 * bufferBytesOf(limits) } = options;
   const mayOweLease = idFile.note(LEASES) !== NO_LEASES;
   if (leases && !mayOweLease) await idFile.write(self, { [LEASES]: undefined });
-  const witnessIndex = bindingOf(idFile, state.log.lastIndex)?.index ?? 0;
+  const witnessIndex = readBinding(idFile, state.log.lastIndex)?.index ?? 0;
   const settings = { leases, mayOweLease, witnessIndex, isPart, isFork, maxCacheBytes };
   return new Raft({ ...self, ...timingOf(options), ...settings, seed: randomSeed(host) }, state);
 }

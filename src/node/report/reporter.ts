@@ -95,11 +95,11 @@ export class Reporter {
     const { raft, log, followers } = this.#node;
     const progress = raft.progress?.get(id);
     if (progress === undefined) return { id, address, role };
-    const { match, heardMs } = progress;
+    const { match, lastReplyMs } = progress;
     const entries = raft.log.lastIndex - match;
     const ms = Math.round(followers.lagMs(progress, nowMs));
     const lag = match === 0 ? undefined : { entries, bytes: entries === 0 ? 0 : log.bytesAfter(match), ms };
-    const silentMs = Math.round(nowMs - heardMs);
+    const silentMs = Math.round(nowMs - lastReplyMs);
     return { id, address, role, following: { state: followers.stateOf(progress, nowMs), silentMs, lag } };
   }
 

@@ -6,7 +6,7 @@ import { StorageMeter } from './storage.ts';
 test('disk use includes the growth of the page file since the last measurement', async () => {
   const slots = { count: 10 };
   const files = { usedBytes: async () => 15 * 4096, freeBytes: async () => 1 };
-  const engine = { pool: { file: { slots, takeReads: () => ({}) } } };
+  const engine = { pool: { file: { slots, takeCacheStats: () => ({}) } } };
   const meter = new StorageMeter({ host: { files }, options: {}, engine } as unknown as NodeParts);
   meter.close();
   await meter.start();

@@ -64,7 +64,7 @@ export class StorageMeter {
   }
 
   #countReads(): void {
-    const { hits = 0, misses = 0 } = this.#parts.engine.pool.file?.takeReads() ?? {};
+    const { hits = 0, misses = 0 } = this.#parts.engine.pool.file?.takeCacheStats() ?? {};
     this.#cacheHits += hits >>> 0;
     this.#cacheMisses += misses >>> 0;
   }

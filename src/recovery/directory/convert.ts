@@ -3,7 +3,13 @@
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { bytesText } from '../../base/lib/bytes-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { checkOnly, isDirectoryFile, Log, UNFINISHED, type Restore } from '../../core/log/index.ts';
+import {
+  discardingSink,
+  isDirectoryFile,
+  Log,
+  UNFINISHED_FILE,
+  type RestoreSinkFactory,
+} from '../../core/log/index.ts';
 
 /** The free space needed beyond the pages: a factor for the snapshot's framing, and a fixed amount for the next log segment. */
 const SPARE_RATIO = 1.001;
@@ -17,8 +23,8 @@ type OnProgress = (done: number, total: number) => void;
  */
 export async function convert(host: Host, directory: string, onProgress: OnProgress = () => {}): Promise<boolean> {
   const names = await host.files.list(directory);
-  if (names.includes(UNFINISHED) || !names.some(isDirectoryFile)) {
-    const what = names.includes(UNFINISHED) ? 'an incomplete restore' : 'no Raft log';
+  if (names.includes(UNFINISHED_FILE) || !names.some(isDirectoryFile)) {
+    const what = names.includes(UNFINISHED_FILE) ? 'an incomplete restore' : 'no Raft log';
     throw new DqliteError('CONFIGURATION', `${directory} contains ${what}: there is nothing to convert`, {
       hint: 'specify the data directory of a stopped node',
     });
@@ -28,7 +34,7 @@ export async function convert(host: Host, directory: string, onProgress: OnProgr
   } catch (error) {
     if (!(error instanceof DqliteError) || error.code !== 'DAMAGED') throw error;
     // Verifying the snapshots first makes the log fall back to an older one, if that loses nothing.
-    await convertNewest(host, directory, checkOnly, onProgress);
+    await convertNewest(host, directory, discardingSink, onProgress);
     return true;
   }
 }
@@ -36,7 +42,7 @@ export async function convert(host: Host, directory: string, onProgress: OnProgr
 async function convertNewest(
   host: Host,
   directory: string,
-  restore: Restore | undefined,
+  restore: RestoreSinkFactory | undefined,
   onProgress: OnProgress,
 ): Promise<boolean> {
   const log = await Log.open({ ...host, directory, logger: silentLogger, restore });

@@ -23,7 +23,7 @@ export async function inspectRecoverable(host: Host, directory: string): Promise
   const log = await ReadOnlyLog.open({ ...host, directory, logger: silentLogger });
   try {
     const { term, lastIndex } = log;
-    const { lastTerm, configuration } = await log.end();
+    const { lastTerm, configuration } = await log.readTail();
     if (configuration !== undefined) return { term, lastIndex, lastTerm, configuration };
   } finally {
     await log.close();

@@ -5,8 +5,8 @@ import type { Clock, Files, Logger } from '../../base/host/types.ts';
 import {
   FrozenFiles,
   isDirectoryFile,
-  readPastDamage,
-  rootsOf,
+  readSkippingDamage,
+  readRootFile,
   SegmentReader,
   SnapshotStore,
   type DamagedPages,
@@ -54,7 +54,7 @@ export class SalvagedLog implements LogContent {
     survey: Survey,
   ): Promise<SalvagedLog> {
     const { directory } = survey;
-    const frozen = await FrozenFiles.of(files, directory, isDirectoryFile);
+    const frozen = await FrozenFiles.capture(files, directory, isDirectoryFile);
     const names = (await frozen.list(directory)).sort();
     const surveyed = await surveySegments(frozen, directory, names, () => {});
     const startingAt = (report: SnapshotReport | undefined): SalvagedLog => {
@@ -69,9 +69,9 @@ export class SalvagedLog implements LogContent {
   }
 
   async readSnapshot(sink: SnapshotSink): Promise<void> {
-    const roots = await rootsOf(this.#frozen, this.snapshot!);
+    const roots = await readRootFile(this.#frozen, this.snapshot!);
     if (roots === undefined) return this.#snapshots.read(this.snapshot!, sink);
-    this.damagedPages = await readPastDamage(this.#frozen, this.snapshot!, roots, sink);
+    this.damagedPages = await readSkippingDamage(this.#frozen, this.snapshot!, roots, sink);
   }
 
   readEntries(first: Index, last: Index, maxBytes: number): Promise<RaftEntry[]> {

@@ -14,8 +14,15 @@ import { readExactly, readSmallFile, type Clock, type Files, type Logger } from 
 import { DecodeError, decodeUtf8 } from '../../base/lib/bytes.ts';
 import { counted } from '../../base/lib/counted.ts';
 import { messageOf } from '../../base/lib/errors.ts';
-import { describe, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/index.ts';
-import { DatabaseSizes, PAGES, PAGES_SUSPECT, readPastDamage, rootsOf, SegmentIndex } from '../../core/log/index.ts';
+import { describeVerdict, FrozenFiles, isDirectoryFile, runScan } from '../../core/log/index.ts';
+import {
+  DatabaseSizes,
+  PAGE_FILE,
+  PAGES_SUSPECT_FILE,
+  readSkippingDamage,
+  readRootFile,
+  SegmentIndex,
+} from '../../core/log/index.ts';
 import { isSnapshotReplaced, SnapshotStore, type DamagedPages } from '../../core/log/index.ts';
 import { PAGE_SIZE, type StoredDatabase } from '../../core/pages/index.ts';
 import { decodeConfiguration, type Configuration, type RaftEntryType } from '../../core/raft/index.ts';
@@ -133,7 +140,7 @@ const META_SUFFIX = '.meta';
 /** Rejects with `FileError`. */
 export async function survey(options: SurveyOptions): Promise<Survey> {
   const names = await options.files.list(options.directory);
-  const frozen = await FrozenFiles.of(options.files, options.directory, isDirectoryFile);
+  const frozen = await FrozenFiles.capture(options.files, options.directory, isDirectoryFile);
   try {
     return await new DirectoryInspector(options, frozen).survey(names);
   } finally {
@@ -223,7 +230,7 @@ class DirectoryInspector {
       if (parsed?.kind === 'snapshot') found.push(parsed);
     }
     found.sort((a, b) => a.term - b.term || a.index - b.index || a.timestampMs - b.timestampMs);
-    const roots = await Promise.all(found.map(snapshot => rootsOf(this.#frozen, snapshot).catch(() => undefined)));
+    const roots = await Promise.all(found.map(snapshot => readRootFile(this.#frozen, snapshot).catch(() => undefined)));
     for (const database of roots.flat()) this.#total += (database?.stored.size ?? 0) * PAGE_SIZE;
     const reports: SnapshotReport[] = [];
     // Read the newest snapshot first, because a running node replaces it soon.
@@ -266,11 +273,11 @@ class DirectoryInspector {
     roots: readonly StoredDatabase[],
   ): Promise<Pick<SnapshotReport, 'damage' | 'damagedPages'>> {
     const sink: SnapshotSink = { beginDatabase() {}, page: () => this.#reportProgress(PAGE_SIZE), endDatabase() {} };
-    const damagedPages = await readPastDamage(this.#frozen, snapshot, roots, sink);
+    const damagedPages = await readSkippingDamage(this.#frozen, snapshot, roots, sink);
     const count = damagedPages.reduce((sum, { first, last }) => sum + last - first + 1, 0);
     return count === 0
       ? {}
-      : { damage: `${counted(count, 'page')} in the file "${PAGES}" cannot be read`, damagedPages };
+      : { damage: `${counted(count, 'page')} in the file "${PAGE_FILE}" cannot be read`, damagedPages };
   }
 
   async #inspectEntries(segment: SegmentIndex, name: string, snapshots: readonly SnapshotReport[]): Promise<void> {
@@ -376,7 +383,7 @@ async function surveySegment(
     index.end = batch.end;
   });
   const verdict = await runScan(file, scan);
-  const endWords = describe(verdict);
+  const endWords = describeVerdict(verdict);
   const whole = verdict.kind === 'complete' && index.lastIndex === last;
   const counted = `it ends at entry ${index.lastIndex}, but its name indicates ${last}`;
   const damage = last === undefined || whole ? undefined : verdict.kind === 'complete' ? counted : endWords;
@@ -427,8 +434,8 @@ const KNOWN_FILES: Readonly<Record<string, string>> = {
   'dqlite-lock': "lock file of a running node, C dqlite's or ours",
   'dqlite-node-id': 'says whose directory it is, until the log does',
   'dqlite-node-lock': 'lock file of a node of ours: it is running, or was killed',
-  [PAGES]: 'the page file, which has the pages that root files refer to',
-  [PAGES_SUSPECT]: 'the node has found a damaged page; the next start verifies all pages',
+  [PAGE_FILE]: 'the page file, which has the pages that root files refer to',
+  [PAGES_SUSPECT_FILE]: 'the node has found a damaged page; the next start verifies all pages',
   'info.yaml': "id, address and role, of go-dqlite's application layer",
   'cluster.yaml': "addresses of the cluster, of go-dqlite's application layer",
   join: 'written while a node joins its cluster',

@@ -5,7 +5,7 @@ import { keyBytes } from '../../core/engine/index.ts';
 import { silentLogger, type Host } from '../../base/host/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { Log, UNFINISHED, type ReceivedSnapshot } from '../../core/log/index.ts';
+import { Log, UNFINISHED_FILE, type ReceivedSnapshot } from '../../core/log/index.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../core/pages/index.ts';
 import {
   encodeDatabaseHeader,
@@ -130,8 +130,8 @@ export async function writeDirectory(
   const log = await Log.open({ ...host, directory, logger: silentLogger });
   try {
     if (!log.isNew) throw directoryNotEmptyError(directory);
-    const marker = files.join(directory, UNFINISHED);
-    if (!(await files.list(directory)).includes(UNFINISHED))
+    const marker = files.join(directory, UNFINISHED_FILE);
+    if (!(await files.list(directory)).includes(UNFINISHED_FILE))
       await (await files.open(marker, { mode: 'create' })).close();
     await files.syncDirectory(directory);
     await log.installSnapshot(await stageSnapshot(log, restored, self, onProgress));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
 import { Client } from '../../../src/client/index.ts';
 import { SQLITE_IOERR_READ } from '../../../src/base/lib/sqlite-codes.ts';
-import { Log, PAGES } from '../../../src/core/log/index.ts';
+import { Log, PAGE_FILE } from '../../../src/core/log/index.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { DIRECTORY } from '../../simulation/node-world.ts';
 import { IDLE_MS, insertRows, PagedWorld, type PagedNode } from './paged-world.ts';
@@ -234,7 +234,7 @@ test('a follower that stops because it cannot read a table of the page file rejo
   PagedWorld.run(3, async world => {
     await prepare(world);
     const damaged = world.follower;
-    damaged.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGES });
+    damaged.host.files.inject({ code: 'EIO', at: 1, repeat: true, kinds: ['read'], file: PAGE_FILE });
     await world.exec('a', "UPDATE t SET body = 'x' WHERE id = 1");
     await world.until(() => damaged.failure !== undefined, 'the follower stops');
     await damaged.logged(AWAITS_REPAIR);
@@ -373,7 +373,7 @@ test('a page that is damaged after it was spilled to the page file is not replic
   }));
 
 const ACCIDENTS: Readonly<Record<string, readonly [cause: (node: PagedNode) => unknown, message: RegExp]>> = {
-  'is missing': [({ host }) => host.files.remove(`${DIRECTORY}/${PAGES}`), /the file "pages" is missing/],
+  'is missing': [({ host }) => host.files.remove(`${DIRECTORY}/${PAGE_FILE}`), /the file "pages" is missing/],
   'is empty': [node => node.file().truncate(0), /the file "pages" has a wrong checksum/],
   'is cut short': [node => node.file().truncate((ROWS - 1) * PAGE_SIZE), /the file "pages" has a wrong checksum/],
 };

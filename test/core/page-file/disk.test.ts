@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SQLITE_FULL } from '../../../src/base/lib/sqlite-codes.ts';
-import { PAGES } from '../../../src/core/log/index.ts';
+import { PAGE_FILE } from '../../../src/core/log/index.ts';
 import { PageStorage } from '../../../src/core/log/page-storage.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';
 import { IDLE_MS, insertRows, PagedWorld } from './paged-world.ts';
@@ -19,7 +19,7 @@ test('a failed sync of the page file stops the node, and a restart recovers ever
     const { files } = node.host;
     const perform = files.perform.bind(files);
     files.perform = operation => {
-      const isFirstSync = operation.kind === 'sync' && operation.path.endsWith(PAGES) && files.failureCount === 0;
+      const isFirstSync = operation.kind === 'sync' && operation.path.endsWith(PAGE_FILE) && files.failureCount === 0;
       if (isFirstSync) files.inject({ code: 'EIO', at: 1, kinds: ['sync'] });
       return perform(operation);
     };
@@ -73,7 +73,7 @@ test('converting a snapshot to a page file fails without enough disk space, and 
       await world.replaceSnapshots();
       await node.stop();
       const before = node.directory;
-      assert.ok(!before.has(PAGES));
+      assert.ok(!before.has(PAGE_FILE));
       const { disk } = node.host.files;
       disk.capacity = disk.usedBytes + ROWS * PAGE_SIZE;
       await assert.rejects(node.start(), { code: 'IO', message: /converting its snapshot .* needs \d+ bytes/ });
@@ -132,7 +132,7 @@ test('a read moves to a runner thread if it waits for a slow disk', () =>
     node.host.computedMs = computedMs;
     clock.monotonicMs = () => computedMs() + waitedMs;
     await node.start({ engine: { cacheBytes: 2 ** 22 } });
-    const file = files.sharedFile({ descriptor: ~0, path: PAGES });
+    const file = files.sharedFile({ descriptor: ~0, path: PAGE_FILE });
     const { read } = file;
     file.read = (target, offset) => {
       if (threads.started === 0) waitedMs += READ_MS;

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PAGES } from '../../../src/core/log/index.ts';
+import { PAGE_FILE } from '../../../src/core/log/index.ts';
 import { FileContent } from '../../../src/base/simulation/file-content.ts';
 import { PagedWorld, type PagedNode } from './paged-world.ts';
 
@@ -22,7 +22,7 @@ async function restartsWithAllRows(world: PagedWorld, node: PagedNode): Promise<
 
 test('a node keeps all data if its page file is removed while empty', () =>
   PagedWorld.run(1, async (world, node) => {
-    node.put(PAGES, undefined);
+    node.put(PAGE_FILE, undefined);
     await fill(world);
     await restartsWithAllRows(world, node);
   }));
@@ -34,7 +34,7 @@ for (const how of ['removed', 'replaced']) {
         (await world.answered(node.node!.status(), 'the status')).problems.join();
       await fill(world);
       node.host.files.inject({ code: 'ENOSPC', at: 1, repeat: true, kinds: ['create'] });
-      node.put(PAGES, how === 'removed' ? undefined : new FileContent());
+      node.put(PAGE_FILE, how === 'removed' ? undefined : new FileContent());
       await world.sleep(2600);
       assert.match(await problems(), /removed, replaced or added pages/);
       node.host.files.heal();

@@ -122,7 +122,7 @@ export class ModelProcess {
     const [cachePages, flushPages] = [random.pick([1, 5, 64]), random.pick([2, 2, 16, 30])];
     await snapshots.openPages(names, { cacheBytes: cachePages * PAGE_SIZE, flushBytes: flushPages * PAGE_SIZE });
     this.pool.file = this.pages.file;
-    const { snapshot, damaged, leftovers } = await snapshots.latest(names, () => this.restorer());
+    const { snapshot, damaged, leftovers } = await snapshots.findLatest(names, () => this.restorer());
     if (damaged.length > 0) throw damaged[0]!.error;
     await files.syncDirectory(DIRECTORY);
     for (const name of [...names.filter(name => name.startsWith('tmp-')), ...leftovers]) {

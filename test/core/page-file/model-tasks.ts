@@ -72,7 +72,7 @@ export class ModelTasks {
         const snapshot = await snapshots.write(metaOf(index), content);
         this.#process.newestSnapshot = snapshot;
         history.durableIndex = index;
-        history.count(snapshots.storedIn(snapshot) === undefined ? 'whole snapshots' : 'root files');
+        history.count(snapshots.databasesOf(snapshot) === undefined ? 'whole snapshots' : 'root files');
       } finally {
         content.release();
       }
@@ -143,7 +143,7 @@ export class ModelTasks {
     try {
       await snapshots.publish(received);
       process.newestSnapshot = received.snapshot;
-      await snapshots.settle();
+      await snapshots.finishPublish();
       history.durableIndex = index;
       const restorer = process.restorer();
       const restored = (): void => {

@@ -8,7 +8,7 @@ import assert from 'node:assert/strict';
 import { silentLogger } from '../../../src/base/host/types.ts';
 import { SeededRandom } from '../../../src/base/lib/random.ts';
 import { SnapshotStore } from '../../../src/core/log/index.ts';
-import { inventoryOf } from '../../../src/core/log/snapshot-inventory.ts';
+import { classifySnapshotFiles } from '../../../src/core/log/snapshot-inventory.ts';
 import { PAGE_SIZE, type StoredVersion } from '../../../src/core/pages/index.ts';
 import { SimulatedFiles, type OperationKind } from '../../../src/base/simulation/index.ts';
 import { countReadAhead } from '../../simulation/page-events.ts';
@@ -55,7 +55,7 @@ export async function runModel(seed: number, counts: Counts): Promise<void> {
 
 /** Every snapshot that a start can find must be intact, and the newest one must be at least the promised one. */
 async function checkDisk(files: SimulatedFiles, { states, count }: History, durableIndex: number): Promise<void> {
-  const { complete, damaged } = inventoryOf(DIRECTORY, await files.list(DIRECTORY));
+  const { complete, damaged } = classifySnapshotFiles(DIRECTORY, await files.list(DIRECTORY));
   assert.deepEqual(damaged, []);
   assert.ok((complete.at(-1)?.index ?? 0) >= durableIndex, `the durable snapshot ${durableIndex} is lost`);
   for (const snapshot of complete) {
@@ -217,8 +217,8 @@ class Run {
     for (const key of KEYS) await this.#tasks.flushOne(key, [1]);
     for (const { store } of catalog.active.values()) while (store.recycle(1000));
     for (const database of catalog.active.values()) checkNow(process, database);
-    const { complete } = inventoryOf(DIRECTORY, await this.#files.list(DIRECTORY));
-    const roots = complete.flatMap(snapshot => snapshots.storedIn(snapshot) ?? []).map(({ stored }) => stored);
+    const { complete } = classifySnapshotFiles(DIRECTORY, await this.#files.list(DIRECTORY));
+    const roots = complete.flatMap(snapshot => snapshots.databasesOf(snapshot) ?? []).map(({ stored }) => stored);
     this.#assertRetained([...roots, ...catalog.baseVersions().map(([, base]) => base)]);
     for (const { store } of catalog.active.values()) assert.equal(store.retainedImages, 0, 'old images have leaked');
     for (const database of catalog.active.values()) catalog.remove(database);

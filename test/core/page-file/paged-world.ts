@@ -6,8 +6,8 @@ import { clientChannels } from '../../../src/client/tracing/events.ts';
 import { LeaderFinder } from '../../../src/client/transport/leader.ts';
 import type { Logger } from '../../../src/base/host/types.ts';
 import { DqliteError } from '../../../src/base/lib/errors.ts';
-import { PAGES } from '../../../src/core/log/index.ts';
-import { dataFileOf, inventoryOf } from '../../../src/core/log/snapshot-inventory.ts';
+import { PAGE_FILE } from '../../../src/core/log/index.ts';
+import { dataFileOf, classifySnapshotFiles } from '../../../src/core/log/snapshot-inventory.ts';
 import { Node, type NodeOptions } from '../../../src/node/index.ts';
 import { PAGE_SIZE, type StoredVersion } from '../../../src/core/pages/index.ts';
 import { decodeRootFile } from '../../../src/core/disk-format/index.ts';
@@ -96,7 +96,7 @@ export class PagedNode {
     return [...this.host.files.disk.directory(DIRECTORY)!.names].toSorted();
   }
 
-  file(name: string = PAGES): FileContent {
+  file(name: string = PAGE_FILE): FileContent {
     return this.host.files.disk.directory(DIRECTORY)!.get(name)!;
   }
 
@@ -119,7 +119,7 @@ export class PagedNode {
   }
 
   get newestSnapshot(): string {
-    return dataFileOf(inventoryOf(DIRECTORY, this.names).complete.at(-1)!);
+    return dataFileOf(classifySnapshotFiles(DIRECTORY, this.names).complete.at(-1)!);
   }
 
   /** Returns a database as the newest root file has it. */
@@ -128,21 +128,21 @@ export class PagedNode {
     return roots.find(({ name }) => Buffer.from(name).toString() === database)!.stored;
   }
 
-  flipBit(offset: number, name: string = PAGES): void {
+  flipBit(offset: number, name: string = PAGE_FILE): void {
     const file = this.file(name);
     file.markSynced(file.write([Uint8Array.of(this.bytesOf(name)[offset]! ^ 1)], offset));
   }
 
   /** Flips a bit in each copy of a row. */
   damageRow(id: number): void {
-    const bytes = this.bytesOf(PAGES);
+    const bytes = this.bytesOf(PAGE_FILE);
     const marker = markerOf(id);
     assert.ok(bytes.includes(marker), `row ${id} is in the page file`);
     for (let at = bytes.indexOf(marker); at !== -1; at = bytes.indexOf(marker, at + 1)) this.flipBit(at + 100);
   }
 
   damageFirstPage(database: string): void {
-    const slot = this.bytesOf(PAGES).readInt32LE(this.stored(database).root[0]! * PAGE_SIZE);
+    const slot = this.bytesOf(PAGE_FILE).readInt32LE(this.stored(database).root[0]! * PAGE_SIZE);
     this.flipBit(slot * PAGE_SIZE + 1000);
   }
 }

@@ -414,7 +414,7 @@ export class Cluster {
       (Math.imul(this.digest.value, 31) + Number(node.id) + outputs.length * 7 + process.raft.log.lastIndex) | 0;
     this.checker.stepped(process.raft);
     for (const output of outputs) this.#execute(node, process, output);
-    if (process.isAnnouncing || !process.raft.hasUnannounced) return;
+    if (process.isAnnouncing || !process.raft.hasUnannouncedCommit) return;
     process.isAnnouncing = true;
     const index = process.raft.commitIndex;
     this.after(1, () => {

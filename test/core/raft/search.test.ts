@@ -30,8 +30,8 @@ const SPLIT_BRAIN = /^(?:election safety|state machine safety|leader completenes
 const MUTANTS: Record<string, Mutant> = {
   'a voter claims the witness for a configuration that is not armed': {
     file: 'core/raft/witness',
-    find: 'this.isArmed && this.isInStep',
-    replace: 'this.isInStep',
+    find: 'this.isArmed && this.hasCaughtUp',
+    replace: 'this.hasCaughtUp',
     scenario: 'witness: arming races with a change',
     property: SPLIT_BRAIN,
   },
@@ -65,7 +65,7 @@ const MUTANTS: Record<string, Mutant> = {
   },
   'a node restored from an old directory copy claims the witness': {
     file: 'core/raft/witness',
-    find: 'this.isArmed && this.isInStep',
+    find: 'this.isArmed && this.hasCaughtUp',
     replace: 'this.isArmed',
     scenario: 'witness: an old copy of a directory',
     property: SPLIT_BRAIN,

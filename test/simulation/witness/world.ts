@@ -9,7 +9,7 @@ import { ID_FILE, IdFile } from '../../../src/core/replica/id-file.ts';
 import { Node } from '../../../src/node/index.ts';
 import { voters } from '../../../src/core/raft/index.ts';
 import { Replica, retireWitness, type WitnessState } from '../../../src/core/replica/index.ts';
-import { BINDING, SETTING } from '../../../src/core/replica/witness/notes.ts';
+import { BINDING_KEY, SETTING_KEY } from '../../../src/core/replica/witness/notes.ts';
 import { simulatedHost, streamOf, type Disk, type SimulatedHost } from '../../../src/base/simulation/index.ts';
 import { History, INSERT, SUMMARY, Violation } from '../history.ts';
 import { DIRECTORY } from '../node-world.ts';
@@ -147,8 +147,8 @@ export class Machine {
     await files.makeDirectory(DIRECTORY);
     if (!(await files.list(DIRECTORY)).includes(ID_FILE)) return;
     const file = await IdFile.open(files, DIRECTORY);
-    const lines = { [SETTING]: file.note(SETTING), [BINDING]: file.note(BINDING) };
-    await file.write(file.self!, this.#hidden ?? { [SETTING]: undefined, [BINDING]: undefined });
+    const lines = { [SETTING_KEY]: file.note(SETTING_KEY), [BINDING_KEY]: file.note(BINDING_KEY) };
+    await file.write(file.self!, this.#hidden ?? { [SETTING_KEY]: undefined, [BINDING_KEY]: undefined });
     this.#hidden = isHidden ? lines : undefined;
   }
 

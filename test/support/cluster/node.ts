@@ -164,7 +164,7 @@ export class TestNode {
     for (const { store, key } of engine.databases.values()) {
       await until(() => store.newest === store.committed, `all of ${key} committed`);
       // A snapshot may be on its way: it reads an old version.
-      await until(() => !store.hasPending && store.retainedImages === 0, `old versions of ${key} recycled`);
+      await until(() => !store.hasImagesToRecycle && store.retainedImages === 0, `old versions of ${key} recycled`);
     }
     for (const { key, lock, sessions } of engine.databases.values()) {
       assert.equal(lock.owner, undefined, `the write lock of ${key} is free`);

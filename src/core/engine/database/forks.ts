@@ -120,7 +120,7 @@ export class Forks {
       (sum, other) => sum + catalog.sizeWithPartsOf(other.source),
       0,
     );
-    if (!store.mayHave(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(size + pendingPages)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
     setValidSize(firstPage, size);
     // Without a new cookie, SQLite would keep using its cached schema of the target.
     setSchemaCookie(firstPage, store.schemaCookieAt(store.newest) + 1);

@@ -14,8 +14,8 @@ export class SharedReaders {
   readonly #ports = new Set<ReaderPort>();
   #table: SharedTable | undefined = undefined;
   readonly #listener: ChangeListener = {
-    committed: ({ batch }) => this.#table!.committed(batch),
-    evicted: pages => this.#table!.evicted(pages),
+    committed: ({ batch }) => this.#table!.publishCommit(batch),
+    evicted: pages => this.#table!.publishEviction(pages),
     schemaForgotten: () => this.#table!.forgetSchema(),
   };
 

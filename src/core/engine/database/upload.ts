@@ -28,7 +28,7 @@ import {
   setFreePages,
   setSchemaCookie,
   statedSize,
-  toStored,
+  toStoredForm,
   writeFreeTrunk,
   writeTemplate,
   shareVersion,
@@ -196,7 +196,7 @@ export class Upload implements LockOwner {
     if (this.#isClosed) return clientClosed();
     const refusal = this.#options.refusal() ?? this.#options.permissionError();
     if (refusal !== undefined) return refusal;
-    if (!store.mayHave(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(this.#statedSize)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     if ((replaces ? this.#statedSize : size) < store.size && !store.mayShrink) return cannotShrink();
     if (replaces) return undefined;
     if (this.#lastWritten !== undefined) {
@@ -229,7 +229,7 @@ export class Upload implements LockOwner {
   #finishFile(): SharedVersion {
     const set = this.#stagedPages!;
     set.truncate(this.#size);
-    toStored(set.firstPage!, 0);
+    toStoredForm(set.firstPage!, 0);
     setValidSize(set.firstPage!, this.#size);
     return this.#baseImage?.shared(set) ?? shareVersion(this.#options.pool, 1, set.preview());
   }

@@ -1,7 +1,7 @@
 /** Lends a database version to a write runner, and publishes the pages that the runner changes. */
 
 import { SQLITE_FULL } from '../../../base/lib/sqlite-codes.ts';
-import { freePages, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
+import { freePageCount, unpackPages, type SlotClaim, type WriteSet, type WrittenPages } from '../../pages/index.ts';
 import { databasesFullText, SqlError } from '../../sqlite/index.ts';
 import { DatabaseImage } from '../database/database-image.ts';
 import type { ReplicatedDatabase } from '../database/database.ts';
@@ -54,7 +54,7 @@ export class RunnerPages {
   report(sql: Uint8Array): WriteReport | undefined {
     if (this.#meter === undefined) return undefined;
     const { store } = this.#client.database;
-    return readMeter(this.#meter, sql, store.size - freePages(store.firstPage(store.newest)));
+    return readMeter(this.#meter, sql, store.size - freePageCount(store.firstPage(store.newest)));
   }
 
   stepStarts(): void {
@@ -89,7 +89,7 @@ export class RunnerPages {
     if (refusal !== undefined) return refusal;
     if (level < this.#level) return engine.permissions.denial(database.key, 'write');
     if (size < store.size && !store.mayShrink) return cannotShrink();
-    if (!store.mayHave(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
+    if (!store.allowsSize(size)) return new SqlError(SQLITE_FULL, databasesFullText(store));
     return admissionRefusal(this.#client, rows);
   }
 

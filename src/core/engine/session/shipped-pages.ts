@@ -12,7 +12,7 @@ import {
   SQLITE_MISUSE,
   SQLITE_NOTADB,
 } from '../../../base/lib/sqlite-codes.ts';
-import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStored, type WriteSet } from '../../pages/index.ts';
+import { LOCK_BYTE_PAGE, PAGE_SIZE, schemaCookie, toStoredForm, type WriteSet } from '../../pages/index.ts';
 import type { WireRequest } from '../../../protocol/wire/index.ts';
 import { databasesFullText, transactionSizeError, SqlError, type MainFile } from '../../sqlite/index.ts';
 import { transactionAborted } from '../failure.ts';
@@ -45,7 +45,7 @@ export function shipPages(
   const { firstPage } = file.set;
   client.transaction.hasNewSchema ||=
     firstPage !== undefined && schemaCookie(firstPage) !== store.schemaCookieAt(store.newest);
-  if (!store.mayHave(request.size)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
+  if (!store.allowsSize(request.size)) throw new SqlError(SQLITE_FULL, databasesFullText(store));
   // A request without a size carries only counters.
   if (request.size > 0) file.set.truncate(request.size);
   const { lastInsertId, changes, totalChanges } = request;
@@ -70,6 +70,6 @@ function writePages(file: MainFile, set: WriteSet, pages: Uint8Array, maxPages: 
     const sizeError = set.has(page) ? undefined : transactionSizeError(set, file.store.limits, maxPages);
     if (sizeError !== undefined) throw new SqlError(SQLITE_FULL, sizeError);
     set.write(page, content);
-    if (page === 1) toStored(set.firstPage!, 0);
+    if (page === 1) toStoredForm(set.firstPage!, 0);
   }
 }

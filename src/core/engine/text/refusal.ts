@@ -2,7 +2,7 @@
 
 import type { StatementKind } from '../../../base/sql/statements.ts';
 import { SQLITE_ERROR, SQLITE_FULL, SQLITE_MISUSE, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
-import { freePages, PAGE_SIZE } from '../../pages/index.ts';
+import { freePageCount, PAGE_SIZE } from '../../pages/index.ts';
 import { STMT_DEFINES, STMT_MAY_WRITE, OLD_MEMBER_TEXT, SqlError, type SqlStatement } from '../../sqlite/index.ts';
 import { cannotShrink } from '../failure.ts';
 import type { ClientState } from '../session/client-state.ts';
@@ -35,7 +35,7 @@ const VACUUM_COPIES = 3;
 
 function vacuumRefusal(client: ClientState): SqlError | undefined {
   const { store } = client.database;
-  const bytes = (store.size - freePages(store.firstPage(store.newest))) * PAGE_SIZE;
+  const bytes = (store.size - freePageCount(store.firstPage(store.newest))) * PAGE_SIZE;
   const { maxVacuumBytes } = client.engine.options;
   const obstacle = maxVacuumBytes === Infinity ? spillObstacle(client) : undefined;
   const limit = obstacle === undefined ? maxVacuumBytes : RESIDENT_VACUUM_BYTES;

@@ -24,7 +24,7 @@ import {
   messageType,
   PROBE_HIGH,
 } from './codes.ts';
-import { readDelta, type Bases } from './deltas.ts';
+import { readDelta, type BasePages } from './deltas.ts';
 
 export interface EntryHeader {
   readonly term: Term;
@@ -82,7 +82,11 @@ export function decodeHeader(type: number, bytes: Uint8Array): Header {
 }
 
 /** Decodes a message with page deltas, whose header contains the entries. Updates the `bases` of its connection. */
-export function decodeDeltas(bytes: Uint8Array, bases: Bases, allocate: (size: number) => Uint8Array): AppendEntries {
+export function decodeDeltas(
+  bytes: Uint8Array,
+  bases: BasePages,
+  allocate: (size: number) => Uint8Array,
+): AppendEntries {
   const reader = new Reader(bytes);
   const header = decodeAppendEntries(reader);
   if (header.kind !== 'appendEntriesHeader') throw new DecodeError('a read probe cannot have deltas', 8);
@@ -100,7 +104,7 @@ export function decodeDeltas(bytes: Uint8Array, bases: Bases, allocate: (size: n
 
 function decodeAppendEntries(reader: Reader): Header {
   const term = reader.safeUint64('term');
-  const number = probeNumber(reader);
+  const number = readProbeNumber(reader);
   if (number === undefined) {
     const previousIndex = reader.safeUint64('previous index');
     const previousTerm = reader.safeUint64('previous term');
@@ -142,7 +146,7 @@ function decodeEntryHeaders(reader: Reader): EntryHeader[] {
 
 function decodeAppendEntriesResult(reader: Reader): Header {
   const term = reader.safeUint64('term');
-  const number = probeNumber(reader);
+  const number = readProbeNumber(reader);
   const rejected = number === undefined ? reader.safeUint64('rejected index') : 0;
   const lastIndex = reader.safeUint64('last index');
   const features = reader.remaining >= 8 ? reader.uint64('features') : undefined;
@@ -201,7 +205,7 @@ function decodeInstallSnapshot(reader: Reader): Header {
 }
 
 /** Reads the number of a read probe. If the field holds an ordinary log index, consumes nothing and returns undefined. */
-function probeNumber(reader: Reader): number | undefined {
+function readProbeNumber(reader: Reader): number | undefined {
   const start = reader.offset;
   const low = reader.uint32('index');
   const high = reader.uint32('index');

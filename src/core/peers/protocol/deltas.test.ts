@@ -5,7 +5,7 @@ import { DecodeError, encodeUtf8 } from '../../../base/lib/bytes.ts';
 import type { AppendEntries, RaftEntry } from '../../raft/index.ts';
 import { damaged } from '../../../protocol/wire/arbitraries.test.helpers.ts';
 import { framesSize, writeFrames } from '../../disk-format/index.ts';
-import { Bases, DeltaMismatch, encodeDeltas, encodeMessage, PeerParser, suitsDeltas } from './index.ts';
+import { BasePages, DeltaMismatch, encodeDeltas, encodeMessage, PeerParser, shouldUseDeltas } from './index.ts';
 
 const PAGE_SIZE = 4096;
 const MIB = 1024 * 1024;
@@ -52,7 +52,7 @@ test('delta decoding rebuilds every entry exactly, regardless of earlier message
   const step = fc.tuple(fc.array(fc.oneof(transaction, other), { maxLength: 3 }), fc.boolean(), fc.nat(300));
   fc.assert(
     fc.property(fc.array(step, { maxLength: 8 }), steps => {
-      const [bases, parser] = [new Bases(), new PeerParser({ allocate: size => new Uint8Array(size).fill(0xa5) })];
+      const [bases, parser] = [new BasePages(), new PeerParser({ allocate: size => new Uint8Array(size).fill(0xa5) })];
       const images = new Map<string, Uint8Array>();
       for (const [items, hasDeltas, cut] of steps) {
         const entries = items.map((item): RaftEntry => {
@@ -74,7 +74,7 @@ test('delta decoding rebuilds every entry exactly, regardless of earlier message
 });
 
 test('a page delta contains only the changed blocks of the page', () => {
-  const [bases, saved] = [new Bases(), [] as number[]];
+  const [bases, saved] = [new BasePages(), [] as number[]];
   const parser = new PeerParser({ saved: bytes => saved.push(bytes) });
   const first = encodeDeltas(append(frames('demo', [[2, filled(1)]])), bases);
   const second = encodeDeltas(append(frames('demo', [[2, filled(1).fill(9, 100, 104)]])), bases);
@@ -86,7 +86,7 @@ test('a page delta contains only the changed blocks of the page', () => {
 test('detects a delta applied to the wrong base page', () => {
   fc.assert(
     fc.property(fc.nat(PAGE_SIZE - 1), position => {
-      const [bases, parser] = [new Bases(), new PeerParser()];
+      const [bases, parser] = [new BasePages(), new PeerParser()];
       receive(parser, encodeDeltas(append(frames('demo', [[2, filled(1)]])), bases));
       const message = append(frames('demo', [[2, filled(1).fill(0, position, position + 1)]]));
       // The receiver misses the first of two messages.
@@ -98,7 +98,7 @@ test('detects a delta applied to the wrong base page', () => {
 
 test('a corrupt delta is either rejected or still yields the original data', () => {
   // Zeros are also the base of a new parser. The delta is then small, so most damage hits its structure.
-  const bases = new Bases();
+  const bases = new BasePages();
   encodeDeltas(append(frames('demo', [[2, filled(0)]])), bases);
   const { data } = frames('demo', [[2, filled(0).fill(7, 30, 70)]]);
   const bytes = encodeDeltas(append({ term: 2, type: 'command', data }), bases).slice();
@@ -124,7 +124,7 @@ test('rejects sizes and slots beyond the limits before it allocates memory for t
     [80, 0xffffffff, /pages do not fit/],
     [132, 1024, /invalid slot 1024/],
   ] as const) {
-    const bytes = encodeDeltas(append(frames('demo', [[2, filled(0)]])), new Bases()).slice();
+    const bytes = encodeDeltas(append(frames('demo', [[2, filled(0)]])), new BasePages()).slice();
     new DataView(bytes.buffer).setUint32(offset, value, true);
     const parser = new PeerParser({ allocate: () => assert.fail('allocated') });
     assert.throws(() => receive(parser, bytes), expected);
@@ -133,7 +133,7 @@ test('rejects sizes and slots beyond the limits before it allocates memory for t
 });
 
 test('keeps at most 4 MiB of delta base pages and accounts for their memory', () => {
-  const [bases, parser] = [new Bases(), new PeerParser()];
+  const [bases, parser] = [new BasePages(), new PeerParser()];
   for (let first = 1; first < 3000; first += 200) {
     const pages = Array.from({ length: 200 }, (_, i) => [first + i, filled(i)] as const);
     receive(parser, encodeDeltas(append(frames('demo', pages)), bases));
@@ -143,7 +143,7 @@ test('keeps at most 4 MiB of delta base pages and accounts for their memory', ()
 
 test('uses no deltas for heartbeats, large entries and large messages', () => {
   const suits = (...sizes: number[]): boolean =>
-    suitsDeltas(sizes.map(size => ({ term: 1, type: 'command', data: new Uint8Array(size) })));
+    shouldUseDeltas(sizes.map(size => ({ term: 1, type: 'command', data: new Uint8Array(size) })));
   assert.deepEqual([suits(4144), suits(8, MIB)], [true, true]);
   assert.deepEqual([suits(), suits(8), suits(MIB + 8), suits(MIB, MIB)], [false, false, false, false]);
 });

@@ -37,7 +37,7 @@ interface Base {
 }
 
 /** The base pages at one end of a connection. Each slot is allocated on first use. */
-export class Bases {
+export class BasePages {
   readonly #slots: (Base | undefined)[] = [];
   /** The memory in use. At most 4 MiB. */
   bytes: number = 0;
@@ -56,7 +56,7 @@ export class Bases {
 }
 
 /** Returns whether the entries of a message should be sent as deltas. */
-export function suitsDeltas(entries: readonly RaftEntry[]): boolean {
+export function shouldUseDeltas(entries: readonly RaftEntry[]): boolean {
   let size = 0;
   for (const { data } of entries) {
     if (data.length > ENTRY_SIZE_MAX) return false;
@@ -66,7 +66,7 @@ export function suitsDeltas(entries: readonly RaftEntry[]): boolean {
 }
 
 /** Writes the data of an entry, and updates `bases`. The receiver must get everything that this function writes. */
-export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bases): void {
+export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: BasePages): void {
   const frames = type === 'command' ? framesOf(data) : undefined;
   const count = frames?.count ?? 0;
   const pagesOffset = frames?.pagesOffset ?? data.length;
@@ -98,7 +98,7 @@ export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bas
 }
 
 /** Rebuilds the data of an entry in `data`, and updates `bases`. Throws `DeltaMismatch` or another `DecodeError`. */
-export function readDelta(reader: Reader, data: Uint8Array, bases: Bases): void {
+export function readDelta(reader: Reader, data: Uint8Array, bases: BasePages): void {
   const start = reader.offset;
   const checksum = reader.uint32('entry checksum');
   const pagesOffset = reader.uint32('offset of the pages');

@@ -15,7 +15,7 @@ import {
   PREAMBLE_SIZE,
   PROBE_HIGH,
 } from './codes.ts';
-import { writeDelta, type Bases } from './deltas.ts';
+import { writeDelta, type BasePages } from './deltas.ts';
 
 /** Up to this total size, the data of several entries is copied after the header, because one send is cheaper than many. */
 const COPIED_SIZE_MAX = 64 * 1024;
@@ -32,15 +32,15 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
     case 'appendEntries':
       return encodeAppendEntries(message);
     case 'readProbe': {
-      const writer = begin(messageType.appendEntries, APPEND_ENTRIES_SIZE);
+      const writer = beginMessage(messageType.appendEntries, APPEND_ENTRIES_SIZE);
       writer.safeUint64(message.term);
-      probeIndex(writer, message.number);
+      writeProbeIndex(writer, message.number);
       writer.safeUint64(message.term);
       writer.zeros(16);
       return [copyOf(writer.written())];
     }
     case 'appendEntriesResult': {
-      const writer = begin(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
+      const writer = beginMessage(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
       writer.safeUint64(message.term);
       writer.safeUint64(message.rejected);
       writer.safeUint64(message.lastIndex);
@@ -48,15 +48,15 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       return [copyOf(writer.written())];
     }
     case 'readProbeResult': {
-      const writer = begin(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
+      const writer = beginMessage(messageType.appendEntriesResult, message.features === undefined ? 24 : 32);
       writer.safeUint64(message.term);
-      probeIndex(writer, message.number);
+      writeProbeIndex(writer, message.number);
       writer.safeUint64(message.lastIndex);
       if (message.features !== undefined) writer.uint64(message.features);
       return [copyOf(writer.written())];
     }
     case 'requestVote': {
-      const writer = begin(messageType.requestVote, 40);
+      const writer = beginMessage(messageType.requestVote, 40);
       writer.safeUint64(message.term);
       writer.uint64(message.candidate);
       writer.safeUint64(message.lastIndex);
@@ -65,14 +65,14 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
       return [copyOf(writer.written())];
     }
     case 'requestVoteResult': {
-      const writer = begin(messageType.requestVoteResult, message.preVote === undefined ? 16 : 24);
+      const writer = beginMessage(messageType.requestVoteResult, message.preVote === undefined ? 16 : 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.granted ? 1 : 0);
       if (message.preVote !== undefined) writer.safeUint64(message.preVote ? FLAG_RESULT_OF_PRE_VOTE : 0);
       return [copyOf(writer.written())];
     }
     case 'timeoutNow': {
-      const writer = begin(messageType.timeoutNow, 24);
+      const writer = beginMessage(messageType.timeoutNow, 24);
       writer.safeUint64(message.term);
       writer.safeUint64(message.lastIndex);
       writer.safeUint64(message.lastTerm);
@@ -84,7 +84,7 @@ export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): U
 /** Returns the bytes before the data of a snapshot. Exactly `size` bytes of uncompressed data must follow. */
 export function encodeInstallSnapshot(message: InstallSnapshot, size: number): Uint8Array {
   const configuration = encodeConfiguration(message.configuration);
-  const writer = begin(messageType.installSnapshot, 48 + configuration.length);
+  const writer = beginMessage(messageType.installSnapshot, 48 + configuration.length);
   writer.safeUint64(message.term);
   writer.safeUint64(message.lastIndex);
   writer.safeUint64(message.lastTerm);
@@ -96,11 +96,11 @@ export function encodeInstallSnapshot(message: InstallSnapshot, size: number): U
 }
 
 /**
- * Encodes a message for which `suitsDeltas` is true, and updates the `bases` of its connection. The result must be sent
+ * Encodes a message for which `shouldUseDeltas` is true, and updates the `bases` of its connection. The result must be sent
  * on that connection, before the result of the next call.
  */
-export function encodeDeltas(message: AppendEntries, bases: Bases): Uint8Array {
-  const writer = begin(messageType.appendDeltas, 0);
+export function encodeDeltas(message: AppendEntries, bases: BasePages): Uint8Array {
+  const writer = beginMessage(messageType.appendDeltas, 0);
   writeAppendHeader(writer, message);
   for (const entry of message.entries) writeDelta(writer, entry, bases);
   writer.view.setUint32(8, writer.offset - PREAMBLE_SIZE, true);
@@ -116,10 +116,11 @@ function encodeAppendEntries(message: AppendEntries): Uint8Array[] {
     assert(data.length % 8 === 0, `entry data of ${data.length} bytes`);
     dataSize += data.length;
   }
-  const copies = entries.length > 1 && dataSize <= COPIED_SIZE_MAX;
-  const writer = begin(messageType.appendEntries, headerSize);
+  const shouldCopy = entries.length > 1 && dataSize <= COPIED_SIZE_MAX;
+  const writer = beginMessage(messageType.appendEntries, headerSize);
   writeAppendHeader(writer, message);
-  if (!copies) return [copyOf(writer.written()), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
+  if (!shouldCopy)
+    return [copyOf(writer.written()), ...entries.map(entry => entry.data).filter(data => data.length > 0)];
   for (const { data } of entries) writer.raw(data);
   return [copyOf(writer.written())];
 }
@@ -137,7 +138,7 @@ function writeAppendHeader(writer: Writer, message: AppendEntries): void {
   }
 }
 
-function begin(type: number, headerSize: number): Writer {
+function beginMessage(type: number, headerSize: number): Writer {
   scratch.clear();
   scratch.safeUint64(type);
   scratch.safeUint64(headerSize);
@@ -145,7 +146,7 @@ function begin(type: number, headerSize: number): Writer {
 }
 
 /** Writes 2^62 + `number`, which a JavaScript number cannot represent. */
-function probeIndex(writer: Writer, number: number): void {
+function writeProbeIndex(writer: Writer, number: number): void {
   writer.uint32(number >>> 0);
   writer.uint32(PROBE_HIGH + Math.floor(number / 4294967296));
 }

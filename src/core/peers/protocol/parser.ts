@@ -11,7 +11,7 @@ import { DecodeError } from '../../../base/lib/bytes.ts';
 import type { AppendEntries, RaftEntry, InstallSnapshot, RaftMessage } from '../../raft/index.ts';
 import { APPEND_ENTRIES_SIZE, ENTRY_HEADER_SIZE, HEADER_SIZE_MAX, messageType, PREAMBLE_SIZE } from './codes.ts';
 import { decodeDeltas, decodeHeader, type AppendEntriesHeader } from './decode.ts';
-import { Bases } from './deltas.ts';
+import { BasePages } from './deltas.ts';
 
 export type PeerEvent =
   | { readonly kind: 'message'; readonly message: Exclude<RaftMessage, InstallSnapshot> }
@@ -37,7 +37,7 @@ const LARGE_ENTRY_SIZE = 64 * 1024;
 const TYPE_MASK = 0xffff;
 
 /** The data of a partly received entry. */
-interface Partial {
+interface PartialEntry {
   readonly data: Uint8Array;
   filled: number;
 }
@@ -45,22 +45,22 @@ interface Partial {
 export class PeerParser {
   readonly #maxBatchBytes: number;
   readonly #allocate: (size: number) => Uint8Array;
-  readonly #saved: (bytes: number) => void;
+  readonly #onBytesSaved: (bytes: number) => void;
   readonly #bytes = new ByteQueue();
-  readonly #bases = new Bases();
+  readonly #bases = new BasePages();
   #append: AppendEntriesHeader | undefined = undefined;
   /** The number of entries of `#append` already returned in earlier messages. `#entries` collects those for the next message. */
   #emitted = 0;
   #entries: RaftEntry[] = [];
   #entriesBytes = 0;
-  #partial: Partial | undefined = undefined;
+  #partial: PartialEntry | undefined = undefined;
   /** The bytes of the snapshot that have not arrived yet; undefined if no snapshot is being received. */
   #snapshotLeft: number | undefined = undefined;
 
   constructor(options: PeerParserOptions = {}) {
     this.#maxBatchBytes = options.maxBatchBytes ?? DEFAULT_MAX_BATCH_BYTES;
     this.#allocate = options.allocate ?? (size => new Uint8Array(size));
-    this.#saved = options.saved ?? (() => {});
+    this.#onBytesSaved = options.saved ?? (() => {});
   }
 
   /** The memory used by bytes received but not yet returned, and by the delta base pages. */
@@ -113,7 +113,7 @@ export class PeerParser {
     const message = decodeDeltas(bytes, this.#bases, allocate);
     let fullSize = APPEND_ENTRIES_SIZE;
     for (const { data } of message.entries) fullSize += ENTRY_HEADER_SIZE + data.length;
-    this.#saved(Math.max(0, fullSize - bytes.length));
+    this.#onBytesSaved(Math.max(0, fullSize - bytes.length));
     return message;
   }
 
@@ -139,11 +139,11 @@ export class PeerParser {
       this.#entries.push({ term: header.term, type: header.type, data });
       this.#entriesBytes += data.length;
     }
-    return { kind: 'message', message: this.#cut(append) };
+    return { kind: 'message', message: this.#emitBatch(append) };
   }
 
   /** Returns a message with the entries that are complete. */
-  #cut(append: AppendEntriesHeader): AppendEntries {
+  #emitBatch(append: AppendEntriesHeader): AppendEntries {
     const first = this.#emitted;
     const entries = this.#entries;
     this.#emitted += entries.length;

@@ -2,10 +2,10 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, RaftPeer, Term } from '../../raft/index.ts';
-import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
 import { WitnessKey } from './key.ts';
-import { BINDING, bindingOf, encodeBinding, voterIds, type Binding } from './notes.ts';
+import { BINDING_KEY, readBinding, encodeBinding, voterIds, type Binding } from './notes.ts';
 
 export class Arming {
   readonly #context: WitnessContext;
@@ -22,7 +22,7 @@ export class Arming {
     this.#context = context;
     this.#exchange = exchange;
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
-    const binding = bindingOf(context.options.file, context.node.raft.log.lastIndex);
+    const binding = readBinding(context.options.file, context.node.raft.log.lastIndex);
     this.lastKey = binding && new WitnessKey(context, binding, false);
   }
 
@@ -33,11 +33,11 @@ export class Arming {
 
   /** Why the leader's last attempt to arm has failed. */
   get problem(): string | undefined {
-    return this.#isNeeded ? this.#task.problem : undefined;
+    return this.#isUpdateNeeded ? this.#task.problem : undefined;
   }
 
   tick(): void {
-    if (this.#isNeeded) this.#task.run(() => this.update());
+    if (this.#isUpdateNeeded) this.#task.run(() => this.update());
   }
 
   /** Must be called when the latest configuration has changed. */
@@ -54,19 +54,19 @@ export class Arming {
     const { node } = this.#context;
     const { term, configurationIndex: index, witness } = node.raft;
     const peer = witness.peer!;
-    const isOwn = this.#appendedIndex === index;
-    if (!isOwn && this.#exchange.answerOf(peer.id) === undefined) {
-      await this.#exchange.send(peer, { kind: 'greet' }).catch(problemOf);
+    const isAppendedLocally = this.#appendedIndex === index;
+    if (!isAppendedLocally && this.#exchange.latestResponse(peer.id) === undefined) {
+      await this.#exchange.send(peer, { kind: 'greet' }).catch(describeFailure);
     }
     if (node.raft.term !== term || node.raft.configurationIndex !== index) return;
-    const answer = this.#exchange.answerOf(peer.id);
+    const answer = this.#exchange.latestResponse(peer.id);
     const isPeerUnbound = answer === 'unsupported' || (answer !== undefined && answer.bound !== index);
-    node.step({ kind: isOwn || isPeerUnbound ? 'notArmed' : 'closeFailed' });
+    node.step({ kind: isAppendedLocally || isPeerUnbound ? 'notArmed' : 'closeFailed' });
   }
 
   /** Arms the configuration, or gives up its key if the witness must not be used. Rejects with DqliteError or FileError. */
   update(): Promise<void> {
-    const running = this.#running.then(() => (this.#isNeeded ? this.#update() : undefined));
+    const running = this.#running.then(() => (this.#isUpdateNeeded ? this.#update() : undefined));
     this.#running = running.catch(() => {});
     return running;
   }
@@ -86,22 +86,22 @@ export class Arming {
     const { witness, configuration } = node.raft;
     const isNew = witness.index !== binding.index && binding.voters === voterIds(configuration);
     if (isNew) node.step({ kind: 'bind', index: binding.index, term });
-    if (!isNew || witness.index !== binding.index) throw changed();
+    if (!isNew || witness.index !== binding.index) throw concurrentChangeError();
     const key = (this.lastKey = new WitnessKey(this.#context, binding, true));
-    const written = this.#context.write({ [BINDING]: encodeBinding(binding) });
+    const written = this.#context.write({ [BINDING_KEY]: encodeBinding(binding) });
     key.arming = written.catch(() => {});
     await written;
     return key;
   }
 
   /** Whether the leader must arm a new key, or give up the current one. */
-  get #isNeeded(): boolean {
+  get #isUpdateNeeded(): boolean {
     const { node, setting } = this.#context;
     const { witness } = node.raft;
     if (!witness.mayArm) return false;
     if (this.#isHalfBound) return true;
     const { key } = this;
-    const answer = this.#exchange.answerOf(witness.peer!.id);
+    const answer = this.#exchange.latestResponse(witness.peer!.id);
     if (setting?.location === undefined || answer === 'unsupported') return key !== undefined;
     if (key === undefined) return answer !== undefined;
     return key.binding.version !== setting.version || key.reading === 'missing' || witness.decision === 'closed';
@@ -110,7 +110,7 @@ export class Arming {
   /** Whether exactly one of the two voters is bound. This state is repaired immediately, even if the store is down. */
   get #isHalfBound(): boolean {
     const { witness, configurationIndex } = this.#context.node.raft;
-    const answer = this.#exchange.answerOf(witness.peer!.id);
+    const answer = this.#exchange.latestResponse(witness.peer!.id);
     return typeof answer === 'object' && (answer.bound === configurationIndex) !== witness.isBound;
   }
 
@@ -118,15 +118,15 @@ export class Arming {
     const { node, setting } = this.#context;
     const { raft } = node;
     const peer = raft.witness.peer!;
-    const answer = this.#exchange.answerOf(peer.id);
+    const answer = this.#exchange.latestResponse(peer.id);
     if (setting?.location === undefined || answer === 'unsupported') return this.#renew();
     if (this.#isHalfBound) await this.#renew();
     const { location, version } = setting;
     // Keep the old key until the new store is verified, because the peer may still be able to use the old key.
     const storeId = await this.verifyStore(location, [peer]);
-    if (this.key !== undefined && !this.#isNeeded) return;
+    if (this.key !== undefined && !this.#isUpdateNeeded) return;
     if (this.key !== undefined) await this.#renew();
-    if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw changed();
+    if (!raft.witness.mayArm || raft.witness.peer?.id !== peer.id) throw concurrentChangeError();
     const { term, configurationIndex: index, configuration } = raft;
     const binding = { index, version, storeId, voters: voterIds(configuration), location };
     // Bind the follower first. If it fails in between, this node is still unbound and can demote it without the store.
@@ -134,7 +134,8 @@ export class Arming {
     const key = await this.bind(binding, term);
     node.step({ kind: 'arm', index });
     await key.arming;
-    if (key.reading !== 'armed') throw key.problem === undefined ? changed() : new DqliteError('IO', key.problem);
+    if (key.reading !== 'armed')
+      throw key.problem === undefined ? concurrentChangeError() : new DqliteError('IO', key.problem);
     await this.#exchange.send(peer, { kind: 'read' });
     node.logger.info({ location, peer: peer.address }, 'the witness is armed');
   }
@@ -145,17 +146,18 @@ export class Arming {
     const { key } = this;
     // The new entry cannot commit without the peer. If the peer is down, a takeover or demotion must come first.
     const confirm = async (): Promise<void> => {
-      if (!(await this.#context.leads()) || !node.raft.witness.mayArm || this.key !== key) throw changed();
+      if (!(await this.#context.confirmLeadership()) || !node.raft.witness.mayArm || this.key !== key)
+        throw concurrentChangeError();
     };
     await confirm();
     if (key !== undefined && key.problem === undefined && node.raft.witness.decision === undefined) {
-      await key.decide('closed').catch(problemOf);
+      await key.decide('closed').catch(describeFailure);
       await confirm();
     }
     const error = await new Promise(resolve => node.renew(resolve));
-    if (error !== undefined) throw changed();
+    if (error !== undefined) throw concurrentChangeError();
   }
 }
 
-const changed = (): DqliteError =>
+const concurrentChangeError = (): DqliteError =>
   new DqliteError('CONFIGURATION', 'the leader or the membership changed while the witness was being updated');

@@ -5,9 +5,9 @@ import { delayOf, type Backoff } from '../../../base/lib/backoff.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { MembershipChange, RaftPeer, RaftErrorCode, ServerRole, RaftServer } from '../../raft/index.ts';
 import type { CoreLoop } from '../core-loop.ts';
-import type { Finished } from '../core-requests.ts';
+import type { FinishCallback } from '../core-requests.ts';
 import type { LeaderWatchOptions } from '../leader-watch.ts';
-import { decodeSetting, encodeSetting, isNewer, SETTING, type NoteFile, type Setting } from './notes.ts';
+import { decodeSetting, encodeSetting, isNewer, SETTING_KEY, type NoteFile, type WitnessSetting } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
 export interface WitnessOptions {
@@ -25,30 +25,30 @@ export interface WitnessOptions {
 
 export interface WitnessedNode extends CoreLoop {
   readonly identity: { readonly id: string | undefined };
-  change(change: MembershipChange, finished: Finished): void;
-  renew(finished: Finished): void;
+  change(change: MembershipChange, finished: FinishCallback): void;
+  renew(finished: FinishCallback): void;
   confirmLeadership(confirmed: (leads: boolean) => void): void;
 }
 
 /** The interval between routine checks. It exceeds a minute, so that there is at most one check in any minute. */
-export const CHECK_MS = 61_000;
+export const CHECK_INTERVAL_MS = 61_000;
 /** The retry backoff for tasks that use the witness store. */
 export const STORE_BACKOFF: Backoff = { firstMs: 500, maxMs: 30_000 };
 /** Maximum number of open stores: one each for the setting, the binding, and a location that is being tested. */
-const OPEN_STORES = 3;
+const MAX_OPEN_STORES = 3;
 const IDENTITY_TICKS = 6;
 
 export class WitnessContext {
   readonly node: WitnessedNode;
   readonly options: WitnessOptions & LeaderWatchOptions;
-  setting: Setting | undefined;
+  setting: WitnessSetting | undefined;
   /** The open stores by location, least recently used first. */
   readonly #stores = new Map<string, WitnessStore>();
 
   constructor(node: WitnessedNode, options: WitnessOptions & LeaderWatchOptions) {
     this.node = node;
     this.options = options;
-    this.setting = decodeSetting(options.file.note(SETTING));
+    this.setting = decodeSetting(options.file.note(SETTING_KEY));
   }
 
   get nowMs(): number {
@@ -56,7 +56,7 @@ export class WitnessContext {
   }
 
   /** The members of the latest configuration, without this node. */
-  get others(): readonly RaftServer[] {
+  get otherMembers(): readonly RaftServer[] {
     const { configuration, id } = this.node.raft;
     return configuration.servers.filter(server => server.id !== id);
   }
@@ -69,7 +69,7 @@ export class WitnessContext {
   }
 
   /** Waits a little for the cluster id, which the members of a new cluster learn within a few ticks. */
-  async identified(): Promise<void> {
+  async waitForClusterId(): Promise<void> {
     const { node, options } = this;
     for (let tick = 0; tick < IDENTITY_TICKS && node.identity.id === undefined; tick++) {
       await sleep(node.clock, options.heartbeatMs);
@@ -85,7 +85,7 @@ export class WitnessContext {
     const store = this.#stores.get(location) ?? new WitnessStore(location, identity.id, this.options.open, clock);
     this.#stores.delete(location);
     this.#stores.set(location, store);
-    for (const unused of [...this.#stores.values()].slice(0, -OPEN_STORES)) {
+    for (const unused of [...this.#stores.values()].slice(0, -MAX_OPEN_STORES)) {
       this.#stores.delete(unused.location);
       void unused.close();
     }
@@ -102,17 +102,17 @@ export class WitnessContext {
   }
 
   /** Resolves with whether a majority still follows this node. With two voters, that shows that the peer is up. */
-  leads(): Promise<boolean> {
+  confirmLeadership(): Promise<boolean> {
     return new Promise(resolve => this.node.confirmLeadership(resolve));
   }
 
   /** Adopts a setting if it is newer than this node's. Rejects with FileError. */
-  async adopt(setting: Setting | undefined): Promise<void> {
+  async adopt(setting: WitnessSetting | undefined): Promise<void> {
     const previous = this.setting;
     if (setting === undefined || !isNewer(setting, previous)) return;
     this.setting = setting;
     this.node.guardedStep({ kind: 'witnessUsed' });
-    await this.write({ [SETTING]: encodeSetting(setting) });
+    await this.write({ [SETTING_KEY]: encodeSetting(setting) });
     const { location } = setting;
     if (location !== previous?.location) this.node.logger.info({ location: location ?? 'none' }, 'the witness changed');
   }
@@ -130,7 +130,7 @@ export class WitnessContext {
 }
 
 /** Returns the message of a store, disk or member failure. Rethrows any other error, because it indicates a bug. */
-export function problemOf(error: unknown): string {
+export function describeFailure(error: unknown): string {
   if (error instanceof FileError) return error.message;
   if (!(error instanceof DqliteError)) throw error;
   return error.hint === undefined ? error.message : `${error.message}: ${error.hint}`;
@@ -166,7 +166,7 @@ export class BackgroundTask {
     work()
       .then(
         () => end(undefined, intervalMs),
-        (error: unknown) => end(problemOf(error), delayOf(this.#backoff, this.#failures)),
+        (error: unknown) => end(describeFailure(error), delayOf(this.#backoff, this.#failures)),
       )
       .catch((error: unknown) => this.#node.fail(error));
   }

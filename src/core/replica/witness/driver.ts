@@ -3,7 +3,7 @@
  * Without a setting or an option, it does nothing.
  *
  * `setup.ts` changes the setting, `arming.ts` keeps a two-voter configuration armed, and `key.ts` claims and closes it.
- * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `milestones.ts` and
+ * `peer-watch.ts` detects a lost peer, and `second-voter.ts` promotes a returning one. `configuration-recorder.ts` and
  * `staleness-check.ts` keep an old copy of a directory from leading alone.
  */
 
@@ -14,20 +14,26 @@ import { Arming } from './arming.ts';
 import type { LeaderWatchOptions } from '../leader-watch.ts';
 import {
   WitnessContext,
-  problemOf,
+  describeFailure,
   STORE_BACKOFF,
   BackgroundTask,
   type WitnessedNode,
   type WitnessOptions,
 } from './context.ts';
 import { StalenessCheck } from './staleness-check.ts';
-import { WitnessExchange, readMessage, unsupported, type WitnessResponse, type WitnessMessage } from './exchange.ts';
-import { Milestones } from './milestones.ts';
+import {
+  WitnessExchange,
+  readMessage,
+  unsupportedError,
+  type WitnessResponse,
+  type WitnessMessage,
+} from './exchange.ts';
+import { ConfigurationRecorder } from './configuration-recorder.ts';
 import { decodeBinding, decodeSetting, encodeSetting } from './notes.ts';
 import { PeerWatch } from './peer-watch.ts';
 import { SecondVoter } from './second-voter.ts';
 import { WitnessSetup } from './setup.ts';
-import { waitOf, type WitnessState, type WitnessWait } from './state.ts';
+import { describeWait, type WitnessState, type WitnessWait } from './state.ts';
 
 /** A problem or a wait is logged once it has lasted this many election timeouts. */
 const LOG_AFTER_TIMEOUTS = 2;
@@ -41,7 +47,7 @@ export class WitnessDriver {
   readonly #secondVoter: SecondVoter;
   readonly #stalenessCheck: StalenessCheck;
   readonly #setup: WitnessSetup;
-  readonly #milestones: Milestones;
+  readonly #recorder: ConfigurationRecorder;
   readonly #demotion: BackgroundTask;
   readonly #startMs: number;
   #watch: PeerWatch | undefined = undefined;
@@ -59,9 +65,9 @@ export class WitnessDriver {
     this.#secondVoter = new SecondVoter(context, exchange, (location, member) =>
       arming.verifyStore(location, [member]),
     );
-    this.#milestones = new Milestones(context, arming);
-    this.#stalenessCheck = new StalenessCheck(context, exchange, this.#milestones);
-    this.#setup = new WitnessSetup(context, exchange, arming, this.#milestones);
+    this.#recorder = new ConfigurationRecorder(context, arming);
+    this.#stalenessCheck = new StalenessCheck(context, exchange, this.#recorder);
+    this.#setup = new WitnessSetup(context, exchange, arming, this.#recorder);
     this.#demotion = new BackgroundTask(node, STORE_BACKOFF);
     this.#startMs = context.nowMs;
   }
@@ -72,16 +78,16 @@ export class WitnessDriver {
 
   /** Whether the core must be barred from leading as the only voter until the staleness check passes. */
   get mustHold(): boolean {
-    const { setting, options, others, node } = this.#context;
+    const { setting, options, otherMembers, node } = this.#context;
     // A directory copied before the witness was configured has no setting, so fall back to the option.
     const hasWitness =
-      setting === undefined ? options.option !== undefined && others.length > 0 : setting.location !== undefined;
+      setting === undefined ? options.option !== undefined && otherMembers.length > 0 : setting.location !== undefined;
     return hasWitness && node.raft.isOnlyVoter;
   }
 
   /** Resolves when the first staleness check has ended, whether or not it allows this node to lead. */
-  get checked(): Promise<void> {
-    return this.#context.node.raft.witness.isHeld ? this.#stalenessCheck.attempted : Promise.resolve();
+  get stalenessChecked(): Promise<void> {
+    return this.#context.node.raft.witness.isHeld ? this.#stalenessCheck.firstAttempt : Promise.resolve();
   }
 
   /** Why the location in this node's options is not in effect, if this node leads and has tried it. */
@@ -103,15 +109,15 @@ export class WitnessDriver {
     const common = { location, takeovers: this.#takeovers };
     const count = voters(node.raft.configuration).length;
     if (count > 2) return { ...common, protection: 'majority' };
-    const waiting = this.#waiting;
+    const waiting = this.#waitStatus;
     if (waiting !== undefined) return { ...common, protection: 'waiting', waiting };
     if (count < 2) {
-      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#milestones.problem) : undefined;
+      const problem = node.engine.isLeading ? (this.#secondVoter.problem ?? this.#recorder.problem) : undefined;
       return { ...common, protection: 'one-copy', problem };
     }
     // A non-voting third member cannot know whether the cluster is protected. The voters report that.
     if (node.raft.witness.peer === undefined) return { ...common, protection: 'majority' };
-    const problem = this.#arming.problem ?? this.#obstacle ?? this.#peerObstacle;
+    const problem = this.#arming.problem ?? this.#takeoverBlocker ?? this.#peerTakeoverBlocker;
     return { ...common, protection: problem === undefined ? 'protected' : 'no-failover', problem };
   }
 
@@ -130,15 +136,15 @@ export class WitnessDriver {
 
   /** Starts the work that is due. Called at every tick, and when a membership change has ended. */
   advance(): void {
-    const { node, setting, options, others } = this.#context;
+    const { node, setting, options, otherMembers } = this.#context;
     const { raft } = node;
     if ((setting === undefined && options.option === undefined) || node.identity.id === undefined || node.isStopped)
       return;
-    if (raft.role !== 'leader') return this.#follow();
+    if (raft.role !== 'leader') return this.#advanceAsFollower();
     if (!node.engine.isLeading) return;
-    this.#exchange.greet(others);
+    this.#exchange.greet(otherMembers);
     this.#setup.tick();
-    this.#milestones.tick();
+    this.#recorder.tick();
     this.#arming.tick();
     const { peer } = raft.witness;
     // A voter cannot be repaired while every commit needs it (design rules, "Repair").
@@ -164,16 +170,16 @@ export class WitnessDriver {
     const isAlone = peer !== undefined && raft.isOnlyVoter && raft.role === 'leader';
     if (isAlone && (this.#watch!.isLost || raft.witness.decision === raft.id)) {
       this.#takeovers++;
-      this.#secondVoter.tookOver();
+      this.#secondVoter.recordTakeover();
       node.logger.warn({ peer: peer.address }, 'this node continues without the other voter');
     }
     this.#updateWatch();
   }
 
-  unreachable(id: ServerId): void {
-    if (this.#watch?.peer.id === id) this.#watch.unreachable();
-    this.#exchange.unreachable(id);
-    this.#secondVoter.unreachable(id);
+  onUnreachable(id: ServerId): void {
+    if (this.#watch?.peer.id === id) this.#watch.onUnreachable();
+    this.#exchange.onUnreachable(id);
+    this.#secondVoter.onUnreachable(id);
   }
 
   /** Sets, moves or turns off the witness. This node must lead. Rejects with DqliteError or FileError. */
@@ -185,10 +191,10 @@ export class WitnessDriver {
   async answer(json: string): Promise<string> {
     const { node } = this.#context;
     try {
-      return JSON.stringify(await this.#answer(readMessage(json)));
+      return JSON.stringify(await this.#handleMessage(readMessage(json)));
     } catch (error) {
       let text = 'internal error';
-      node.guard(() => (text = problemOf(error)));
+      node.guard(() => (text = describeFailure(error)));
       return JSON.stringify({ error: text });
     }
   }
@@ -200,7 +206,7 @@ export class WitnessDriver {
     this.#isLeaving = true;
     if (setting?.location === undefined || leader === undefined || leader.id !== witness.peer?.id) return;
     await this.#exchange.send(leader, { kind: 'leave' }).catch((error: unknown) => {
-      node.guard(() => node.logger.warn({ error: problemOf(error) }, 'this node stops, and keeps its vote'));
+      node.guard(() => node.logger.warn({ error: describeFailure(error) }, 'this node stops, and keeps its vote'));
     });
   }
 
@@ -212,7 +218,7 @@ export class WitnessDriver {
 
   // --- The other voter ------------------------------------------------------------------------------------------
 
-  #follow(): void {
+  #advanceAsFollower(): void {
     const { raft } = this.#context.node;
     const { leader, witness } = raft;
     if (leader === undefined || this.#context.setting === undefined) return;
@@ -220,7 +226,7 @@ export class WitnessDriver {
     const { key } = this.#arming;
     // A leader on an older version changes the membership without closing, so close now to keep this node from
     // claiming.
-    const isDowngraded = this.#exchange.answerOf(leader.id) === 'unsupported';
+    const isDowngraded = this.#exchange.latestResponse(leader.id) === 'unsupported';
     if (isDowngraded && key !== undefined && witness.decision === undefined)
       this.#demotion.run(() => key.decide('closed'));
   }
@@ -239,52 +245,52 @@ export class WitnessDriver {
     const { key } = this.#arming;
     if (key !== undefined && raft.witness.decision !== 'closed') {
       // A downgraded leader may have changed the membership without closing.
-      if (this.#exchange.answerOf(peer.id) !== 'unsupported') key.peerLost();
+      if (this.#exchange.latestResponse(peer.id) !== 'unsupported') key.peerLost();
     } else if (raft.witness.mayArm && this.#context.options.promotes) {
       // If the configuration is closed or not armed, the leader can demote the peer without a claim.
       this.#demotion.run(() => this.#context.assign(peer, 'standby'));
     }
   }
 
-  async #answer(message: WitnessMessage | undefined): Promise<WitnessResponse> {
+  async #handleMessage(message: WitnessMessage | undefined): Promise<WitnessResponse> {
     const context = this.#context;
     const { raft, identity } = context.node;
     if (message === undefined) throw new DqliteError('PROTOCOL', 'invalid WITNESSSYNC request');
-    await context.identified();
+    await context.waitForClusterId();
     if (message.cluster !== identity.id) throw new DqliteError('CONFIGURATION', 'it is not a member of this cluster');
     // Hide the new setting from members that `recover` removed: the store marks only the old setting as superseded.
     if (!context.mayBeMember(message.from))
       throw new DqliteError('CONFIGURATION', 'it does not know the sender as a member');
     if (this.#isLeaving && message.kind !== 'greet') throw new DqliteError('CLOSED', 'it is stopping');
     await context.adopt(decodeSetting(message.setting));
-    await this.#act(message);
+    await this.#performAction(message);
     const { index, peer } = raft.witness;
     return {
       setting: context.setting && encodeSetting(context.setting),
       committed: Math.max(raft.commitIndex, raft.committedConfigurationIndex, index),
       bound: index,
-      obstacle: peer === undefined || context.setting?.location === undefined ? undefined : this.#obstacle,
+      obstacle: peer === undefined || context.setting?.location === undefined ? undefined : this.#takeoverBlocker,
       uptimeMs: context.nowMs - this.#startMs,
     };
   }
 
-  async #act(message: WitnessMessage): Promise<void> {
+  async #performAction(message: WitnessMessage): Promise<void> {
     const { peer } = this.#context.node.raft.witness;
     if (message.kind === 'greet') return;
     if (message.kind === 'check') {
-      const checked = this.#check(message.location, message.storeId).then(() => true);
+      const checked = this.#verifyStore(message.location, message.storeId).then(() => true);
       if (await within(this.#context.node.clock, CHECK_LIMIT_MS, checked)) return;
       throw new DqliteError('TIMEOUT', `the witness ${message.location} did not respond within ${CHECK_LIMIT_MS} ms`);
     }
     if (String(peer?.id) !== message.from)
       throw new DqliteError('CONFIGURATION', 'the sender is not the other of two voters');
     if (message.kind === 'bind') await this.#arming.bind(decodeBinding(message.binding)!, message.term);
-    else if (message.kind === 'read') await this.#arming.key?.decide().catch(problemOf);
+    else if (message.kind === 'read') await this.#arming.key?.decide().catch(describeFailure);
     else await this.#context.assign(peer!, 'standby');
   }
 
   /** Verifies the store. Reads its id first, so that nothing is written to the mount point of an unmounted share. */
-  async #check(location: string, storeId: string): Promise<void> {
+  async #verifyStore(location: string, storeId: string): Promise<void> {
     const store = this.#context.storeAt(location);
     if ((await store.id()) === storeId) return store.verifyStore(this.#context.options.random);
     throw new DqliteError('CONFIGURATION', `it sees another store at ${location} than the leader does`, {
@@ -295,38 +301,38 @@ export class WitnessDriver {
   // --- Reporting ------------------------------------------------------------------------------------------------
 
   /** Why this node could not take over now. */
-  get #obstacle(): string | undefined {
+  get #takeoverBlocker(): string | undefined {
     const { raft } = this.#context.node;
-    const { isArmed, isInStep, decision } = raft.witness;
+    const { isArmed, hasCaughtUp, decision } = raft.witness;
     const { key } = this.#arming;
     if (key?.problem !== undefined) return key.problem;
     if (key === undefined || !isArmed || decision !== undefined)
       return 'the witness is not armed for the current voters';
-    if (!key.isProven) return 'the witness has not been tested since the start';
+    if (!key.isStoreVerified) return 'the witness has not been tested since the start';
     if (raft.leader === undefined) return 'there is no leader';
-    return isInStep ? undefined : `${raft.address} has not caught up since its start`;
+    return hasCaughtUp ? undefined : `${raft.address} has not caught up since its start`;
   }
 
   /** On the leader, why the follower could not take over now. On either voter, also reports a peer without witness support. */
-  get #peerObstacle(): string | undefined {
+  get #peerTakeoverBlocker(): string | undefined {
     const { role, witness } = this.#context.node.raft;
     const peer = witness.peer!;
-    const answer = this.#exchange.answerOf(peer.id);
-    if (answer === 'unsupported') return problemOf(unsupported(peer));
+    const answer = this.#exchange.latestResponse(peer.id);
+    if (answer === 'unsupported') return describeFailure(unsupportedError(peer));
     if (role !== 'leader') return undefined;
     if (answer === undefined) return `${peer.address} has not confirmed that it can take over`;
     return answer.obstacle && `${peer.address} cannot take over: ${answer.obstacle}`;
   }
 
-  get #waiting(): WitnessWait | undefined {
-    const { node, others } = this.#context;
+  get #waitStatus(): WitnessWait | undefined {
+    const { node, otherMembers } = this.#context;
     const { raft } = node;
     if (raft.leader !== undefined) return undefined;
-    const address = (others.find(({ role }) => role === 'voter') ?? others[0])?.address;
-    if (!raft.isOnlyVoter) return address === undefined ? undefined : waitOf(address, raft, this.#arming.key);
+    const address = (otherMembers.find(({ role }) => role === 'voter') ?? otherMembers[0])?.address;
+    if (!raft.isOnlyVoter) return address === undefined ? undefined : describeWait(address, raft, this.#arming.key);
     const reason = raft.witness.isHeld ? this.#stalenessCheck.problem : undefined;
     if (reason === undefined) return undefined;
-    const loses = this.#stalenessCheck.isOld
+    const loses = this.#stalenessCheck.isOldCopy
       ? 'every write since the copy was made'
       : 'nothing, unless this directory is an old copy';
     return { address: address ?? 'the current leader', reason, loses };

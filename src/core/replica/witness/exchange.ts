@@ -5,10 +5,10 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index, RaftPeer, ServerId, Term } from '../../raft/index.ts';
-import { CHECK_MS, BackgroundTask, type WitnessContext } from './context.ts';
+import { CHECK_INTERVAL_MS, BackgroundTask, type WitnessContext } from './context.ts';
 import { decodeSetting, encodeSetting } from './notes.ts';
 
-export type Action =
+export type WitnessAction =
   /** Exchanges settings and does nothing else. */
   | { readonly kind: 'greet' }
   /** Asks the receiver to confirm that the store at `location` has this id. */
@@ -20,7 +20,7 @@ export type Action =
   /** Asks the receiver to demote the sender to a standby, because the sender is stopping. */
   | { readonly kind: 'leave' };
 
-export type WitnessMessage = Action & {
+export type WitnessMessage = WitnessAction & {
   readonly cluster: string;
   readonly from: string;
   readonly setting?: string | undefined;
@@ -45,7 +45,7 @@ export type TimedResponse = WitnessResponse & { readonly startedMs: number };
 interface Contact {
   readonly task: BackgroundTask;
   /** The term, configuration index and setting version at the time of the last answered request. */
-  situation: string;
+  stateKey: string;
   answer: TimedResponse | 'unsupported' | undefined;
   /** The sequence number of the request that `answer` belongs to. */
   number: number;
@@ -53,7 +53,7 @@ interface Contact {
 
 const GREETING_BACKOFF = { firstMs: 200, maxMs: 10_000 };
 
-export const unsupported = ({ address }: RaftPeer): DqliteError =>
+export const unsupportedError = ({ address }: RaftPeer): DqliteError =>
   new DqliteError('UNSUPPORTED', `${address} does not support a witness`, {
     hint: 'upgrade it to dqlite-node 0.8.0 or later',
   });
@@ -61,7 +61,7 @@ export const unsupported = ({ address }: RaftPeer): DqliteError =>
 export class WitnessExchange {
   readonly #context: WitnessContext;
   readonly #contacts = new Map<ServerId, Contact>();
-  #sent = 0;
+  #requestCount = 0;
 
   constructor(context: WitnessContext) {
     this.#context = context;
@@ -69,12 +69,12 @@ export class WitnessExchange {
 
   /** Greets these members every minute, when the term, configuration or setting changes, and more often while they report an obstacle. */
   greet(members: readonly RaftPeer[]): void {
-    const situation = this.#situation;
+    const stateKey = this.#stateKey;
     for (const id of this.#contacts.keys()) if (!members.some(member => member.id === id)) this.#contacts.delete(id);
     for (const member of members) {
       const contact = this.#contactOf(member.id);
-      if (contact.situation !== situation) {
-        Object.assign(contact, { situation, answer: undefined, number: this.#sent });
+      if (contact.stateKey !== stateKey) {
+        Object.assign(contact, { stateKey, answer: undefined, number: this.#requestCount });
         contact.task.reset();
       }
       contact.task.run(async () => {
@@ -87,26 +87,26 @@ export class WitnessExchange {
           },
         );
         if (obstacle !== undefined) throw new DqliteError('IO', obstacle);
-      }, CHECK_MS);
+      }, CHECK_INTERVAL_MS);
     }
   }
 
   /** Greets a member again soon, because it may have restarted with another version or directory. */
-  unreachable(id: ServerId): void {
+  onUnreachable(id: ServerId): void {
     const task = this.#contacts.get(id)?.task;
     if (task?.problem === undefined) task?.reset();
   }
 
   /** Returns the member's latest response under the current term, configuration and setting. */
-  answerOf(id: ServerId): Contact['answer'] {
+  latestResponse(id: ServerId): Contact['answer'] {
     const contact = this.#contacts.get(id);
-    return contact?.situation === this.#situation ? contact.answer : undefined;
+    return contact?.stateKey === this.#stateKey ? contact.answer : undefined;
   }
 
   /** Sends a message and resolves with the response. Rejects with a DqliteError that names the member, or with FileError. */
-  async send(member: RaftPeer, action: Action): Promise<WitnessResponse> {
+  async send(member: RaftPeer, action: WitnessAction): Promise<WitnessResponse> {
     const { node, options, setting } = this.#context;
-    const [number, situation] = [++this.#sent, this.#situation];
+    const [number, stateKey] = [++this.#requestCount, this.#stateKey];
     const sender = {
       cluster: node.identity.id,
       from: String(node.raft.id),
@@ -117,16 +117,16 @@ export class WitnessExchange {
     const answer = json === 'unsupported' ? json : readResponse(member, json, this.#context.nowMs);
     const contact = this.#contactOf(member.id);
     if (number > contact.number && (answer === 'unsupported' || answer.error === undefined)) {
-      Object.assign(contact, { situation, answer, number });
-      if (answer !== 'unsupported' && answer.obstacle !== undefined) this.unreachable(member.id);
+      Object.assign(contact, { stateKey, answer, number });
+      if (answer !== 'unsupported' && answer.obstacle !== undefined) this.onUnreachable(member.id);
     }
-    if (answer === 'unsupported') throw unsupported(member);
+    if (answer === 'unsupported') throw unsupportedError(member);
     if (answer.error !== undefined) throw new DqliteError('CONFIGURATION', `${member.address}: ${answer.error}`);
     await this.#context.adopt(decodeSetting(answer.setting));
     return answer;
   }
 
-  get #situation(): string {
+  get #stateKey(): string {
     const { node, setting } = this.#context;
     return `${node.raft.term} ${node.raft.configurationIndex} ${setting?.version}`;
   }
@@ -135,7 +135,7 @@ export class WitnessExchange {
     const known = this.#contacts.get(id);
     const contact = known ?? {
       task: new BackgroundTask(this.#context.node, GREETING_BACKOFF),
-      situation: '',
+      stateKey: '',
       answer: undefined,
       number: 0,
     };
@@ -146,17 +146,17 @@ export class WitnessExchange {
 
 /** Parses a WITNESSSYNC request. Returns undefined if it is malformed. */
 export function readMessage(json: string): WitnessMessage | undefined {
-  const { kind, cluster, from, setting = '', location, storeId, term, binding } = fieldsOf(json);
-  const areTexts = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');
+  const { kind, cluster, from, setting = '', location, storeId, term, binding } = parseFields(json);
+  const areStrings = (...values: unknown[]): boolean => values.every(value => typeof value === 'string');
   const isAction =
-    (kind === 'check' && areTexts(location, storeId)) ||
-    (kind === 'bind' && areTexts(binding) && typeof term === 'number') ||
+    (kind === 'check' && areStrings(location, storeId)) ||
+    (kind === 'bind' && areStrings(binding) && typeof term === 'number') ||
     ['greet', 'read', 'leave'].includes(kind as string);
-  return isAction && areTexts(cluster, from, setting) ? (JSON.parse(json) as WitnessMessage) : undefined;
+  return isAction && areStrings(cluster, from, setting) ? (JSON.parse(json) as WitnessMessage) : undefined;
 }
 
 function readResponse({ address }: RaftPeer, json: string, nowMs: number): TimedResponse {
-  const answer = fieldsOf(json);
+  const answer = parseFields(json);
   const isComplete = [answer['committed'], answer['bound'], answer['uptimeMs']].every(
     value => typeof value === 'number',
   );
@@ -165,7 +165,7 @@ function readResponse({ address }: RaftPeer, json: string, nowMs: number): Timed
   throw new DqliteError('PROTOCOL', `${address} sent an invalid response to WITNESSSYNC`);
 }
 
-function fieldsOf(json: string): Record<string, unknown> {
+function parseFields(json: string): Record<string, unknown> {
   try {
     return { ...(JSON.parse(json) as object) };
   } catch {

@@ -2,7 +2,7 @@
 
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { WitnessDecision } from '../../raft/index.ts';
-import { CHECK_MS, problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import { CHECK_INTERVAL_MS, describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { Binding } from './notes.ts';
 import type { WitnessReading } from './store.ts';
 
@@ -14,8 +14,8 @@ const ARMING_MS = 10_000;
 export class WitnessKey {
   readonly binding: Binding;
   readonly #context: WitnessContext;
-  readonly #check: BackgroundTask;
-  readonly #claim: BackgroundTask;
+  readonly #checkTask: BackgroundTask;
+  readonly #claimTask: BackgroundTask;
   #rounds = 0;
   #hasWarned = false;
   /** The last response of the store; undefined before the first one. */
@@ -24,7 +24,7 @@ export class WitnessKey {
   /** Why the last create request failed. Only a successful create clears it. */
   #createProblem: string | undefined = undefined;
   /** Whether this process has verified that the store rejects a duplicate create. Credentials and mounts can change at a restart. */
-  #isProven: boolean;
+  #isStoreVerified: boolean;
   /** The name of the probe object that the next routine check removes. */
   #probe: string | undefined = undefined;
   /** Settles when the leader's attempt to arm has ended. */
@@ -34,14 +34,14 @@ export class WitnessKey {
   constructor(context: WitnessContext, binding: Binding, isNew: boolean) {
     this.binding = binding;
     this.#context = context;
-    this.#check = new BackgroundTask(context.node, STORE_BACKOFF);
-    this.#claim = new BackgroundTask(context.node, CLAIM_BACKOFF);
-    this.#isProven = isNew;
-    if (isNew) this.#check.dueMs = context.nowMs + ARMING_MS;
+    this.#checkTask = new BackgroundTask(context.node, STORE_BACKOFF);
+    this.#claimTask = new BackgroundTask(context.node, CLAIM_BACKOFF);
+    this.#isStoreVerified = isNew;
+    if (isNew) this.#checkTask.dueMs = context.nowMs + ARMING_MS;
   }
 
-  get isProven(): boolean {
-    return this.#isProven;
+  get isStoreVerified(): boolean {
+    return this.#isStoreVerified;
   }
 
   /** Why the store is failing, or why its response cannot be used. */
@@ -51,15 +51,15 @@ export class WitnessKey {
 
   /** Reads the key at the start and then every minute, to find a late claim, a lost record or a failing store. */
   tick(): void {
-    this.#check.run(async () => {
-      if (this.reading === 'armed' && this.problem === undefined && this.#isProven) {
+    this.#checkTask.run(async () => {
+      if (this.reading === 'armed' && this.problem === undefined && this.#isStoreVerified) {
         if (this.#context.node.raft.witness.decision !== undefined || (await this.#isUnchanged().catch(() => false)))
           return;
-        this.#isProven = false;
+        this.#isStoreVerified = false;
       }
       await this.decide();
-      if (!this.#isProven || this.#createProblem !== undefined) await this.#prove();
-    }, CHECK_MS);
+      if (!this.#isStoreVerified || this.#createProblem !== undefined) await this.#verifyStore();
+    }, CHECK_INTERVAL_MS);
   }
 
   /** Runs the routine check in two requests: a listing, then in rotation a probe create, a probe removal or a store id read. */
@@ -68,26 +68,26 @@ export class WitnessKey {
     if (!(await store.isUndecided(this.binding))) return false;
     const probe = this.#probe;
     this.#probe = undefined;
-    if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#notRemoved(error));
+    if (probe !== undefined) await store.removeProbe(probe).catch((error: unknown) => this.#warnProbeNotRemoved(error));
     else if (this.#rounds++ % 2 === 1) return (await store.id()) === this.binding.storeId;
     else this.#probe = await store.createProbe(this.#context.options.random);
     return true;
   }
 
   /** Warns once that a probe could not be removed. This is not reported as a `problem`, because failover still works. */
-  #notRemoved(error: unknown): void {
-    const fields = { error: problemOf(error) };
+  #warnProbeNotRemoved(error: unknown): void {
+    const fields = { error: describeFailure(error) };
     if (!this.#hasWarned)
       this.#context.node.logger.warn(fields, 'test objects accumulate in the witness: allow this node to delete them');
     this.#hasWarned = true;
   }
 
-  async #prove(): Promise<void> {
+  async #verifyStore(): Promise<void> {
     try {
       await this.#context.storeAt(this.binding.location).verifyStore(this.#context.options.random);
-      [this.#isProven, this.#createProblem] = [true, undefined];
+      [this.#isStoreVerified, this.#createProblem] = [true, undefined];
     } catch (error) {
-      this.#createProblem = problemOf(error);
+      this.#createProblem = describeFailure(error);
       this.#checkSoon();
       throw error;
     }
@@ -95,21 +95,21 @@ export class WitnessKey {
 
   /** Schedules an early check, to learn when the store works again and whether a failed request took effect. */
   #checkSoon(): void {
-    if (this.#check.problem === undefined)
-      this.#check.dueMs = Math.min(this.#check.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
+    if (this.#checkTask.problem === undefined)
+      this.#checkTask.dueMs = Math.min(this.#checkTask.dueMs, this.#context.nowMs + STORE_BACKOFF.firstMs);
   }
 
   /** Must be called at every tick while the peer is lost. */
   peerLost(): void {
     const { node } = this.#context;
     if (node.raft.witness.isArmed) node.guardedStep({ kind: 'peerLost' });
-    else if (this.reading === undefined) this.#claim.run(() => this.decide());
+    else if (this.reading === undefined) this.#claimTask.run(() => this.decide());
   }
 
   /** Carries out a `witnessRequest` of the core. */
   request(action: 'arm' | 'claim' | 'close'): void {
     const { node } = this.#context;
-    if (action === 'claim') this.#claim.run(() => this.decide(node.raft.id));
+    if (action === 'claim') this.#claimTask.run(() => this.decide(node.raft.id));
     else if (action === 'close') this.#close().catch((error: unknown) => node.fail(error));
     else this.arming = this.#arm();
   }
@@ -121,20 +121,21 @@ export class WitnessKey {
   async decide(proposal?: WitnessDecision): Promise<void> {
     const { node } = this.#context;
     const { index, location } = this.binding;
-    if (proposal !== undefined && !this.#isProven) await this.#prove();
+    if (proposal !== undefined && !this.#isStoreVerified) await this.#verifyStore();
     try {
       const reading = await this.#context.storeAt(location).decide(this.binding, proposal, node.raft.commitIndex);
       // If this node is missing entries that it had when it claimed, its directory is an old copy.
       const isOldCopy =
         reading.kind === 'armed' && reading.decision === node.raft.id && reading.committed > node.raft.storedIndex;
       this.reading = isOldCopy ? 'superseded' : reading.kind;
-      if (reading.kind !== 'armed' || isOldCopy) throw unusable(this.reading, location);
+      if (reading.kind !== 'armed' || isOldCopy) throw unusableKeyError(this.reading, location);
       this.#readProblem = undefined;
       if (proposal !== undefined) this.#createProblem = undefined;
-      if (this.#isProven && this.#createProblem === undefined) this.#check.dueMs = this.#context.nowMs + CHECK_MS;
+      if (this.#isStoreVerified && this.#createProblem === undefined)
+        this.#checkTask.dueMs = this.#context.nowMs + CHECK_INTERVAL_MS;
       node.guardedStep({ kind: 'witnessAnswered', index, decision: reading.decision });
     } catch (error) {
-      this.#readProblem = problemOf(error);
+      this.#readProblem = describeFailure(error);
       if (proposal !== undefined) this.#createProblem = this.#readProblem;
       this.#checkSoon();
       throw error;
@@ -144,10 +145,10 @@ export class WitnessKey {
   /** Creates the arming record. It is never retried: a retry could recreate the record in a store emptied after a decision. */
   async #arm(): Promise<void> {
     try {
-      await this.#context.storeAt(this.binding.location).arm(this.binding).catch(problemOf);
+      await this.#context.storeAt(this.binding.location).arm(this.binding).catch(describeFailure);
       await this.decide();
     } catch (error) {
-      this.#context.node.guard(() => problemOf(error));
+      this.#context.node.guard(() => describeFailure(error));
     }
   }
 
@@ -157,15 +158,15 @@ export class WitnessKey {
     await this.arming;
     // Closing disables failover, so first confirm that the peer is up. If it is down, this waits until a claim is
     // decided.
-    const leads = await this.#context.leads();
+    const leads = await this.#context.confirmLeadership();
     const isWaiting = (): boolean =>
       node.raft.term === term && node.raft.witness.isBound && node.raft.witness.index === this.binding.index;
-    if (leads && isWaiting()) await this.decide('closed').catch(problemOf);
+    if (leads && isWaiting()) await this.decide('closed').catch(describeFailure);
     if (isWaiting()) node.guardedStep({ kind: 'closeFailed' });
   }
 }
 
-function unusable(kind: WitnessReading['kind'], location: string): DqliteError {
+function unusableKeyError(kind: WitnessReading['kind'], location: string): DqliteError {
   if (kind === 'missing') {
     return new DqliteError('IO', `the witness ${location} has no arming record for the current voters`, {
       hint: 'check that the share is mounted, and that no lifecycle rule deletes its objects',

@@ -4,7 +4,7 @@ import { DqliteError } from '../../../base/lib/errors.ts';
 import { voters, type Configuration, type Index, type RaftPeer } from '../../raft/index.ts';
 
 /** The location of a cluster's witness. Members exchange their settings, and the newest setting wins. */
-export interface Setting {
+export interface WitnessSetting {
   /** The time of the change in milliseconds, but always above the previous version. */
   readonly version: number;
   /** Where the setting came from. A node's option can replace only a setting that also came from an option. */
@@ -29,25 +29,25 @@ export interface NoteFile {
   write(self: RaftPeer, changes: Readonly<Record<string, string | undefined>>): Promise<void>;
 }
 
-export const SETTING = 'witness';
-export const BINDING = 'witness-binding';
+export const SETTING_KEY = 'witness';
+export const BINDING_KEY = 'witness-binding';
 /** The key of the line with the index of the configuration that `recover` wrote. */
-export const RECOVERED = 'witness-recovered';
+export const RECOVERED_KEY = 'witness-recovered';
 /** The key of the line that a restored node writes after trying to close the original cluster's witness key. */
-export const ORIGIN_CLOSED = 'witness-origin-closed';
+export const ORIGIN_CLOSED_KEY = 'witness-origin-closed';
 
 const SETTING_LINE = /^(\d{1,15}) (option|command)(?: (\S+))?$/;
 const BINDING_LINE = /^(\d{1,15}) (\d{1,15}) ([\da-f]{32}) (\d+,\d+) (\S+)$/;
 
-export function encodeSetting({ version, origin, location }: Setting): string {
+export function encodeSetting({ version, origin, location }: WitnessSetting): string {
   return location === undefined ? `${version} ${origin}` : `${version} ${origin} ${encodeURI(location)}`;
 }
 
 /** Parses a setting line. Throws DqliteError CONFIGURATION if it is invalid, as `decodeBinding` does. */
-export function decodeSetting(line: string | undefined): Setting | undefined {
-  return decode(SETTING, SETTING_LINE, line, ([version, origin, location]) => ({
+export function decodeSetting(line: string | undefined): WitnessSetting | undefined {
+  return decode(SETTING_KEY, SETTING_LINE, line, ([version, origin, location]) => ({
     version: Number(version),
-    origin: origin as Setting['origin'],
+    origin: origin as WitnessSetting['origin'],
     location: location && decodeURI(location),
   }));
 }
@@ -57,7 +57,7 @@ export function encodeBinding({ index, version, storeId, voters, location }: Bin
 }
 
 export function decodeBinding(line: string | undefined): Binding | undefined {
-  return decode(BINDING, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
+  return decode(BINDING_KEY, BINDING_LINE, line, ([index, version, storeId, voters, location]) => ({
     index: Number(index),
     version: Number(version),
     storeId: storeId!,
@@ -70,8 +70,8 @@ export function decodeBinding(line: string | undefined): Binding | undefined {
  * Returns the binding in a node's file. Returns undefined if the log ends before the bound configuration: such a node has lost
  * its log, and must not use an old decision when it receives that configuration again.
  */
-export function bindingOf(file: NoteFile, lastIndex: Index): Binding | undefined {
-  const binding = decodeBinding(file.note(BINDING));
+export function readBinding(file: NoteFile, lastIndex: Index): Binding | undefined {
+  const binding = decodeBinding(file.note(BINDING_KEY));
   return binding !== undefined && binding.index <= lastIndex ? binding : undefined;
 }
 
@@ -82,14 +82,14 @@ export function voterIds(configuration: Configuration): string {
     .join();
 }
 
-export function isNewer(setting: Setting, than: Setting | undefined): boolean {
+export function isNewer(setting: WitnessSetting, than: WitnessSetting | undefined): boolean {
   if (than === undefined) return true;
   return setting.version === than.version
     ? encodeSetting(setting) > encodeSetting(than)
     : setting.version > than.version;
 }
 
-export function nextVersion(previous: Setting | undefined, wallMs: number): number {
+export function nextVersion(previous: WitnessSetting | undefined, wallMs: number): number {
   return Math.max((previous?.version ?? 0) + 1, Math.floor(wallMs));
 }
 

@@ -5,7 +5,7 @@
 
 import type { Timer } from '../../../base/host/types.ts';
 import type { Index, RaftPeer } from '../../raft/index.ts';
-import { RESPONSE_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
+import { CONNECT_TIMEOUT_MS, CHECK_DELAY_MS, EXTRA_SILENCE_MS } from '../leader-watch.ts';
 import type { WitnessContext } from './context.ts';
 
 /**
@@ -20,7 +20,7 @@ const STALL_TIMEOUTS = 2;
 export class PeerWatch {
   readonly peer: RaftPeer;
   readonly #context: WitnessContext;
-  readonly #lost: () => void;
+  readonly #onLost: () => void;
   readonly #startMs: number;
   /** When the peer last showed that it works as a follower or leader. */
   #heardMs: number;
@@ -41,9 +41,9 @@ export class PeerWatch {
   constructor(context: WitnessContext, peer: RaftPeer, lost: () => void) {
     this.peer = peer;
     this.#context = context;
-    this.#lost = lost;
+    this.#onLost = lost;
     this.#startMs = this.#heardMs = this.#lastTickMs = context.nowMs;
-    void this.#accepts();
+    void this.#tryConnect();
   }
 
   get isLost(): boolean {
@@ -54,16 +54,16 @@ export class PeerWatch {
     const { nowMs, options } = this.#context;
     const lateMs = nowMs - this.#lastTickMs - options.heartbeatMs;
     this.#lastTickMs = nowMs;
-    this.#listen();
+    this.#updateHeardTime();
     if (lateMs > options.heartbeatMs && this.#pausedMs === 0) this.#pausedMs = lateMs;
     const silentMs = nowMs - this.#heardMs - this.#pausedMs;
-    const patience = this.#leads ? LEADER_TIMEOUTS : FOLLOWER_TIMEOUTS;
-    if (this.isLost || silentMs >= patience * options.electionTimeoutMs) this.#declareLost();
+    const allowedTimeouts = this.#isLeader ? LEADER_TIMEOUTS : FOLLOWER_TIMEOUTS;
+    if (this.isLost || silentMs >= allowedTimeouts * options.electionTimeoutMs) this.#declareLost();
     else if (silentMs >= 2 * options.heartbeatMs + EXTRA_SILENCE_MS) this.#check(0, 2 * options.heartbeatMs);
   }
 
   /** Handles a broken connection. Both sides notice it immediately, so the leader needs only a short head start. */
-  unreachable(): void {
+  onUnreachable(): void {
     if (!this.isLost) this.#check(CHECK_DELAY_MS, this.#context.options.heartbeatMs);
   }
 
@@ -72,22 +72,22 @@ export class PeerWatch {
     this.#timer?.cancel();
   }
 
-  get #leads(): boolean {
+  get #isLeader(): boolean {
     return this.#context.node.raft.role === 'leader';
   }
 
   /** Updates `#heardMs` from the core. */
-  #listen(): void {
+  #updateHeardTime(): void {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(this.peer.id);
     let heardMs = node.raft.leaderHeardMs;
     if (progress === undefined || progress.match >= node.raft.storedIndex) this.#stall = undefined;
     else if (this.#stall?.match !== progress.match) this.#stall = { match: progress.match, sinceMs: nowMs };
     const isStalled = nowMs - (this.#stall?.sinceMs ?? nowMs) >= STALL_TIMEOUTS * options.electionTimeoutMs;
-    if (progress?.isTrusted === true && !isStalled) heardMs = progress.heardMs;
+    if (progress?.isTrusted === true && !isStalled) heardMs = progress.lastReplyMs;
     if (heardMs <= this.#heardMs) return;
     // Test the address again, because the peer may have been down when this watch began.
-    if (!this.#hasAccepted && (this.isLost || this.#heardMs === this.#startMs)) void this.#accepts();
+    if (!this.#hasAccepted && (this.isLost || this.#heardMs === this.#startMs)) void this.#tryConnect();
     this.#heardMs = heardMs;
     this.#pausedMs = 0;
   }
@@ -96,31 +96,31 @@ export class PeerWatch {
   #check(delayMs: number, headStartMs: number): void {
     if (this.#isChecking) return;
     this.#isChecking = true;
-    this.#after(delayMs, () => {
-      this.#listen();
+    this.#schedule(delayMs, () => {
+      this.#updateHeardTime();
       const heardMs = this.#heardMs;
-      void this.#accepts().then(isAccepted =>
-        this.#after(isAccepted || this.#leads ? 0 : headStartMs, () => {
+      void this.#tryConnect().then(isAccepted =>
+        this.#schedule(isAccepted || this.#isLeader ? 0 : headStartMs, () => {
           this.#isChecking = false;
-          this.#listen();
+          this.#updateHeardTime();
           if (!isAccepted && this.#hasAccepted && this.#heardMs === heardMs) this.#declareLost();
         }),
       );
     });
   }
 
-  async #accepts(): Promise<boolean> {
-    const isAccepted = await this.#context.options.accepts(this.peer.address, RESPONSE_MS);
+  async #tryConnect(): Promise<boolean> {
+    const isAccepted = await this.#context.options.accepts(this.peer.address, CONNECT_TIMEOUT_MS);
     this.#hasAccepted ||= isAccepted;
     return isAccepted;
   }
 
   #declareLost(): void {
     this.#lostAtMs = this.#heardMs;
-    this.#lost();
+    this.#onLost();
   }
 
-  #after(delayMs: number, work: () => void): void {
+  #schedule(delayMs: number, work: () => void): void {
     const { node } = this.#context;
     if (!this.#isStopped) this.#timer = node.clock.setTimer(delayMs, () => node.guard(work));
   }

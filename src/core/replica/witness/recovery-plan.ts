@@ -2,12 +2,21 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { Index, RaftPeer } from '../../raft/index.ts';
-import { problemOf } from './context.ts';
-import { BINDING, decodeBinding, decodeSetting, encodeSetting, nextVersion, SETTING, type NoteFile } from './notes.ts';
+import { describeFailure } from './context.ts';
+import {
+  BINDING_KEY,
+  decodeBinding,
+  decodeSetting,
+  encodeSetting,
+  nextVersion,
+  SETTING_KEY,
+  type NoteFile,
+} from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
 
 /** Returns the witness location recorded in a directory's id file. Throws DqliteError CONFIGURATION if the line is invalid. */
-export const witnessLocationOf = (file: NoteFile): string | undefined => decodeSetting(file.note(SETTING))?.location;
+export const witnessLocationOf = (file: NoteFile): string | undefined =>
+  decodeSetting(file.note(SETTING_KEY))?.location;
 
 /**
  * Resolves with a message that states whether the cluster has continued without this directory, whose log ends at
@@ -20,7 +29,7 @@ export async function describeWitness(
   open: OpenStore,
   clock: Clock,
 ): Promise<string | undefined> {
-  const [setting, binding] = [decodeSetting(file.note(SETTING)), decodeBinding(file.note(BINDING))];
+  const [setting, binding] = [decodeSetting(file.note(SETTING_KEY)), decodeBinding(file.note(BINDING_KEY))];
   const cluster = file.note('cluster');
   if (setting?.location === undefined || cluster === undefined) return undefined;
   const { location, version } = setting;
@@ -41,7 +50,7 @@ export async function describeWitness(
     if (decision === 'closed' && newest.voters.length > 1) return `${unknown}: the witness ${location} was not armed.`;
     return `The witness ${location} shows no node that has continued without this one.`;
   } catch (error) {
-    return `${unknown}: ${problemOf(error)}.`;
+    return `${unknown}: ${describeFailure(error)}.`;
   } finally {
     await store.close();
   }
@@ -49,8 +58,8 @@ export async function describeWitness(
 
 /** Turns the witness off in a copy of a directory, so that the copy never writes to the store of the original. */
 export async function detachWitness(file: NoteFile, self: RaftPeer, clock: Clock): Promise<void> {
-  const setting = decodeSetting(file.note(SETTING));
+  const setting = decodeSetting(file.note(SETTING_KEY));
   if (setting === undefined) return;
   const off = encodeSetting({ version: nextVersion(setting, clock.wallMs()), origin: 'command' });
-  await file.write(self, { [SETTING]: off, [BINDING]: undefined });
+  await file.write(self, { [SETTING_KEY]: off, [BINDING_KEY]: undefined });
 }

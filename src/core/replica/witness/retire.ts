@@ -2,15 +2,15 @@
 
 import type { Clock } from '../../../base/host/types.ts';
 import type { Index, RaftPeer } from '../../raft/index.ts';
-import { problemOf } from './context.ts';
+import { describeFailure } from './context.ts';
 import {
-  BINDING,
+  BINDING_KEY,
   decodeBinding,
   decodeSetting,
   encodeSetting,
   nextVersion,
-  RECOVERED,
-  SETTING,
+  RECOVERED_KEY,
+  SETTING_KEY,
   type NoteFile,
 } from './notes.ts';
 import { WitnessStore, type OpenStore } from './store.ts';
@@ -29,7 +29,7 @@ export async function retireWitness(
   open: OpenStore,
   clock: Clock,
 ): Promise<string[]> {
-  const [setting, binding] = [decodeSetting(file.note(SETTING)), decodeBinding(file.note(BINDING))];
+  const [setting, binding] = [decodeSetting(file.note(SETTING_KEY)), decodeBinding(file.note(BINDING_KEY))];
   const cluster = file.note('cluster');
   if (setting === undefined || cluster === undefined) return [];
   const warnings: string[] = [];
@@ -44,7 +44,7 @@ export async function retireWitness(
         const decision = await store.closeNewest();
         const newest = await store.newestCommitted(setting.version);
         await store.retire(setting.version);
-        if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(tookOver(decision!));
+        if (![undefined, 'closed', String(self.id)].includes(decision)) warnings.push(takeoverWarning(decision!));
         else if (newest !== undefined && (newest.index >= index || !newest.voters.includes(String(self.id)))) {
           warnings.push(
             `the cluster has continued without this node, and may have later writes or still be running: ${ADVICE}`,
@@ -52,12 +52,16 @@ export async function retireWitness(
         }
       }
     } catch (error) {
-      warnings.push(notClosed(error));
+      warnings.push(notClosedWarning(error));
     }
     await store.close();
   }
   const next = { ...setting, version: nextVersion(setting, clock.wallMs()) };
-  await file.write(self, { [SETTING]: encodeSetting(next), [BINDING]: undefined, [RECOVERED]: String(index) });
+  await file.write(self, {
+    [SETTING_KEY]: encodeSetting(next),
+    [BINDING_KEY]: undefined,
+    [RECOVERED_KEY]: String(index),
+  });
   return warnings;
 }
 
@@ -68,15 +72,15 @@ export async function retireWitness(
 export async function closeOrigin(store: WitnessStore): Promise<string | undefined> {
   try {
     const decision = await store.closeNewest();
-    return decision === undefined || decision === 'closed' ? undefined : tookOver(decision);
+    return decision === undefined || decision === 'closed' ? undefined : takeoverWarning(decision);
   } catch (error) {
-    return notClosed(error);
+    return notClosedWarning(error);
   } finally {
     await store.close();
   }
 }
 
-const tookOver = (id: string): string =>
+const takeoverWarning = (id: string): string =>
   `node ${id} has taken over, and may have later writes or still be running: ${ADVICE}`;
-const notClosed = (error: unknown): string =>
-  `the witness was not closed, so a former member can still take over: ${ADVICE} (${problemOf(error)})`;
+const notClosedWarning = (error: unknown): string =>
+  `the witness was not closed, so a former member can still take over: ${ADVICE} (${describeFailure(error)})`;

@@ -11,7 +11,7 @@ import type { WitnessExchange } from './exchange.ts';
 const STEADY_TIMEOUTS = 1 / 3;
 const MAX_STEADY_TIMEOUTS = 100;
 /** The count of recent takeovers resets after this many election timeouts without a takeover. */
-const CALM_TIMEOUTS = 200;
+const TAKEOVER_RESET_TIMEOUTS = 200;
 
 /** Rejects unless the store works and `member` sees the same store as this node. */
 type VerifyStore = (location: string, member: RaftServer) => Promise<unknown>;
@@ -24,7 +24,7 @@ export class SecondVoter {
   /** The time since which each standby has kept up without interruption. */
   readonly #steadySinceMs = new Map<ServerId, number>();
   /** The commit index at the previous tick. */
-  #committed = 0;
+  #lastCommitIndex = 0;
   #recentTakeovers = 0;
   #takeoverMs = -Infinity;
 
@@ -41,51 +41,51 @@ export class SecondVoter {
   }
 
   /** Must be called when this node has become the only voter because its peer was lost. */
-  tookOver(): void {
+  recordTakeover(): void {
     const { nowMs, options } = this.#context;
-    if (nowMs - this.#takeoverMs > CALM_TIMEOUTS * options.electionTimeoutMs) this.#recentTakeovers = 0;
+    if (nowMs - this.#takeoverMs > TAKEOVER_RESET_TIMEOUTS * options.electionTimeoutMs) this.#recentTakeovers = 0;
     this.#recentTakeovers++;
     this.#takeoverMs = nowMs;
     this.#task.reset();
   }
 
   tick(): void {
-    const { node, options, setting, others, nowMs } = this.#context;
+    const { node, options, setting, otherMembers, nowMs } = this.#context;
     const { raft } = node;
     const location = setting?.location;
     if (!options.promotes || location === undefined || !node.engine.isLeading || !raft.isOnlyVoter) {
       this.#steadySinceMs.clear();
       return;
     }
-    const standbys = others.filter(({ role }) => role === 'standby');
+    const standbys = otherMembers.filter(({ role }) => role === 'standby');
     for (const { id } of standbys) {
-      if (!this.#follows(id)) this.#steadySinceMs.delete(id);
+      if (!this.#isKeepingUp(id)) this.#steadySinceMs.delete(id);
       else if (!this.#steadySinceMs.has(id)) this.#steadySinceMs.set(id, nowMs);
     }
-    this.#committed = raft.commitIndex;
-    const answers = ({ id }: RaftServer): boolean => typeof this.#exchange.answerOf(id) === 'object';
-    const due = standbys.filter(({ id }) => this.#isDue(id));
+    this.#lastCommitIndex = raft.commitIndex;
+    const answers = ({ id }: RaftServer): boolean => typeof this.#exchange.latestResponse(id) === 'object';
+    const due = standbys.filter(({ id }) => this.#isPromotionDue(id));
     const standby = due.find(answers) ?? due[0];
-    const spare = standbys.length === 0 ? others.find(answers) : undefined;
+    const spare = standbys.length === 0 ? otherMembers.find(answers) : undefined;
     if (standby !== undefined) this.#task.run(() => this.#promote(standby, location));
     else if (spare !== undefined) this.#task.run(() => this.#context.assign(spare, 'standby'));
   }
 
-  unreachable(id: ServerId): void {
+  onUnreachable(id: ServerId): void {
     this.#steadySinceMs.delete(id);
   }
 
   /** Whether a member answers, and is at most one tick behind. */
-  #follows(id: ServerId): boolean {
+  #isKeepingUp(id: ServerId): boolean {
     const { node, options, nowMs } = this.#context;
     const progress = node.raft.progress?.get(id);
     if (progress?.state !== 'pipeline' || !progress.isTrusted || progress.isDamaged) return false;
-    return progress.match >= this.#committed && nowMs - progress.heardMs < 3 * options.heartbeatMs;
+    return progress.match >= this.#lastCommitIndex && nowMs - progress.lastReplyMs < 3 * options.heartbeatMs;
   }
 
-  #isDue(id: ServerId): boolean {
+  #isPromotionDue(id: ServerId): boolean {
     const { nowMs, options } = this.#context;
-    const answer = this.#exchange.answerOf(id);
+    const answer = this.#exchange.latestResponse(id);
     // A member that restarted since the last takeover was really down, so the takeover does not indicate a flapping
     // link.
     const hasRestarted = typeof answer === 'object' && answer.startedMs > this.#takeoverMs;
@@ -100,6 +100,6 @@ export class SecondVoter {
     await this.#verifyStore(location, member);
     const { node, setting } = this.#context;
     const isWanted = node.raft.isOnlyVoter && setting?.location === location;
-    if (isWanted && this.#isDue(member.id)) await this.#context.assign(member, 'voter');
+    if (isWanted && this.#isPromotionDue(member.id)) await this.#context.assign(member, 'voter');
   }
 }

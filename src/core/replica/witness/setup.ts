@@ -3,27 +3,27 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { RaftPeer } from '../../raft/index.ts';
 import type { Arming } from './arming.ts';
-import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
-import type { Milestones } from './milestones.ts';
-import { nextVersion, type Setting } from './notes.ts';
+import type { ConfigurationRecorder } from './configuration-recorder.ts';
+import { nextVersion, type WitnessSetting } from './notes.ts';
 
-const retry = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
+const retryableError = (code: 'CONFIGURATION' | 'NOT_LEADER', message: string): DqliteError =>
   new DqliteError(code, message, { hint: 'retry when all members are running' });
 
 export class WitnessSetup {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
   readonly #arming: Arming;
-  readonly #milestones: Milestones;
+  readonly #recorder: ConfigurationRecorder;
   readonly #task: BackgroundTask;
-  #isSetting = false;
+  #isChanging = false;
 
-  constructor(context: WitnessContext, exchange: WitnessExchange, arming: Arming, milestones: Milestones) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, arming: Arming, recorder: ConfigurationRecorder) {
     this.#context = context;
     this.#exchange = exchange;
     this.#arming = arming;
-    this.#milestones = milestones;
+    this.#recorder = recorder;
     this.#task = new BackgroundTask(context.node, STORE_BACKOFF);
   }
 
@@ -34,21 +34,22 @@ export class WitnessSetup {
 
   tick(): void {
     const { options, setting } = this.#context;
-    if (this.#isSetting) return;
+    if (this.#isChanging) return;
     if (this.#isOptionPending) this.#task.run(() => this.set(options.option, 'option', true));
     else if (this.#isRetired) this.#task.run(() => this.set(setting!.location, setting!.origin, true));
   }
 
   /** Sets, moves or turns off the witness. Rejects with DqliteError or FileError. */
-  async set(location: string | undefined, origin: Setting['origin'], isAutomatic = false): Promise<void> {
-    if (this.#isSetting) throw retry('CONFIGURATION', 'the witness is already being changed');
-    this.#isSetting = true;
+  async set(location: string | undefined, origin: WitnessSetting['origin'], isAutomatic = false): Promise<void> {
+    if (this.#isChanging) throw retryableError('CONFIGURATION', 'the witness is already being changed');
+    this.#isChanging = true;
     try {
-      await this.#context.identified();
-      if (this.#context.node.identity.id === undefined) throw retry('CONFIGURATION', 'the cluster has no id yet');
+      await this.#context.waitForClusterId();
+      if (this.#context.node.identity.id === undefined)
+        throw retryableError('CONFIGURATION', 'the cluster has no id yet');
       await this.#change(location, origin, isAutomatic);
     } finally {
-      this.#isSetting = false;
+      this.#isChanging = false;
     }
   }
 
@@ -64,20 +65,21 @@ export class WitnessSetup {
     return key?.reading === 'retired' && key.binding.version === this.#context.setting?.version;
   }
 
-  async #change(location: string | undefined, origin: Setting['origin'], isAutomatic: boolean): Promise<void> {
+  async #change(location: string | undefined, origin: WitnessSetting['origin'], isAutomatic: boolean): Promise<void> {
     const context = this.#context;
-    const members = context.others.filter(({ role }) => role !== 'spare');
+    const members = context.otherMembers.filter(({ role }) => role !== 'spare');
     const greet = (member: RaftPeer): Promise<unknown> => this.#exchange.send(member, { kind: 'greet' });
-    const tryToGreet = (member: RaftPeer): Promise<unknown> => greet(member).catch(problemOf);
+    const tryToGreet = (member: RaftPeer): Promise<unknown> => greet(member).catch(describeFailure);
     // A member may know a newer setting, which the new version must exceed.
     await Promise.all(members.map(location === undefined ? tryToGreet : greet));
     if (isAutomatic && !this.#isOptionPending && !this.#isRetired) return;
     if (location !== undefined) await this.#arming.verifyStore(location, members);
-    if (!(await context.leads())) throw retry('NOT_LEADER', 'the leader changed before the witness was set');
+    if (!(await context.confirmLeadership()))
+      throw retryableError('NOT_LEADER', 'the leader changed before the witness was set');
     const { setting } = context;
     // A new version uses new keys, so repeating the command also repairs a store with inconsistent records.
     const isUnusable =
-      this.#milestones.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
+      this.#recorder.problem !== undefined || this.#isRetired || this.#arming.key?.reading === 'superseded';
     if (setting === undefined || setting.location !== location || setting.origin !== origin || isUnusable) {
       await context.adopt({ version: nextVersion(setting, context.node.clock.wallMs()), origin, location });
     }
@@ -85,7 +87,7 @@ export class WitnessSetup {
     await this.#arming.update();
     // The previous key may still be needed: the peer can have claimed it meanwhile.
     if (setting !== undefined && this.#arming.key?.binding.version === setting.version && setting !== context.setting) {
-      throw retry('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
+      throw retryableError('CONFIGURATION', 'the setting is saved, but the voters still use the previous witness');
     }
     const { peer } = context.node.raft.witness;
     // Demote the peer, because two voters without a witness stop when either fails.
@@ -93,7 +95,12 @@ export class WitnessSetup {
       await context.assign(peer, 'standby');
     }
     const isKnownToAll = answers.every(answer => typeof answer === 'object');
-    if (setting?.location === undefined || setting === context.setting || !isKnownToAll || !(await context.leads()))
+    if (
+      setting?.location === undefined ||
+      setting === context.setting ||
+      !isKnownToAll ||
+      !(await context.confirmLeadership())
+    )
       return;
     // Retire the previous setting, which old copies of a directory still have. Do not wait, because that store may be
     // gone.

@@ -5,10 +5,10 @@
 
 import { sleep } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
-import { problemOf, BackgroundTask, type WitnessContext } from './context.ts';
+import { describeFailure, BackgroundTask, type WitnessContext } from './context.ts';
 import type { WitnessExchange } from './exchange.ts';
-import type { Milestones } from './milestones.ts';
-import { RECOVERED } from './notes.ts';
+import type { ConfigurationRecorder } from './configuration-recorder.ts';
+import { RECOVERED_KEY } from './notes.ts';
 
 const BACKOFF = { firstMs: 500, maxMs: 5000 };
 
@@ -18,24 +18,24 @@ type Verdict = 'current' | 'old' | undefined;
 export class StalenessCheck {
   readonly #context: WitnessContext;
   readonly #exchange: WitnessExchange;
-  readonly #milestones: Milestones;
+  readonly #recorder: ConfigurationRecorder;
   readonly #task: BackgroundTask;
-  #ended: () => void = () => {};
+  #onAttemptEnded: () => void = () => {};
   /** Resolves when the first attempt has ended. */
-  readonly attempted: Promise<void> = new Promise(resolve => (this.#ended = resolve));
+  readonly firstAttempt: Promise<void> = new Promise(resolve => (this.#onAttemptEnded = resolve));
   #isBehindMember = false;
   /** The version of the setting under which the store has shown a later configuration. */
   #supersededVersion: number | undefined = undefined;
 
-  constructor(context: WitnessContext, exchange: WitnessExchange, milestones: Milestones) {
+  constructor(context: WitnessContext, exchange: WitnessExchange, recorder: ConfigurationRecorder) {
     this.#context = context;
     this.#exchange = exchange;
-    this.#milestones = milestones;
+    this.#recorder = recorder;
     this.#task = new BackgroundTask(context.node, BACKOFF);
   }
 
   /** Whether the directory is known to be an old copy. The store's verdict expires when the setting changes. */
-  get isOld(): boolean {
+  get isOldCopy(): boolean {
     return this.#isBehindMember || this.#supersededVersion === this.#version;
   }
 
@@ -46,7 +46,7 @@ export class StalenessCheck {
 
   /** Must be called at every tick while the core is held. */
   tick(): void {
-    this.#task.run(() => this.#check().finally(this.#ended));
+    this.#task.run(() => this.#check().finally(this.#onAttemptEnded));
   }
 
   get #version(): number {
@@ -54,36 +54,39 @@ export class StalenessCheck {
   }
 
   async #check(): Promise<void> {
-    const { node, others, options } = this.#context;
+    const { node, otherMembers, options } = this.#context;
     const { raft } = node;
     const version = this.#version;
     let storeProblem: string | undefined;
-    const fromStore = this.#milestones.newest().then(
+    const fromStore = this.#recorder.newestIndex().then(
       (newest): Verdict => (newest > raft.configurationIndex ? 'old' : 'current'),
-      (error: unknown) => void (storeProblem = problemOf(error)),
+      (error: unknown) => void (storeProblem = describeFailure(error)),
     );
-    const fromMembers = others.map(member =>
+    const fromMembers = otherMembers.map(member =>
       this.#exchange.send(member, { kind: 'greet' }).then(
         ({ committed }): Verdict => (committed > raft.log.lastIndex ? 'old' : 'current'),
-        (error: unknown) => void problemOf(error),
+        (error: unknown) => void describeFailure(error),
       ),
     );
     // Once the store has answered, a machine that is switched off must not delay the start for long.
-    const patience = fromStore.then(verdict =>
+    const memberTimeout = fromStore.then(verdict =>
       verdict === undefined
         ? new Promise<never>(() => {})
         : sleep(node.clock, 2 * options.heartbeatMs).then(() => undefined),
     );
-    const verdicts = await Promise.all([fromStore, ...fromMembers.map(verdict => Promise.race([verdict, patience]))]);
+    const verdicts = await Promise.all([
+      fromStore,
+      ...fromMembers.map(verdict => Promise.race([verdict, memberTimeout])),
+    ]);
     if (verdicts[0] === 'old') this.#supersededVersion = version;
     this.#isBehindMember ||= verdicts.includes('old', 1);
-    if (this.isOld)
+    if (this.isOldCopy)
       throw new DqliteError('CONFIGURATION', 'its directory is an old copy: the cluster has committed later entries');
     if (version !== this.#version) return this.#check();
     // Do not wait after `recover`, without other members, or without a setting (probably the first start with the
     // option).
     const mustWait =
-      version > 0 && others.length > 0 && options.file.note(RECOVERED) !== String(raft.configurationIndex);
+      version > 0 && otherMembers.length > 0 && options.file.note(RECOVERED_KEY) !== String(raft.configurationIndex);
     if (mustWait && !verdicts.includes('current')) {
       throw new DqliteError('IO', `it cannot tell whether its directory is an old copy, because ${storeProblem}`);
     }

@@ -30,18 +30,18 @@ export interface WitnessWait {
 }
 
 /** Returns why a node without a leader waits for the voter at `address`; undefined if it is about to lead or follow. */
-export function waitOf(address: string, raft: Raft, key: WitnessKey | undefined): WitnessWait | undefined {
-  const { peer, decision, isInStep } = raft.witness;
+export function describeWait(address: string, raft: Raft, key: WitnessKey | undefined): WitnessWait | undefined {
+  const { peer, decision, hasCaughtUp } = raft.witness;
   const wait = (reason: string, loses: string): WitnessWait => ({ address, reason, loses });
   if (peer === undefined || key?.reading === 'superseded' || (key !== undefined && decision === peer.id)) {
     return wait('that machine has continued without this one', `every write that ${address} has committed alone`);
   }
-  const maybe = `any writes that ${address} has committed alone, if it has continued without this node`;
+  const possibleLoss = `any writes that ${address} has committed alone, if it has continued without this node`;
   if (key === undefined || decision === 'closed')
-    return wait('the witness is not armed for the current membership', maybe);
+    return wait('the witness is not armed for the current membership', possibleLoss);
   if (decision !== undefined) return undefined;
-  if (key.problem !== undefined) return wait(key.problem, maybe);
-  if (isInStep) return undefined;
+  if (key.problem !== undefined) return wait(key.problem, possibleLoss);
+  if (hasCaughtUp) return undefined;
   const reason = 'this node has not heard from it since its own start, so it cannot tell whether its data is current';
-  return wait(reason, key.reading === undefined ? maybe : 'nothing, unless this directory is an old copy');
+  return wait(reason, key.reading === undefined ? possibleLoss : 'nothing, unless this directory is an old copy');
 }

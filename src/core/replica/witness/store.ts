@@ -26,16 +26,16 @@ export type WitnessReading =
 
 /** An index that no configuration reaches. A record with it supersedes all others. */
 const LAST_INDEX: Index = Number.MAX_SAFE_INTEGER;
-const REQUEST_MS = 5000;
+const REQUEST_TIMEOUT_MS = 5000;
 /** The number of configurations whose records are kept. */
-const KEPT = 8;
+const KEPT_CONFIGURATIONS = 8;
 const LIST_LIMIT = 200;
 /** Probe objects older than this are no longer in use, even allowing for clock skew, and can be removed. */
-const PROBE_MS = 3_600_000;
+const PROBE_EXPIRY_MS = 3_600_000;
 const RECORD_NAME = /^(\d{16})\.(armed|committed|decision)$/;
 
-const inverted = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
-const armingOf = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
+const descendingName = (number: number): string => String(LAST_INDEX - number).padStart(16, '0');
+const armingRecord = ({ storeId, voters }: Binding): string => `${storeId} ${voters}`;
 
 /** A cluster's records in the witness store. Methods reject with DqliteError IO if the store fails or times out. */
 export class WitnessStore {
@@ -90,7 +90,7 @@ export class WitnessStore {
   }
 
   async arm(binding: Binding): Promise<void> {
-    await this.#create(this.#name(binding, 'armed'), armingOf(binding));
+    await this.#create(this.#recordName(binding, 'armed'), armingRecord(binding));
   }
 
   /**
@@ -99,14 +99,18 @@ export class WitnessStore {
    * earlier decision has been removed.
    */
   async decide(binding: Binding, proposal: WitnessDecision | undefined, committed: Index): Promise<WitnessReading> {
-    const name = this.#name(binding, 'decision');
+    const name = this.#recordName(binding, 'decision');
     if ((await this.id()) !== binding.storeId) return { kind: 'missing' };
     let failure: unknown;
     const proposed = proposal === 'closed' ? proposal : `${proposal} ${committed}`;
     // A create that fails may have taken effect, and some servers report a lost race as an error.
     if (proposal !== undefined) await this.#create(name, proposed).catch(error => (failure = error));
     const text = await this.#read(name);
-    const [isArmed, id, newest] = await Promise.all([this.#isArmed(binding), this.id(), this.newest(binding.version)]);
+    const [isArmed, id, newest] = await Promise.all([
+      this.#isArmed(binding),
+      this.id(),
+      this.newestIndex(binding.version),
+    ]);
     if (id !== binding.storeId) return { kind: 'missing' };
     if (newest > binding.index) return { kind: newest === LAST_INDEX ? 'retired' : 'superseded' };
     if (!isArmed) return { kind: 'missing' };
@@ -122,14 +126,14 @@ export class WitnessStore {
 
   /** Checks in one request that the configuration is the newest, is armed, and has no decision. */
   async isUndecided({ version, index }: Binding): Promise<boolean> {
-    const records = (await this.#records(version, KEPT)).filter(record => record.index >= index);
+    const records = (await this.#listRecords(version, KEPT_CONFIGURATIONS)).filter(record => record.index >= index);
     const isArmed = records.some(({ kind }) => kind === 'armed');
     return isArmed && records.every(record => record.index === index && record.kind !== 'decision');
   }
 
   /** Records that a configuration with these voters is committed, so that an old copy of a directory can be recognized. */
   async record(version: number, index: Index, voters: string): Promise<void> {
-    await this.#create(this.#name({ version, index }, 'committed'), voters);
+    await this.#create(this.#recordName({ version, index }, 'committed'), voters);
   }
 
   /** Marks all configurations under this version of the setting as superseded. */
@@ -139,20 +143,20 @@ export class WitnessStore {
 
   /** Resolves with the newest configuration that `record` has recorded, and the ids of its voters. */
   async newestCommitted(version: number): Promise<{ index: Index; voters: string[] } | undefined> {
-    const records = await this.#records(version, KEPT);
+    const records = await this.#listRecords(version, KEPT_CONFIGURATIONS);
     const newest = records.find(({ index, kind }) => kind === 'committed' && index !== LAST_INDEX);
     return newest && { index: newest.index, voters: (await this.#read(newest.name))?.split(',') ?? [] };
   }
 
   /** Resolves with the index of the newest recorded configuration; 0 if there is none. */
-  async newest(version: number): Promise<Index> {
-    return (await this.#records(version, KEPT))[0]?.index ?? 0;
+  async newestIndex(version: number): Promise<Index> {
+    return (await this.#listRecords(version, KEPT_CONFIGURATIONS))[0]?.index ?? 0;
   }
 
   /** Removes the records of old configurations. Arming records go first, so that no node can decide a key again. */
   async prune(version: number): Promise<void> {
-    const records = await this.#records(version, LIST_LIMIT);
-    const oldest = [...new Set(records.map(({ index }) => index))][KEPT - 1] ?? 0;
+    const records = await this.#listRecords(version, LIST_LIMIT);
+    const oldest = [...new Set(records.map(({ index }) => index))][KEPT_CONFIGURATIONS - 1] ?? 0;
     const old = records.filter(({ index }) => index < oldest);
     for (const group of [old.filter(({ kind }) => kind === 'armed'), old.filter(({ kind }) => kind !== 'armed')]) {
       if (group.length > 0) await this.#request(objects => objects.remove(group.map(({ name }) => name)));
@@ -165,13 +169,15 @@ export class WitnessStore {
     // probe in it.
     const directory = this.#root;
     const listed = await this.#request(objects => objects.list(directory, { after: 'probe-', limit: LIST_LIMIT }));
-    const old = listed.filter(({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_MS);
+    const old = listed.filter(
+      ({ name }) => Number(/^probe-(\d+)-/.exec(name)?.[1]) < this.#clock.wallMs() - PROBE_EXPIRY_MS,
+    );
     if (old.length > 0) await this.#request(objects => objects.remove(old.map(({ name }) => directory + name)));
   }
 
   /** Resolves with the newest version of the setting that has records. */
   async newestVersion(): Promise<number | undefined> {
-    const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT }));
+    const listed = await this.#request(objects => objects.list(this.#root, { limit: KEPT_CONFIGURATIONS }));
     const directory = listed.find(({ name }) => /^\d{16}\/$/.test(name));
     return directory && LAST_INDEX - Number(directory.name.slice(0, -1));
   }
@@ -180,9 +186,9 @@ export class WitnessStore {
   async closeNewest(): Promise<string | undefined> {
     const version = await this.newestVersion();
     if (version === undefined) return undefined;
-    const armed = (await this.#records(version, LIST_LIMIT)).find(({ kind }) => kind === 'armed');
+    const armed = (await this.#listRecords(version, LIST_LIMIT)).find(({ kind }) => kind === 'armed');
     if (armed === undefined) return undefined;
-    const name = this.#name({ version, index: armed.index }, 'decision');
+    const name = this.#recordName({ version, index: armed.index }, 'decision');
     await this.#create(name, 'closed');
     return (await this.#read(name))?.split(' ')[0];
   }
@@ -194,16 +200,16 @@ export class WitnessStore {
     await objects?.close?.();
   }
 
-  #name({ version, index }: Pick<Binding, 'version' | 'index'>, kind: string): string {
-    return `${this.#root}${inverted(version)}/${inverted(index)}.${kind}`;
+  #recordName({ version, index }: Pick<Binding, 'version' | 'index'>, kind: string): string {
+    return `${this.#root}${descendingName(version)}/${descendingName(index)}.${kind}`;
   }
 
   async #isArmed(binding: Binding): Promise<boolean> {
-    return (await this.#read(this.#name(binding, 'armed'))) === armingOf(binding);
+    return (await this.#read(this.#recordName(binding, 'armed'))) === armingRecord(binding);
   }
 
-  async #records(version: number, limit: number): Promise<{ name: string; index: Index; kind: string }[]> {
-    const directory = `${this.#root}${inverted(version)}/`;
+  async #listRecords(version: number, limit: number): Promise<{ name: string; index: Index; kind: string }[]> {
+    const directory = `${this.#root}${descendingName(version)}/`;
     const listed = await this.#request(objects => objects.list(directory, { limit }));
     return listed.flatMap(({ name }) => {
       const [, number, kind] = RECORD_NAME.exec(name) ?? [];
@@ -228,7 +234,9 @@ export class WitnessStore {
     });
     const working = this.#objects.then(work);
     return new Promise((resolve, reject) => {
-      const timer = this.#clock.setTimer(REQUEST_MS, () => reject(this.#error(`no response within ${REQUEST_MS} ms`)));
+      const timer = this.#clock.setTimer(REQUEST_TIMEOUT_MS, () =>
+        reject(this.#error(`no response within ${REQUEST_TIMEOUT_MS} ms`)),
+      );
       working
         .then(resolve, (error: unknown) => reject(this.#error(messageOf(error), error)))
         .finally(() => timer.cancel());

@@ -44,7 +44,7 @@ class FullCopy {
 
   constructor(post: (notice: TableNotice) => void) {
     this.table = new SharedTable(this.store, post);
-    this.#changes.listen({ committed: ({ batch }) => this.table.committed(batch) });
+    this.#changes.listen({ committed: ({ batch }) => this.table.publishCommit(batch) });
   }
 
   applyUpdate({ size, isLast, hasNewSchema, pages }: MirrorUpdate): void {
@@ -83,7 +83,7 @@ export class MirrorPages {
     const old = this.#table;
     const table =
       old instanceof SparseTable ? old : new SparseTable(this.#post, this.#supplier.maxBytes, old.newest.table);
-    table.changed(hasNewSchema ? 'all' : changed, size);
+    table.publishChange(hasNewSchema ? 'all' : changed, size);
     if (old instanceof SharedTable) old.abandon();
     this.#table = table;
     this.#fullCopy = undefined;
@@ -96,7 +96,7 @@ export class MirrorPages {
     if (!hasArrived) return;
     missing!.timer.cancel();
     this.#awaitedPage = undefined;
-    table.answered();
+    table.wakeReader();
   }
 
   /** Requests a page for the application's thread. The number of pages read ahead doubles during a scan. */

@@ -3,22 +3,22 @@
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Index } from '../../raft/index.ts';
 import type { Arming } from './arming.ts';
-import { problemOf, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
-import { ORIGIN_CLOSED, voterIds } from './notes.ts';
+import { describeFailure, STORE_BACKOFF, BackgroundTask, type WitnessContext } from './context.ts';
+import { ORIGIN_CLOSED_KEY, voterIds } from './notes.ts';
 import { closeOrigin } from './retire.ts';
 import { WitnessStore } from './store.ts';
 
-const unknownStore = (location: string): DqliteError =>
+const unknownStoreError = (location: string): DqliteError =>
   new DqliteError('IO', `the witness ${location} has no record of this cluster`, {
     hint: 'check that the share is mounted. If the store was emptied, run "dqlite-node cluster witness" with this location again',
   });
 
-export class Milestones {
+export class ConfigurationRecorder {
   readonly #context: WitnessContext;
   readonly #arming: Arming;
   readonly #task: BackgroundTask;
   /** The version of the setting and the index of the configuration that this node has last recorded. */
-  #recorded = '';
+  #lastRecorded = '';
 
   constructor(context: WitnessContext, arming: Arming) {
     this.#context = context;
@@ -35,21 +35,21 @@ export class Milestones {
   tick(): void {
     const { setting, node } = this.#context;
     const index = node.raft.committedConfigurationIndex;
-    if (setting?.location === undefined || this.#recorded === `${setting.version} ${index}`) return;
+    if (setting?.location === undefined || this.#lastRecorded === `${setting.version} ${index}`) return;
     const { version, location } = setting;
     const voters = voterIds(node.raft.committedConfiguration);
     this.#task.run(async () => {
-      const store = await this.#knownStore(version, location);
+      const store = await this.#verifiedStore(version, location);
       await store.record(version, index, voters);
       await this.#closeOrigin(location);
-      this.#recorded = `${version} ${index}`;
+      this.#lastRecorded = `${version} ${index}`;
       // Ignore pruning failures: old records are harmless, and the credentials may not allow deletion.
-      await Promise.all([store.prune(version), store.pruneProbes()]).catch(problemOf);
+      await Promise.all([store.prune(version), store.pruneProbes()]).catch(describeFailure);
     });
   }
 
   /** Resolves with the newest recorded configuration. Rejects with DqliteError if the store has none. */
-  async newest(): Promise<Index> {
+  async newestIndex(): Promise<Index> {
     const { setting, options } = this.#context;
     // Without a setting, any record in the store means that a witness was set up after this directory was last written.
     if (setting === undefined)
@@ -57,16 +57,16 @@ export class Milestones {
     const { version, location } = setting;
     // Another member has reported that the witness is turned off.
     if (location === undefined) return 0;
-    const newest = await (await this.#knownStore(version, location)).newest(version);
-    if (newest === 0) throw unknownStore(location);
+    const newest = await (await this.#verifiedStore(version, location)).newestIndex(version);
+    if (newest === 0) throw unknownStoreError(location);
     return newest;
   }
 
   /** Resolves with the store. Rejects if it is not the store that this node was last bound to, as with an unmounted share. */
-  async #knownStore(version: number, location: string): Promise<WitnessStore> {
+  async #verifiedStore(version: number, location: string): Promise<WitnessStore> {
     const store = this.#context.storeAt(location);
     const binding = this.#arming.lastKey?.binding;
-    if (binding?.version === version && (await store.id()) !== binding.storeId) throw unknownStore(location);
+    if (binding?.version === version && (await store.id()) !== binding.storeId) throw unknownStoreError(location);
     return store;
   }
 
@@ -74,10 +74,10 @@ export class Milestones {
   async #closeOrigin(location: string): Promise<void> {
     const { node, options } = this.#context;
     const cluster = options.restoredFrom();
-    if (cluster === undefined || options.file.note(ORIGIN_CLOSED) === cluster) return;
+    if (cluster === undefined || options.file.note(ORIGIN_CLOSED_KEY) === cluster) return;
     const warning = await closeOrigin(new WitnessStore(location, cluster, options.open, node.clock));
     const message = 'the cluster that this one was restored from may still be running';
     if (warning !== undefined) node.logger.warn({ cluster, warning }, message);
-    await this.#context.write({ [ORIGIN_CLOSED]: cluster });
+    await this.#context.write({ [ORIGIN_CLOSED_KEY]: cluster });
   }
 }

@@ -16,7 +16,7 @@ export type ReadMembers = (address: string) => Promise<readonly RaftPeer[] | und
 export class MemberLookups {
   readonly #loop: CoreLoop;
   readonly #readMembers: ReadMembers;
-  readonly #asked = new Set<string>();
+  readonly #recentAddresses = new Set<string>();
 
   constructor(loop: CoreLoop, readMembers: ReadMembers) {
     this.#loop = loop;
@@ -26,10 +26,10 @@ export class MemberLookups {
   async ask(from: RaftPeer): Promise<void> {
     const { address } = from;
     const loop = this.#loop;
-    if (this.#asked.has(address) || this.#asked.size >= MAX_ADDRESSES) return;
-    this.#asked.add(address);
+    if (this.#recentAddresses.has(address) || this.#recentAddresses.size >= MAX_ADDRESSES) return;
+    this.#recentAddresses.add(address);
     const servers = await this.#readMembers(address);
-    loop.clock.setTimer(INTERVAL_MS, () => this.#asked.delete(address));
+    loop.clock.setTimer(INTERVAL_MS, () => this.#recentAddresses.delete(address));
     if (servers !== undefined) loop.guardedStep({ kind: 'membersRead', from, servers });
   }
 }
