@@ -22,10 +22,7 @@ import { formatter, type Mode } from './shell/modes.ts';
 import { asUsage, didYouMean, UsageError } from './usage.ts';
 import { runWitness } from './witness.ts';
 
-const OPTIONS = {
-  json: flag`print JSON`,
-  ...CONNECTION_OPTIONS,
-};
+const OPTIONS = { json: flag`print JSON`, ...CONNECTION_OPTIONS };
 
 export const USAGE: string = `dqlite-node cluster -s <host:port,...> <command> [--json]
 

@@ -10,10 +10,7 @@ import { flag, optionsHelp, parseArguments } from './options.ts';
 import { SqlSession } from './shell/session.ts';
 import { positionalArguments } from './usage.ts';
 
-const OPTIONS = {
-  yes: flag`do not ask for confirmation`,
-  ...CONNECTION_OPTIONS,
-};
+const OPTIONS = { yes: flag`do not ask for confirmation`, ...CONNECTION_OPTIONS };
 
 export const USAGE: string = `dqlite-node delete -s <host:port,...> <database> [--yes]
 

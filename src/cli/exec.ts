@@ -12,9 +12,7 @@ import { text, optionsHelp, parseArguments } from './options.ts';
 import { parseEndpoint, probe, spawnFailure } from './supervisor/index.ts';
 import { asUsage, UsageError } from './usage.ts';
 
-const OPTIONS = {
-  dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)`,
-};
+const OPTIONS = { dir: text('PATH')`data directory of "dqlite-node run" (or DQLITE_DIRECTORY; default: dqlite-data)` };
 
 export const USAGE: string = `dqlite-node exec [--dir <path>] -- <command...>
 

@@ -1,6 +1,4 @@
-/**
- * `dqlite-node inspect`: shows the contents of a data directory, or extracts a database. Never writes to the directory.
- */
+/** `dqlite-node inspect`: shows the contents of a data directory, or extracts a database. Never writes to the directory. */
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';

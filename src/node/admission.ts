@@ -75,9 +75,7 @@ export function bootstrapArchive(parts: NodeParts, replica: Replica): BootstrapA
         throw new DqliteError(
           'CONFIGURATION',
           `cannot restore the archive, because this node already belongs to cluster ${replica.identity.id}`,
-          {
-            hint: `if that cluster is lost, start the node with an empty directory instead of ${options.directory}`,
-          },
+          { hint: `if that cluster is lost, start the node with an empty directory instead of ${options.directory}` },
         );
       }
       return (

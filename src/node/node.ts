@@ -150,9 +150,7 @@ export class Node {
     this.#clients.renew(protection);
   }
 
-  /**
-   * Replaces the HTTP server's tokens and certificate, but not its address. Throws DqliteError USAGE or CONFIGURATION.
-   */
+  /** Replaces the HTTP server's tokens and certificate, but not its address. Throws DqliteError USAGE or CONFIGURATION. */
   renewHttp(http: HttpOptions): void {
     checkHttp(http);
     this.#node.renewHttp(http);
@@ -168,9 +166,7 @@ export class Node {
       throw new DqliteError(
         'USAGE',
         'accept() requires the dial option: without dial, the node listens for connections itself',
-        {
-          hint: 'start the node with the dial option',
-        },
+        { hint: 'start the node with the dial option' },
       );
     }
     this.#node.accept(stream, head, from);

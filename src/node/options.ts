@@ -154,10 +154,7 @@ export interface NodeOptions extends Protection {
   readonly engine?: PartialEngineOptions | undefined;
   /** Bytes of recent log entries cached in memory for lagging followers. Default 1/32 of the memory budget, between 16 and 32 MiB. */
   readonly logCacheBytes?: number | undefined;
-  /**
-   * Takes a snapshot after this many entries, as C dqlite does. In any case, a snapshot is taken when the log has grown
-   * by 64 MiB.
-   */
+  /** Takes a snapshot after this many entries, as C dqlite does. In any case, a snapshot is taken when the log has grown by 64 MiB. */
   readonly snapshotThreshold?: number | undefined;
   /** The number of log entries kept on disk from before the latest snapshot. Default 20,000. */
   readonly snapshotTrailing?: number | undefined;

@@ -120,12 +120,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
       shell.format = { ...shell.format, headers: parseOnOff(value!) };
     },
   },
-  help: {
-    usage: '',
-    help: 'show this help',
-    argumentCount: [0, 1],
-    run: shell => shell.print(helpText()),
-  },
+  help: { usage: '', help: 'show this help', argumentCount: [0, 1], run: shell => shell.print(helpText()) },
   import: {
     usage: IMPORT_USAGE,
     help: 'import a CSV file into a table, in one transaction by default',
@@ -290,12 +285,7 @@ const COMMANDS: Readonly<Record<string, Command>> = {
   },
 };
 
-const ALIASES: Readonly<Record<string, string>> = {
-  exit: 'quit',
-  indices: 'indexes',
-  header: 'headers',
-  s: 'schema',
-};
+const ALIASES: Readonly<Record<string, string>> = { exit: 'quit', indices: 'indexes', header: 'headers', s: 'schema' };
 
 export const COMMAND_NAMES: readonly string[] = Object.keys(COMMANDS);
 

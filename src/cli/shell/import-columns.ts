@@ -63,9 +63,7 @@ export class ImportColumns {
       throw new DqliteError(
         'USAGE',
         `line ${line} has ${counted(fields.length, 'field')}, but ${this.#table} expects ${length}`,
-        {
-          hint: separatorHint(fields, this.#options) ?? this.#hint,
-        },
+        { hint: separatorHint(fields, this.#options) ?? this.#hint },
       );
     }
     const localized = this.#warnsOfLocalizedNumber ? fields.find(isLocalizedNumber) : undefined;

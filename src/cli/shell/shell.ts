@@ -110,11 +110,7 @@ export class Shell {
     this.scriptForeignKeys = new ScriptForeignKeys(this);
     this.#access = new LeaderAccess(options.host, options.servers, options.doubleQuotedStrings);
     this.#access.create = options.create ?? true;
-    this.format = {
-      mode: options.mode,
-      headers: options.headers,
-      nullText: undefined,
-    };
+    this.format = { mode: options.mode, headers: options.headers, nullText: undefined };
   }
 
   get isRunning(): boolean {
@@ -276,9 +272,7 @@ export class Shell {
     if (isInteractive && count === 0 && columns.length > 0) this.notify('(no rows)\n');
   }
 
-  /**
-   * Runs a statement or command, and prints its error. Returns whether it succeeded. Rejects only with OutputClosed.
-   */
+  /** Runs a statement or command, and prints its error. Returns whether it succeeded. Rejects only with OutputClosed. */
   async attempt(
     work: () => Promise<void>,
     context: { readonly sql?: string; readonly where: string },

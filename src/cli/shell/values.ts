@@ -24,9 +24,7 @@ export function valueText(value: ShellValue, nullText: string): string {
   return typeof value === 'bigint' ? String(value) : hex(value);
 }
 
-/**
- * Returns a value as JSON. Integers keep all digits. An infinite REAL becomes a number that is too large for a double.
- */
+/** Returns a value as JSON. Integers keep all digits. An infinite REAL becomes a number that is too large for a double. */
 export function valueJson(value: ShellValue): string {
   if (value === null) return 'null';
   if (typeof value === 'string') return JSON.stringify(value);

@@ -1,7 +1,4 @@
-/**
- * Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules,
- * "Bootstrap").
- */
+/** Decides whether a node may bootstrap an empty cluster, given the clusters in its archive location (design rules, "Bootstrap"). */
 
 import {
   clustersIn,

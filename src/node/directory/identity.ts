@@ -43,9 +43,7 @@ export function startModeOf(
     throw new DqliteError(
       'CONFIGURATION',
       `${directory}: this node has not joined its cluster yet, but the directory already contains a log`,
-      {
-        hint: 'move all files except dqlite-node-id out of the directory',
-      },
+      { hint: 'move all files except dqlite-node-id out of the directory' },
     );
   }
   // A node that moves to another address has a log, but is not yet a member under its new id.

@@ -53,9 +53,7 @@ function parseFields(directory: string, text: string): Map<string, string> {
       throw new DqliteError(
         'CONFIGURATION',
         `${directory}: ${FILE_NAME} cannot be read: line ${index + 1} is not a valid field`,
-        {
-          hint: "restore the file, or remove it: the node's identity is also stored elsewhere in the directory",
-        },
+        { hint: "restore the file, or remove it: the node's identity is also stored elsewhere in the directory" },
       );
     }
     fields.set(match![1]!, value);

@@ -51,9 +51,7 @@ export async function moveIfNeeded(
     throw new DqliteError(
       'CONFIGURATION',
       `${directory} is a copy: the original node, ${former.id}, is running at ${former.address}`,
-      {
-        hint: 'start this node with an empty directory: it will fetch the data from the other nodes',
-      },
+      { hint: 'start this node with an empty directory: it will fetch the data from the other nodes' },
     );
   }
   logger.info(

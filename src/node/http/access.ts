@@ -1,7 +1,4 @@
-/**
- * Authenticates HTTP clients by token or certificate. If no tokens are configured, only local applications and the
- * console have access.
- */
+/** Authenticates HTTP clients by token or certificate. If no tokens are configured, only local applications and the console have access. */
 
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';

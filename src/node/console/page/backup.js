@@ -175,9 +175,7 @@ function changeList(compareWith) {
         smallButton(
           'Compare with previous state',
           () => compareWith(atEntry(entry - 1, `just before ${formatZonedTime(at)}`)),
-          {
-            'aria-label': `Compare with previous state, before entry ${entry}`,
-          },
+          { 'aria-label': `Compare with previous state, before entry ${entry}` },
         ),
       ),
     ),

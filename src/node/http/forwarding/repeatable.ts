@@ -40,10 +40,7 @@ export const runsSql = (request: Fields): boolean =>
     ['execute', 'batch', 'sequence'].includes(object(part, 'requests')['type'] as string),
   );
 
-/**
- * Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without
- * limit.
- */
+/** Returns all SQL strings in a Hrana or plain JSON request. Avoids recursion, because clients can nest values without limit. */
 function sqlStringsIn(request: Fields): string[] {
   const texts: string[] = [];
   const open: [string, unknown][] = [['', request]];

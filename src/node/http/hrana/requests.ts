@@ -1,7 +1,4 @@
-/**
- * Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and
- * WebSockets.
- */
+/** Stream requests in Hrana, the protocol of libSQL clients (versions 1 to 3). They are the same over HTTP and WebSockets. */
 
 import type { Clock } from '../../../base/host/types.ts';
 import {

@@ -52,10 +52,7 @@ export class Streams {
     }
   }
 
-  /**
-   * Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt`
-   * is called.
-   */
+  /** Keeps a stream until the client sends the baton. If the client does that before the stream is released, `interrupt` is called. */
   keep(stream: HranaStream, database: string, state: StreamState, interrupt: () => void): StreamLease {
     const name = `${this.#nodePrefix}.${(++this.#lastSequence).toString(36)}-${state}`;
     const baton = `${name}.${this.#sign(name)}`;
