@@ -23,16 +23,16 @@ export const S3_OPTIONS: OptionTable<S3Values> = section(HEADING, {
 });
 
 /** The options of the two authentication methods. A flag for one method disables the environment variables of the other. */
-const ACCESS_KEY_OPTIONS = ['s3-keys-file', 's3-profile'] as const;
-const WEB_IDENTITY_OPTIONS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
+const KEY_FLAGS = ['s3-keys-file', 's3-profile'] as const;
+const TOKEN_FLAGS = ['s3-token-file', 's3-role', 's3-sts-endpoint'] as const;
 
 /** Each `--s3-*` option defaults to its `DQLITE_S3_*` variable. Throws DqliteError CONFIGURATION. */
 export function archiveLocationOf<To extends string | undefined>(to: To, values: S3Values): { to: To } & S3Options {
   const isGiven = (name: keyof S3Values): boolean => values[name] !== undefined;
-  const overridden: readonly string[] = ACCESS_KEY_OPTIONS.some(isGiven)
-    ? WEB_IDENTITY_OPTIONS
-    : WEB_IDENTITY_OPTIONS.some(isGiven)
-      ? ACCESS_KEY_OPTIONS
+  const overridden: readonly string[] = KEY_FLAGS.some(isGiven)
+    ? TOKEN_FLAGS
+    : TOKEN_FLAGS.some(isGiven)
+      ? KEY_FLAGS
       : [];
   const setting = (name: keyof S3Values): string | undefined =>
     values[name] ??

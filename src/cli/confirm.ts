@@ -4,10 +4,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline/promises';
 import { DqliteError } from '../base/lib/errors.ts';
 
-/**
- * Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION, using `hint`, if standard input
- * is not a terminal.
- */
+/** Returns whether the user answered y or yes. Rejects with DqliteError CONFIGURATION and `hint` if stdin is not a terminal. */
 export async function askConfirmation(hint = 'add --yes to confirm'): Promise<boolean> {
   if (!process.stdin.isTTY) {
     throw new DqliteError('CONFIGURATION', 'cannot ask for confirmation without a terminal; nothing was changed', {

@@ -1,7 +1,4 @@
-/**
- * `dqlite-node demo`: starts three nodes in three processes, opens their console, writes some data, kills the leader
- * while a client writes, and shows how to connect.
- */
+/** `dqlite-node demo`: starts three nodes with sample data, opens their console, and kills the leader while a client writes. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
@@ -17,13 +14,10 @@ import { flag, integer, optionsHelp, parseOptions } from './options.ts';
 import { stopSignal } from './serve.ts';
 import { alignColumns } from './shell/width.ts';
 
-const NODE_COUNT = 3;
+const NODES = 3;
 
 const OPTIONS = {
-  port: integer(
-    1,
-    65535 - NODE_COUNT + 1,
-  )`port of the first node; the other two use the next two ports (default: 9001)`,
+  port: integer(1, 65535 - NODES + 1)`port of the first node; the other two use the next two ports (default: 9001)`,
   once: flag`exit after the failover instead of running until Ctrl-C, and do not open a browser`,
 };
 
@@ -131,7 +125,7 @@ export async function run(args: string[]): Promise<number> {
   const values = parseOptions(args, OPTIONS);
   const port = values.port ?? DEFAULT_PORT;
   const directory = await mkdtemp(path.join(os.tmpdir(), 'dqlite-demo-'));
-  const addresses = Array.from({ length: NODE_COUNT }, (_, i) => `127.0.0.1:${port + i}`);
+  const addresses = Array.from({ length: NODES }, (_, i) => `127.0.0.1:${port + i}`);
   const isOnce = values.once === true;
   const nodes = addresses.map(
     (address, i) => new DemoNode(i + 1, address, directory, i > 0 ? addresses[0] : undefined, !isOnce),

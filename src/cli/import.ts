@@ -74,11 +74,7 @@ export async function run(args: string[]): Promise<number> {
       stopNode = await startTemporaryNode({ ...clientProtectionOf(values), ...nodeOptions, servers });
     }
     const target = { host, servers, database };
-    const { tables, rows, notes } = await importWithProgress(files, {
-      ...modes,
-      target,
-      sourceName: path.basename(file),
-    });
+    const { tables, rows, notes } = await importFile(files, { ...modes, target, sourceName: path.basename(file) });
     console.log(`${database}: ${counted(tables, 'table')} with ${rows} rows imported from ${file}`);
     for (const note of notes) console.log(`note: ${note}`);
     return 0;
@@ -89,10 +85,7 @@ export async function run(args: string[]): Promise<number> {
 }
 
 /** Imports a file with a progress bar. SIGINT and SIGTERM cancel the import. */
-async function importWithProgress(
-  files: SourceFiles,
-  options: Omit<DatabaseImportOptions, 'source'>,
-): Promise<ImportResult> {
+async function importFile(files: SourceFiles, options: Omit<DatabaseImportOptions, 'source'>): Promise<ImportResult> {
   let isStopped = false;
   const stop = (): void => {
     isStopped = true;

@@ -19,7 +19,7 @@ import {
   duration,
   flag,
   integer,
-  parsedOption,
+  custom,
   repeated,
   section,
   size,
@@ -29,7 +29,7 @@ import {
 } from './options.ts';
 import { idOption, requiredOption, timeOption, UsageError } from './usage.ts';
 
-const unsigned = (min: bigint) => parsedOption('N', (name, value) => idOption(name, value, min));
+const unsigned = (min: bigint) => custom('N', (name, value) => idOption(name, value, min));
 const timeLimit = duration(0, 3_600_000);
 const downtime = duration(1, 12_000 * 86_400);
 
@@ -52,7 +52,7 @@ const SECURITY = section('Security (see docs/operations/security.md)', {
     and clients (or put the contents in DQLITE_SECRET)`,
   ...TLS_OPTIONS,
   'tls-member-ca': text('FILE')`CA that issues node certificates (default: any accepted certificate can act as a node)`,
-  'plain-text-until': parsedOption('TIME', timeOption)`also accept unencrypted connections until this time
+  'plain-text-until': custom('TIME', timeOption)`also accept unencrypted connections until this time
     (2026-12-31T12:00Z), to enable TLS on a running cluster`,
   insecure: flag`run without a secret, even on a non-loopback address or if the node previously used a secret. Anyone
     who can reach the node can read and write`,

@@ -32,37 +32,34 @@ export type Values<T extends Table> = {
 /** The type of an option table that parses to `V`. Exported tables need this explicit annotation. */
 export type OptionTable<V> = { readonly [Name in keyof V]-?: Option<Exclude<V[Name], undefined>> };
 
-type OptionBuilder<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
+type Builder<Value> = (help: TemplateStringsArray, ...inserted: readonly (string | number)[]) => Option<Value>;
 
-function optionBuilder<Value>(option: Omit<Option<Value>, 'help'>): OptionBuilder<Value> {
+function builder<Value>(option: Omit<Option<Value>, 'help'>): Builder<Value> {
   return (help, ...inserted) => ({ ...option, help: String.raw(help, ...inserted) });
 }
 
-export function parsedOption<Value>(
-  placeholder: string,
-  parse: (name: string, text: string) => Value,
-): OptionBuilder<Value> {
-  return optionBuilder({ type: 'string', placeholder, parse });
+export function custom<Value>(placeholder: string, parse: (name: string, text: string) => Value): Builder<Value> {
+  return builder({ type: 'string', placeholder, parse });
 }
 
-export const flag: OptionBuilder<boolean> = optionBuilder({ type: 'boolean' });
+export const flag: Builder<boolean> = builder({ type: 'boolean' });
 
-export const text = (placeholder: string): OptionBuilder<string> => optionBuilder({ type: 'string', placeholder });
+export const text = (placeholder: string): Builder<string> => builder({ type: 'string', placeholder });
 
-export const repeated = (placeholder: string): OptionBuilder<string[]> =>
-  optionBuilder({ type: 'string', placeholder, multiple: true });
+export const repeated = (placeholder: string): Builder<string[]> =>
+  builder({ type: 'string', placeholder, multiple: true });
 
-export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): OptionBuilder<number> =>
-  parsedOption('N', (name, value) => numberOption(name, value, [min, max])!);
+export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): Builder<number> =>
+  custom('N', (name, value) => numberOption(name, value, [min, max])!);
 
 /** A duration option. Its value, `min` and `max` use the unit in the option's name, such as seconds for `--hold-seconds`. */
-export const duration = (min: number, max: number): OptionBuilder<number> =>
-  parsedOption('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
+export const duration = (min: number, max: number): Builder<number> =>
+  custom('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
 
-export const size: OptionBuilder<number> = parsedOption('SIZE', (name, value) => sizeOption(name, value)!);
+export const size: Builder<number> = custom('SIZE', (name, value) => sizeOption(name, value)!);
 
-export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): OptionBuilder<Word> =>
-  parsedOption(placeholder, (name, value) => choiceOption(name, value, words));
+export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): Builder<Word> =>
+  custom(placeholder, (name, value) => choiceOption(name, value, words));
 
 /** Lists the options under a heading in the help. */
 export function section<T extends Table>(heading: string, table: T): T {

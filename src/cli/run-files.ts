@@ -66,10 +66,10 @@ interface LaunchOptions {
 const splitLists = (lists: readonly string[]): string[] =>
   lists.flatMap(list => list.split(',').map(entry => entry.trim())).filter(Boolean);
 
-type BaseRunContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
+type BaseContext = Pick<RunContext, 'node' | 'cluster' | 'nodeOptions' | 'application'>;
 
 const storeOptionsOf = (
-  { node, cluster, nodeOptions, application }: BaseRunContext,
+  { node, cluster, nodeOptions, application }: BaseContext,
   files: ReplicatedFiles,
 ): WithoutFilesOptions => ({
   application,
@@ -79,10 +79,7 @@ const storeOptionsOf = (
 });
 
 /** Runs before each start of an application that has neither `--replicate` nor `--replicate-files`. */
-export async function prepareWithoutFiles(
-  context: BaseRunContext,
-  { epoch, signal }: InstanceStart,
-): Promise<undefined> {
+export async function prepareWithoutFiles(context: BaseContext, { epoch, signal }: InstanceStart): Promise<undefined> {
   await beginWithoutFiles(storeOptionsOf(context, new ReplicatedFiles([])), epoch, signal);
 }
 

@@ -3,16 +3,7 @@
 import { openRestorePoint, readerOptionsOf, READER_OPTIONS } from './archive-reader.ts';
 import { connectionOf, CONNECTION_OPTIONS } from './connection-options.ts';
 import { atOption } from './restore-point.ts';
-import {
-  choice,
-  flag,
-  parsedOption,
-  text,
-  optionsHelp,
-  parseArguments,
-  checkRequires,
-  type Values,
-} from './options.ts';
+import { choice, flag, custom, text, optionsHelp, parseArguments, checkRequires, type Values } from './options.ts';
 import { runCommand } from './shell/commands.ts';
 import { Completion } from './shell/completion.ts';
 import { Editor } from './shell/editor.ts';
@@ -23,7 +14,7 @@ import { asyncItems } from './shell/session.ts';
 import { Shell } from './shell/shell.ts';
 import { UsageError } from './usage.ts';
 
-const onOrOff = parsedOption('on|off', (name, value) => {
+const onOrOff = custom('on|off', (name, value) => {
   if (value !== 'on' && value !== 'off') throw new UsageError(`--${name} must be on or off, not "${value}"`);
   return value === 'on';
 });

@@ -16,7 +16,7 @@ import { planLines } from './shell/plan.ts';
 import { displayWidth, onOneLine, padEnd, padStart } from './shell/width.ts';
 import { positionalArguments, numberOption, UsageError } from './usage.ts';
 
-const SORT_KEYS = {
+const ORDERS = {
   time: 'executionMs',
   total: 'totalMs',
   mean: 'meanMs',
@@ -32,10 +32,7 @@ const SORT_KEYS = {
 } as const;
 
 const OPTIONS = {
-  sort: choice(
-    'KEY',
-    Object.keys(SORT_KEYS) as (keyof typeof SORT_KEYS)[],
-  )`time (default), total (time and both waits), mean,
+  sort: choice('KEY', Object.keys(ORDERS) as (keyof typeof ORDERS)[])`time (default), total (time and both waits), mean,
     p99, max, lock, commit, calls, errors, rows, changed or scanned`,
   limit: text('N')`the number of statements (default 10). Above ${MAX_EXPLAINED}, there are no plans and no advice`,
   plans: flag`print the full text and the query plan of each statement`,
@@ -63,7 +60,7 @@ const MIN_SQL_WIDTH = 60;
 export async function run(args: string[]): Promise<number> {
   const { values, positionals } = parseArguments(args, OPTIONS);
   const [database] = positionals.length === 0 ? [] : positionalArguments(positionals, ['database']);
-  const sort = SORT_KEYS[values.sort ?? 'time'];
+  const sort = ORDERS[values.sort ?? 'time'];
   const limit =
     numberOption('limit', values.limit, [1, values.plans ? MAX_EXPLAINED : MAX_STATEMENTS]) ?? DEFAULT_LIMIT;
   const address = values.node === undefined ? undefined : addressOption(values.node, '--node');

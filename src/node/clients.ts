@@ -1,7 +1,4 @@
-/**
- * The clients that `Node.connect` returns. They reach this node through in-process connections, and other members with this
- * node's credentials.
- */
+/** The clients that `Node.connect` returns. They reach this node in-process, and other members with this node's credentials. */
 
 import type { Client, ConnectManyOptions, ConnectOptions, Databases } from '../client/index.ts';
 import {

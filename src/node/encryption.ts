@@ -192,10 +192,7 @@ export class Encryption {
     }
   }
 
-  /**
-   * Rejects with DqliteError CONFIGURATION if anyone on the network could read and write the databases of a new node. Joining an
-   * existing unencrypted cluster is allowed.
-   */
+  /** Rejects with DqliteError CONFIGURATION if a new node would be open to the network, unless it joins an unencrypted cluster. */
   async checkExposure({ bind, address, insecure, join = [] }: NodeOptions): Promise<void> {
     const exposed = bind ?? address;
     if (this.isOn || insecure === true || isLoopback(exposed)) return;
@@ -215,10 +212,7 @@ export class Encryption {
     );
   }
 
-  /**
-   * Throws DqliteError CONFIGURATION if a previously encrypted node starts without encryption. A forgotten option must not expose
-   * its databases.
-   */
+  /** Throws DqliteError CONFIGURATION if a previously encrypted node starts without encryption, which would expose its data. */
   checkStillEncrypted({ directory, insecure }: NodeOptions, idFile: IdFile): void {
     if (this.isOn || insecure === true || idFile.note(ENCRYPTION_KEY) === undefined) return;
     throw new DqliteError(

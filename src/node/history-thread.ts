@@ -1,7 +1,4 @@
-/**
- * Runs historical queries on the archive. A worker thread reads the archive, so that the node is not blocked. The
- * thread exits after a minute without queries, which frees its memory.
- */
+/** Runs historical queries on the archive in a worker thread. The thread exits after an idle minute to free its memory. */
 
 import {
   withoutKeySource,

@@ -226,10 +226,7 @@ export class LocalNode implements RunningNode {
     if (this.#parts.raft.role !== 'leader' && hasStandby) await this.#roleManager?.handOver(servers);
   }
 
-  /**
-   * Writes "leases none" to `dqlite-node-id` after one election timeout. Until then, a leader may still hold a lease that this
-   * node granted in its previous run.
-   */
+  /** Writes "leases none" to `dqlite-node-id` after one election timeout, when any lease from the previous run has expired. */
   #renounceLeases(electionTimeoutMs: number): void {
     if (this.#parts.idFile.note(LEASES) === NO_LEASES) return;
     const { clock } = this.#services.replica;

@@ -67,7 +67,7 @@ export interface Services {
 }
 
 /** The replica's dependencies on the other services. */
-type ReplicaDependencies = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
+type ReplicaDeps = Pick<ReplicaOptions, 'identity' | 'followers' | 'onEvent' | 'failed'> & {
   readonly silenceMs: number;
 };
 
@@ -177,10 +177,7 @@ export async function closeUnstarted(
   await replica.stop();
 }
 
-function makeReplica(
-  parts: NodeParts,
-  { identity, followers, silenceMs, onEvent, failed }: ReplicaDependencies,
-): Replica {
+function makeReplica(parts: NodeParts, { identity, followers, silenceMs, onEvent, failed }: ReplicaDeps): Replica {
   const { options, host, logger, log, raft, engine } = parts;
   return new Replica(raft, log, engine, {
     clock: host.clock,

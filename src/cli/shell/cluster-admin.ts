@@ -1,7 +1,4 @@
-/**
- * Cluster administration for `dqlite-node cluster` and for the shell's dot-commands with the same names. Users can
- * identify a server by its id or its address.
- */
+/** Cluster administration for `dqlite-node cluster` and the shell's dot-commands. Servers are named by id or address. */
 
 import type { Cluster, Server, ServerRole } from '../../client/index.ts';
 import { serverAddresses } from '../../base/host/index.ts';

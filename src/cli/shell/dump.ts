@@ -242,10 +242,7 @@ interface RowDump {
   readonly into?: string;
 }
 
-/**
- * Decodes the SQL literal that the server returned as a blob. Text that is not UTF-8 is written in hexadecimal, so that
- * the dump itself is valid UTF-8.
- */
+/** Decodes an SQL literal that arrived as a blob. Text that is not UTF-8 is written in hex, to keep the dump valid UTF-8. */
 function literalOf(value: ShellValue): string {
   if (!(value instanceof Uint8Array)) return 'NULL';
   const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
@@ -254,10 +251,7 @@ function literalOf(value: ShellValue): string {
   return `CAST(x'${Buffer.from(text, 'latin1').toString('hex')}' AS TEXT)`;
 }
 
-/**
- * Rewrites a literal without line breaks, as sqlite3 does. Raw line breaks are unsafe: sqlite3 turns CR LF into LF when it reads
- * a script, and so do tools that copy text.
- */
+/** Rewrites a literal without line breaks, as sqlite3 does, because sqlite3 and text-copying tools turn CR LF into LF. */
 function withoutLineEnds(literal: string): string {
   if (!/[\r\n]/.test(literal)) return literal;
   let text = literal;

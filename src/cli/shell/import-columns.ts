@@ -104,10 +104,7 @@ export class ImportColumns {
   }
 }
 
-/**
- * Returns the columns of a new table from its header record. `skipped` is the number of records before it. Throws
- * DqliteError USAGE if the record looks like a title.
- */
+/** Derives a new table's columns from the header after `skipped` records. Throws DqliteError USAGE if it looks like a title. */
 export function newColumns(
   table: string,
   { fields, line }: CsvRecord,

@@ -28,10 +28,7 @@ export function isLocalizedNumber(value: string): boolean {
   return LOCALE_CHARACTERS.test(value) && Object.values(NUMBER_PATTERNS).some(written => written.test(value.trim()));
 }
 
-/**
- * Converts a number to SQLite's format, and returns other values unchanged. `decimal` is the separator that the user
- * specified. Throws DqliteError USAGE for an ambiguous number.
- */
+/** Converts a number to SQLite's format, and leaves other values unchanged. Throws DqliteError USAGE for an ambiguous number. */
 export function numberText(value: string, decimal: DecimalSign | undefined): string {
   const text = value.trim();
   if (decimal === undefined && !LOCALE_CHARACTERS.test(text)) return value;

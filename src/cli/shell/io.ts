@@ -46,10 +46,7 @@ export class ShellOutput {
     if (!this.#isClosed) await new Promise<void>(resolve => void this.#stream.on('close', resolve).end());
   }
 
-  /**
-   * Resolves when more can be written. Rejects with OutputClosed. On a terminal, control characters in the data are
-   * escaped so that they have no effect.
-   */
+  /** Writes text, escaping control characters on a terminal. Resolves when more can be written. Rejects with OutputClosed. */
   async write(text: string): Promise<void> {
     if (text === '') return;
     if (this.#isClosed || this.#stream.destroyed) throw new OutputClosed();

@@ -73,11 +73,11 @@ export function formatter(columns: readonly string[], settings: FormatSettings):
     case 'tabs':
       return list(columns, { ...settings, separator: settings.separator ?? '\t' });
     case 'quote':
-      return unbufferedFormatter('', row => `${row.map(valueSql).join(',')}\n`);
+      return unbuffered('', row => `${row.map(valueSql).join(',')}\n`);
     case 'insert': {
       const { table = 'table' } = settings;
       const name = isPlainName(table) ? table : quoteName(table);
-      return unbufferedFormatter('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
+      return unbuffered('', row => `INSERT INTO ${name} VALUES(${row.map(valueSql).join(',')});\n`);
     }
   }
 }
@@ -249,7 +249,7 @@ class Grid implements Formatter {
 }
 
 /** Returns an unbuffered formatter. */
-function unbufferedFormatter(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
+function unbuffered(header: string, row: (values: readonly ShellValue[]) => string): Formatter {
   let isFirst = true;
   return {
     rows(rows) {
@@ -272,7 +272,7 @@ function csv(
   { headers = true, nullText = '', separator = ',' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return unbufferedFormatter(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
+  return unbuffered(headers ? record(columns.map(name => csvField(name, separator))) : '', row =>
     record(row.map(value => (value === null ? nullText : csvField(valueText(value, ''), separator)))),
   );
 }
@@ -282,16 +282,14 @@ function list(
   { headers = false, nullText = '', separator = '|' }: FormatSettings,
 ): Formatter {
   const record = (fields: readonly string[]): string => `${fields.join(separator)}\n`;
-  return unbufferedFormatter(headers ? record(columns) : '', row =>
-    record(row.map(value => valueText(value, nullText))),
-  );
+  return unbuffered(headers ? record(columns) : '', row => record(row.map(value => valueText(value, nullText))));
 }
 
 function line(columns: readonly string[], { nullText = 'NULL' }: FormatSettings): Formatter {
   const names = columns.map(onOneLine);
   const width = names.reduce((widest, name) => Math.max(widest, displayWidth(name)), 0);
   let isFirst = true;
-  return unbufferedFormatter('', row => {
+  return unbuffered('', row => {
     const gap = isFirst ? '' : '\n';
     isFirst = false;
     const lines = row.map((value, column) => {

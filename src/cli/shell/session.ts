@@ -1,7 +1,4 @@
-/**
- * The shell's session with the leader. It runs one statement at a time, which Ctrl-C interrupts. Users begin and end
- * transactions explicitly.
- */
+/** The shell's session with the leader. It runs one interruptible statement at a time, with explicit transactions. */
 
 import type { Value } from '../../client/index.ts';
 import {
@@ -109,10 +106,7 @@ export class SqlSession {
     return first.kind === 'change' ? { changed: rowsAffected } : {};
   }
 
-  /**
-   * Runs several DML statements in one request. Returns false, with nothing changed, if one fails. The caller can then
-   * run them one by one.
-   */
+  /** Runs several DML statements in one request. Returns false, with nothing changed, if one fails. */
   async runBatch(statements: readonly string[]): Promise<boolean> {
     const [begin, end] = this.inTransaction
       ? ['SAVEPOINT dqlite_shell', 'RELEASE dqlite_shell']

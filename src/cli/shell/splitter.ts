@@ -1,7 +1,4 @@
-/**
- * Splits SQL into statements, ignoring semicolons in strings, names, comments and triggers. Each character is examined
- * once, even in very long statements.
- */
+/** Splits SQL into statements in a single pass, ignoring semicolons in strings, names, comments and triggers. */
 
 import { nextScanState, type ScanState } from '../../base/sql/statements.ts';
 import { endOfQuoted, tokenAt } from '../../base/sql/tokens.ts';

@@ -51,7 +51,7 @@ export interface ProcessOptions {
 
 const POLL_MS = 20;
 /** How often a running instance is rechecked, because it may replace its listening process. */
-const CHECK_INTERVAL_MS = 500;
+const CHECK_MS = 500;
 /** How long to wait for the application's port before logging a warning. */
 const SLOW_START_MS = 60_000;
 /** How long to wait for killed processes to disappear. Without an init process, they remain as zombies. */
@@ -193,11 +193,7 @@ export class ApplicationProcess implements Instance {
     let warnMs = performance.now() + SLOW_START_MS;
     const isActive = (): boolean => this.#pid !== undefined && this.#stopDeadlineMs === undefined;
     let peer: Peer | undefined;
-    for (
-      let isServing = false;
-      isActive();
-      await sleep(isServing ? CHECK_INTERVAL_MS : POLL_MS, undefined, { ref: false })
-    ) {
+    for (let isServing = false; isActive(); await sleep(isServing ? CHECK_MS : POLL_MS, undefined, { ref: false })) {
       peer ??= to && (await probe(to));
       if (to !== undefined && peer === undefined) {
         if (performance.now() < warnMs) continue;

@@ -1,7 +1,4 @@
-/**
- * Forwards TCP connections to the application, so any protocol works, including WebSocket and TLS. While no application
- * accepts them, new connections are held.
- */
+/** Forwards TCP connections of any protocol to the application. New connections are held while no application accepts them. */
 
 import net from 'node:net';
 import { connectTo, listenOn, type Endpoint } from './endpoint.ts';
@@ -18,7 +15,7 @@ const RETRY_MS = 50;
 /** The idle time before TCP keepalive probes start. They detect clients that have vanished. */
 const KEEP_ALIVE_MS = 60_000;
 
-interface ForwardedConnection {
+interface Tunnel {
   readonly client: net.Socket;
   /** Closes the client unless it is forwarded in time. */
   readonly holdTimer: NodeJS.Timeout;
@@ -31,7 +28,7 @@ interface ForwardedConnection {
 export class Forwarder {
   readonly #server: net.Server;
   readonly #holdMs: number;
-  readonly #links = new Set<ForwardedConnection>();
+  readonly #links = new Set<Tunnel>();
   #target: Target | undefined = undefined;
 
   constructor(holdMs: number) {
@@ -71,13 +68,7 @@ export class Forwarder {
 
   #onConnection(client: net.Socket): void {
     const holdTimer = setTimeout(() => client.destroy(), this.#holdMs);
-    const link: ForwardedConnection = {
-      client,
-      holdTimer,
-      retryTimer: undefined,
-      upstream: undefined,
-      machine: undefined,
-    };
+    const link: Tunnel = { client, holdTimer, retryTimer: undefined, upstream: undefined, machine: undefined };
     this.#links.add(link);
     client.on('error', () => {});
     client.once('close', hadError => {
@@ -92,7 +83,7 @@ export class Forwarder {
   }
 
   /** Connects a client to the current target. Retrying is safe, because nothing is read from the client until this succeeds. */
-  #connect(link: ForwardedConnection): void {
+  #connect(link: Tunnel): void {
     clearTimeout(link.retryTimer);
     link.upstream?.destroy();
     link.upstream = undefined;

@@ -35,30 +35,25 @@ export async function stageRestore(
 ): Promise<StagedRestore> {
   const { host, logger, archive, log, directory, idFile, self } = context;
   const { clock } = host;
-  const recovery = await import('../../recovery/index.ts');
+  const tools = await import('../../recovery/index.ts');
   logger.warn(
     { cluster: source.cluster, bytes: source.approximateBytes },
     'all nodes are empty: restoring the cluster from the archive',
   );
   let loggedMs = clock.monotonicMs();
-  const opened = await recovery.openArchive({
-    host,
-    place: archive,
-    cluster: source.cluster,
-    secrets: context.secrets(),
-  });
+  const opened = await tools.openArchive({ host, place: archive, cluster: source.cluster, secrets: context.secrets() });
   const onProgress = (entry: number, last: number, share: number): void => {
     signal?.throwIfAborted();
     if (clock.monotonicMs() - loggedMs < PROGRESS_LOG_MS) return;
     loggedMs = clock.monotonicMs();
     logger.info({ entry, last, percent: Math.floor(share * 100) }, 'the archive is being restored');
   };
-  const restored = await recovery.restore(host, opened, undefined, { directory, onProgress });
+  const restored = await tools.restore(host, opened, undefined, { directory, onProgress });
   const { lastIndex } = restored.point;
-  const snapshot = await recovery
+  const snapshot = await tools
     .stageSnapshot(log, restored, self, share => onProgress(lastIndex, lastIndex, share))
     .finally(() => restored.pages.close());
-  const [cluster, from] = [newClusterId(host.random), recovery.originOf(restored.point)];
+  const [cluster, from] = [newClusterId(host.random), tools.originOf(restored.point)];
   try {
     // Without this record, a cluster that is lost again before its first base snapshot could not be restored.
     await updateRecord(await openLocation(host, archive), cluster, async () => ({

@@ -13,7 +13,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { Configuration, ServerId } from '../../core/raft/index.ts';
 import { witnessLocationOf } from '../../core/replica/index.ts';
 import { BOOTSTRAP_IDS, RESTORING, type IdFile, type Identity } from '../../core/replica/id-file.ts';
-import type { NodeInfo } from './info-file.ts';
+import type { Info } from './info-file.ts';
 import type { NodeOptions } from '../options.ts';
 
 /**
@@ -25,12 +25,7 @@ import type { NodeOptions } from '../options.ts';
 export type StartMode = 'found' | 'join' | 'wait' | 'continue';
 
 /** Chooses the start mode. `isEmpty` means that the log has no entries. Throws DqliteError CONFIGURATION. */
-export function startModeOf(
-  options: NodeOptions,
-  isEmpty: boolean,
-  idFile: IdFile,
-  info: NodeInfo | undefined,
-): StartMode {
+export function startModeOf(options: NodeOptions, isEmpty: boolean, idFile: IdFile, info: Info | undefined): StartMode {
   const { directory, id } = options;
   const state = idFile.note('state');
   const isUsed = !isEmpty || (idFile.self !== undefined && state === undefined);
@@ -92,7 +87,7 @@ export function randomId(random: Random): ServerId {
 export function storedIdentity(
   options: NodeOptions,
   idFile: IdFile,
-  info: NodeInfo | undefined,
+  info: Info | undefined,
   { servers }: Configuration,
 ): Identity {
   const { self: noted } = idFile;

@@ -16,7 +16,7 @@ const FIELD =
 const IGNORED_LINE = /^\s*(?:#.*)?$|^---\s*$/;
 
 /** The fields of `info.yaml` that a node uses. A missing field is undefined. */
-export interface NodeInfo {
+export interface Info {
   readonly id: ServerId | undefined;
 }
 
@@ -24,7 +24,7 @@ export interface NodeInfo {
 export async function readInfo(
   files: Files,
   { directory, ...asked }: Pick<NodeOptions, 'directory' | 'id' | 'address'>,
-): Promise<NodeInfo | undefined> {
+): Promise<Info | undefined> {
   const bytes = await readSmallFile(files, files.join(directory, FILE_NAME));
   if (bytes === undefined) return undefined;
   const fields = parseFields(directory, decodeAscii(bytes));

@@ -20,7 +20,7 @@ import type { Encryption } from '../encryption.ts';
 import { checkHttpStart } from '../http-access.ts';
 import { BOOTSTRAP_IDS, ID_FILE, IdFile, RESTORING } from '../../core/replica/id-file.ts';
 import { startModeOf, storedIdentity, newId, warnOfSecondCluster, type StartMode } from './identity.ts';
-import { readInfo, type NodeInfo } from './info-file.ts';
+import { readInfo, type Info } from './info-file.ts';
 import { formerIdentity, MOVING, moveIfNeeded } from './moved-directory.ts';
 import { archiveOf, engineOptionsOf, timingOf, type NodeOptions } from '../options.ts';
 
@@ -43,7 +43,7 @@ export interface NodeParts {
 
 /** The parts of a node that exist before Raft is loaded. */
 interface OpenedFiles extends Pick<NodeParts, 'options' | 'host' | 'logger' | 'log' | 'idFile' | 'encryption'> {
-  readonly info: NodeInfo | undefined;
+  readonly info: Info | undefined;
 }
 
 interface CheckedFiles extends Pick<OpenedFiles, 'info' | 'idFile'> {
@@ -171,10 +171,7 @@ async function newEngine(
   return engine;
 }
 
-/**
- * Writes the id and address of a new node into its directory. If the node bootstraps a cluster, also writes the first
- * log entry or the restored snapshot.
- */
+/** Writes a new node's id and address and, if it bootstraps a cluster, the first log entry or the restored snapshot. */
 async function initializeDirectory(
   startMode: Exclude<StartMode, 'continue'>,
   { options, host, logger, log, idFile, info, encryption }: OpenedFiles,

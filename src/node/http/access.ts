@@ -29,10 +29,7 @@ const clientOfToken = (hash: Buffer): string => `token:${hash.toString('hex')}`;
 /** A forwarding member identifies the client in this header. The header is ignored in direct client requests. */
 export const CLIENT_HEADER = 'dqlite-node-client';
 
-/**
- * Returns the client's identity in a forwarded request. Older members send none, and the client then gets the
- * permissions of `everybody`.
- */
+/** Returns the client's identity in a forwarded request. Older members send none, so it defaults to `everybody`. */
 export function forwardedUser({ headers }: IncomingMessage): string {
   const user = headers[CLIENT_HEADER];
   return typeof user === 'string' && /^(?:key|token):[0-9a-f]{64}$/.test(user) ? user : EVERYBODY;
@@ -89,10 +86,7 @@ export class Access {
     return !user.startsWith('token:') || this.#tokens.some(known => user === clientOfToken(known));
   }
 
-  /**
-   * Checks the token in a WebSocket's first message, unless the opening handshake authenticated the client. Returns the
-   * client's identity. Throws Failure.
-   */
+  /** Authenticates a WebSocket by its handshake, or else by the token in its first message. Returns the identity or throws Failure. */
   checkToken(request: IncomingMessage, token: unknown): string {
     const usesHandshakeAuth =
       this.#tokens.length === 0 ||
@@ -112,10 +106,7 @@ export class Access {
     return isKnown ? clientOfToken(given) : undefined;
   }
 
-  /**
-   * Authenticates a request and returns the client's identity. With `allowsLateToken`, a WebSocket client may send its
-   * token in the first message instead. Throws Failure.
-   */
+  /** Returns the client's identity, or throws Failure. `allowsLateToken` lets a WebSocket send its token in the first message. */
   check(request: IncomingMessage, allowsLateToken = false): string {
     const { headers } = request;
     const certified = clientWithCertificate(request);

@@ -14,10 +14,7 @@ export interface ReplicaState {
   readonly clusterId: string | undefined;
   readonly commitIndex: number;
   readonly applied: AppliedIndex;
-  /**
-   * The commit index in the leader's last message, or 0 before the first message. Undefined if this node is the leader,
-   * has no known leader, or is a spare.
-   */
+  /** The commit index in the leader's last message, or 0 before the first. Undefined on a leader, on a spare, or without a leader. */
   readonly leaderCommit: number | undefined;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addLocalReader(): () => void;
@@ -25,7 +22,7 @@ export interface ReplicaState {
 
 const READS_HEADER = 'dqlite-reads';
 /** How long a read waits for the replica before it goes to the leader. */
-const CATCH_UP_TIMEOUT_MS = 1000;
+const MAX_WAIT_MS = 1000;
 /** After this long without a local read, this node stops asking the leader to announce each commit immediately. */
 const IDLE_MS = 10_000;
 
@@ -54,7 +51,7 @@ export class FollowerReads {
     const { leaderCommit = 0, applied } = this.#state;
     if (leaderCommit === 0) return false;
     const isApplied = await new Promise<boolean>(done =>
-      applied.wait(Math.max(leaderCommit, written), CATCH_UP_TIMEOUT_MS, done),
+      applied.wait(Math.max(leaderCommit, written), MAX_WAIT_MS, done),
     );
     return isApplied && this.#state.leaderCommit !== undefined;
   }

@@ -1,7 +1,4 @@
-/**
- * Serves HTTP requests, both directly from clients and forwarded by other members. The first path segment names the
- * database, and the rest selects the protocol.
- */
+/** Serves direct and forwarded HTTP requests. The first path segment names the database, and the rest selects the protocol. */
 
 import http, { type IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';

@@ -41,7 +41,7 @@ export const NO_PARAMETERS: Parameters = { positional: [], named: new Map() };
 const CHUNK_SIZE = 64 * 1024;
 
 /** Runs one request. Rejects with SqlError, or with the error of `flush`. */
-export function runStatement(
+export function runSql(
   session: Session,
   clock: Clock,
   request: StatementRequest,

@@ -13,10 +13,7 @@ export class TimeSlicer {
     this.#endMs = clock.monotonicMs() + SLICE_MS;
   }
 
-  /**
-   * Yields if the time slice is used up. Await it between statements: those that need no I/O would otherwise all run in one turn
-   * of the event loop.
-   */
+  /** Yields to the event loop if the time slice is used up. Await it between statements, which may never wait for I/O. */
   async next(): Promise<void> {
     if (this.#clock.monotonicMs() < this.#endMs) return;
     await new Promise<void>(resolve => this.#clock.defer(resolve));

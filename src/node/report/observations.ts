@@ -7,7 +7,7 @@ import type { DurationObserver } from '../../base/lib/observer.ts';
 import type { Journal } from './journal.ts';
 
 /** Limit of a logged statement's text, in bytes. */
-const MAX_LOGGED_BYTES = 1000;
+const MAX_SQL_SIZE = 1000;
 /** The console shows statements that take this long, even if they are not logged. */
 const JOURNAL_THRESHOLD_MS = 1000;
 
@@ -37,7 +37,7 @@ export class DurationRecorder implements DurationObserver {
     const fields = {
       ms: Math.round(ms),
       database: decodeUtf8(database),
-      sql: decodeUtf8(sql.subarray(0, MAX_LOGGED_BYTES)),
+      sql: decodeUtf8(sql.subarray(0, MAX_SQL_SIZE)),
     };
     if (ms >= this.#slowMs) this.#logger.warn(fields, 'a slow statement');
     else this.#journal?.record('warn', fields, 'a slow statement');

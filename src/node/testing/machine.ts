@@ -1,7 +1,4 @@
-/**
- * A node in this thread that can be killed and started again. It has no process, lock file or named file, so a test
- * that crashes leaves nothing behind.
- */
+/** An in-thread node that can be killed and restarted. It has no process or named file, so a crashed test leaves nothing behind. */
 
 import { AnonymousFiles } from '../../base/host/anonymous-files.ts';
 import { PairedConnection } from '../../base/host/connection-pair.ts';

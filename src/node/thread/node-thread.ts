@@ -1,7 +1,4 @@
-/**
- * The entry point of a node's worker thread. It runs the node, and exchanges the messages in `messages.ts` with `remote-node.ts`
- * in the application's thread.
- */
+/** The entry point of a node's worker thread. It exchanges the messages in `messages.ts` with `remote-node.ts`. */
 
 import {
   BorrowedStream,

@@ -3,7 +3,7 @@
 import { database, databasePicker, openDatabase, requireDatabase } from './database.js';
 import { showNote } from './dialog.js';
 import { banner, factList, h, smallButton } from './dom.js';
-import { atEntry, restorePointField, formatZonedTime } from './moments.js';
+import { atEntry, restorePointField, zonedTime } from './moments.js';
 import { fetchJson, download } from './node.js';
 import { requestHistory } from './past.js';
 import { quoteName } from './schema.js';
@@ -174,7 +174,7 @@ function changeList(compareWith) {
         h('p', {}, `Entry ${number(entry)} changed ${counted(pages, 'page')}`),
         smallButton(
           'Compare with previous state',
-          () => compareWith(atEntry(entry - 1, `just before ${formatZonedTime(at)}`)),
+          () => compareWith(atEntry(entry - 1, `just before ${zonedTime(at)}`)),
           { 'aria-label': `Compare with previous state, before entry ${entry}` },
         ),
       ),

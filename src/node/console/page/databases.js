@@ -23,7 +23,7 @@ let search = '';
 let sort = 'name';
 let offset = 0;
 /** The totals from the previous poll. Rates are computed from the difference. */
-let previousSample;
+let lastSample;
 
 /** Each response lists all databases, so a long list is polled less often. */
 function pollMs(answer) {
@@ -41,7 +41,7 @@ function link() {
 }
 
 function leave() {
-  previousSample = undefined;
+  lastSample = undefined;
 }
 
 async function load() {
@@ -51,15 +51,15 @@ async function load() {
     fetchJson('databases'),
     fetchJson('statements?limit=0').catch(ignoreResponseError),
   ]);
-  const previous = previousSample;
-  previousSample = report && {
+  const previous = lastSample;
+  lastSample = report && {
     atMs: performance.now(),
     origin: `${report.node} ${report.since}`,
     totals: new Map(report.databases.map(totals => [totals.database, totals])),
   };
   const databases = listed.map(entry => ({
     ...entry,
-    ...(previousSample && databaseLoad(entry.name, previous, previousSample)),
+    ...(lastSample && databaseLoad(entry.name, previous, lastSample)),
   }));
   return { databases: databases.toSorted((a, b) => compareNames(a.name, b.name)), node: report?.node };
 }

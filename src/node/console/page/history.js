@@ -8,7 +8,7 @@ import { requestHistory } from './past.js';
 import { confirmRevert } from './revert.js';
 import { formatTime, counted, number, capitalize } from './words.js';
 
-export const historySection = { name: 'History', load, view, leave, open: openLink, link };
+export const historyPage = { name: 'History', load, view, leave, open: openLink, link };
 
 const PAGE_ENTRIES = 30;
 const PAGE_ROWS = 50;

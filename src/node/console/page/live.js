@@ -38,10 +38,7 @@ export async function refreshOnChange(path, refresh, signal) {
 
 const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
 
-/**
- * Subscribes to the feed, and resolves with `{ changed }`, or undefined on failure. `changed` resolves at the first change or
- * when the stream ends.
- */
+/** Resolves with `{ changed }`, or undefined on failure. `changed` resolves at the feed's first change or when it ends. */
 function subscribe(path, stream, signal) {
   return new Promise(resolve => {
     const changed = readUntilChange(path, stream, signal, () => resolve({ changed }))

@@ -1,18 +1,15 @@
-/**
- * Shows one section of the console, and polls the node while the page is visible. A section with `open` and `link` takes
- * its state from the URL, and keeps the URL up to date.
- */
+/** Shows and polls one section of the console. A section with `open` and `link` methods keeps its state in the URL. */
 
 import { backup } from './backup.js';
 import { expireSchema } from './database.js';
 import { databaseList } from './databases.js';
 import { banner, h, render } from './dom.js';
-import { historySection } from './history.js';
+import { historyPage } from './history.js';
 import { isOtherObject, linkTo, readLink } from './link.js';
 import { members } from './members.js';
 import { hasToken, ResponseError, setToken } from './node.js';
-import { metricsSection } from './rates.js';
-import { activitySection } from './running.js';
+import { metricsPage } from './rates.js';
+import { activityPage } from './running.js';
 import { sql } from './sql.js';
 import { statements } from './statements.js';
 import { tables } from './tables.js';
@@ -20,13 +17,13 @@ import { capitalize } from './words.js';
 
 const SECTIONS = {
   members,
-  running: activitySection,
-  rates: metricsSection,
+  running: activityPage,
+  rates: metricsPage,
   statements,
   databases: databaseList,
   tables,
   sql,
-  history: historySection,
+  history: historyPage,
   backup,
 };
 

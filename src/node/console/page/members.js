@@ -4,7 +4,7 @@ import { applicationPanels } from './applications.js';
 import { longWrites, slowDisks, blockedWrites } from './blockers.js';
 import { factList, h, smallButton } from './dom.js';
 import { latestEvents } from './events.js';
-import { changeRole, changeWitness, confirmTransfer, confirmRemoval } from './membership.js';
+import { changeRole, changeWitness, askTransfer, askRemoval } from './membership.js';
 import { fetchJson } from './node.js';
 import { keyMetrics } from './rates.js';
 import { bytes, counted, duration, capitalize } from './words.js';
@@ -150,12 +150,12 @@ function actions(member, status, page) {
   const { address, role, state } = member;
   const button = (text, ask) =>
     smallButton(text, () => ask(member, status, page), { 'aria-label': `${text} ${address}` });
-  if (state === 'leader') return [button('Transfer leadership …', confirmTransfer)];
+  if (state === 'leader') return [button('Transfer leadership …', askTransfer)];
   const mayLead = role === 'voter' && state !== 'gone';
   return [
-    mayLead && button('Make leader …', confirmTransfer),
+    mayLead && button('Make leader …', askTransfer),
     button('Change role …', changeRole),
-    button('Remove …', confirmRemoval),
+    button('Remove …', askRemoval),
   ];
 }
 

@@ -21,7 +21,7 @@ async function changeMembership(request, outcome, page) {
 }
 
 /** Transfers leadership to a member. If that member is already the leader, the user chooses a successor. */
-export function confirmTransfer({ id, address, state }, { members }, page) {
+export function askTransfer({ id, address, state }, { members }, page) {
   const isLeader = state === 'leader';
   const successors = members.filter(
     other => other.role === 'voter' && other.state !== 'leader' && other.state !== 'gone',
@@ -61,7 +61,7 @@ export function changeRole({ id, address, role }, { roles }, page) {
   });
 }
 
-export function confirmRemoval({ id, address, role }, { members, witness }, page) {
+export function askRemoval({ id, address, role }, { members, witness }, page) {
   const remainingVoters = members.filter(other => other.role === 'voter' && other.id !== id).length;
   const mayFail =
     witness !== undefined && remainingVoters === 2 ? 1 : remainingVoters - Math.floor(remainingVoters / 2) - 1;

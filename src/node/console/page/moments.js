@@ -20,16 +20,12 @@ const customTimes = new Map();
  */
 
 /** Formats a time in the browser's time zone and names the zone, because the node's logs may use another one. */
-export function formatZonedTime(time) {
+export function zonedTime(time) {
   const parts = new Intl.DateTimeFormat('en-GB', { timeZoneName: 'short' }).formatToParts(new Date(time));
   return `${formatTime(time)} ${parts.find(({ type }) => type === 'timeZoneName').value}`;
 }
 
-export const atTime = ms => ({
-  at: new Date(ms).toISOString(),
-  text: formatZonedTime(ms),
-  when: `at ${formatZonedTime(ms)}`,
-});
+export const atTime = ms => ({ at: new Date(ms).toISOString(), text: zonedTime(ms), when: `at ${zonedTime(ms)}` });
 export const atEntry = (entry, text, when = text) => ({ at: entry, text, when });
 
 /** Formats a time for a `datetime-local` input: local time, to the second. */

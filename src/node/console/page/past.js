@@ -1,6 +1,6 @@
 /** Sends historical queries. The node restores the databases from the archive before it runs them. */
 
-import { formatZonedTime } from './moments.js';
+import { zonedTime } from './moments.js';
 import { streamLines } from './node.js';
 import { number } from './words.js';
 
@@ -16,7 +16,7 @@ export async function requestHistory(database, request, progress = () => {}, sig
     }
   } catch (error) {
     // Convert the node's UTC times to local time.
-    error.message = error.message.replaceAll(ISO_TIMES, time => formatZonedTime(time));
+    error.message = error.message.replaceAll(ISO_TIMES, time => zonedTime(time));
     throw error;
   }
   throw new Error('the response from the node was incomplete');

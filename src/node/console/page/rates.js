@@ -8,13 +8,13 @@ import { hitRate, busiestSeries, memberSeries, timeAxis, totalSeries } from './s
 import { recentActivity } from './watch.js';
 import { bytes, duration, percent, rate } from './words.js';
 
-export const metricsSection = {
+export const metricsPage = {
   name: 'Metrics',
   load,
   everyMs: 4000,
   view,
   open,
-  link: () => ({ minutes: selectedMinutes }),
+  link: () => ({ minutes: chosenRange }),
   leave: closeCharts,
 };
 
@@ -22,10 +22,10 @@ const MINUTE_MS = 60_000;
 const RANGE_MINUTES = [5, 15, 30, 60];
 
 /** The time range of the charts, in minutes. If undefined, the shortest range that covers all samples is used. */
-let selectedMinutes;
+let chosenRange;
 
 function open(values) {
-  if (values.has('minutes')) selectedMinutes = RANGE_MINUTES.find(minutes => String(minutes) === values.get('minutes'));
+  if (values.has('minutes')) chosenRange = RANGE_MINUTES.find(minutes => String(minutes) === values.get('minutes'));
 }
 
 async function load() {
@@ -36,9 +36,7 @@ async function load() {
 function timeRangeMinutes(histories) {
   const oldestMs = Math.min(...histories.flatMap(({ rows }) => rows[0]?.[0] ?? []), Date.now());
   return (
-    selectedMinutes ??
-    RANGE_MINUTES.find(minutes => Date.now() - oldestMs <= minutes * MINUTE_MS) ??
-    RANGE_MINUTES.at(-1)
+    chosenRange ?? RANGE_MINUTES.find(minutes => Date.now() - oldestMs <= minutes * MINUTE_MS) ?? RANGE_MINUTES.at(-1)
   );
 }
 
@@ -51,7 +49,7 @@ const spanField = (span, page) =>
     h('label', { for: 'span' }, 'Time range'),
     h(
       'select',
-      { id: 'span', onchange: ({ target }) => page.redraw((selectedMinutes = Number(target.value))) },
+      { id: 'span', onchange: ({ target }) => page.redraw((chosenRange = Number(target.value))) },
       ...RANGE_MINUTES.map(value => h('option', { value, selected: value === span }, `Last ${spanText(value)}`)),
     ),
   );

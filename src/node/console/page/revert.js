@@ -2,7 +2,7 @@
 
 import { checkbox, confirm } from './dialog.js';
 import { h, render } from './dom.js';
-import { formatZonedTime } from './moments.js';
+import { zonedTime } from './moments.js';
 import { requestHistory } from './past.js';
 import { toConsoleWording, previewContent } from './undo.js';
 import { counted, number } from './words.js';
@@ -44,7 +44,7 @@ export function confirmRevert(database, { entry, at, tables }, only, done) {
       h(
         'p',
         {},
-        `This reverts the rows${only === undefined ? '' : ` of ${only}`} that were written at ${formatZonedTime(at)}. Later writes are kept.`,
+        `This reverts the rows${only === undefined ? '' : ` of ${only}`} that were written at ${zonedTime(at)}. Later writes are kept.`,
       ),
       names.length > 1 &&
         h(

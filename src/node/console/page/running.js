@@ -6,7 +6,7 @@ import { fetchJson } from './node.js';
 import { progressBar } from './progress.js';
 import { counted, duration, capitalize } from './words.js';
 
-export const activitySection = { name: 'Activity', load: () => fetchJson('running'), everyMs: 1000, view };
+export const activityPage = { name: 'Activity', load: () => fetchJson('running'), everyMs: 1000, view };
 
 function view({ locks, clients }, page) {
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0);

@@ -4,20 +4,17 @@ import { h, smallButton } from './dom.js';
 import { fetchJson } from './node.js';
 
 /** Lists tables and views with their columns. It skips broken views (`ncol` is 0), which would fail the whole query. */
-const COLUMNS_SQL = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
+const OBJECTS = `SELECT m.name, l.type, l.wr, m.sql, c.name, c.type, c.pk, c."notnull"
   FROM pragma_table_list AS l CROSS JOIN sqlite_schema AS m CROSS JOIN pragma_table_xinfo(m.name) AS c
   WHERE l.schema = 'main' AND l.type <> 'shadow' AND l.ncol > 0 AND m.name = l.name AND m.type IN ('table', 'view')
   AND m.name NOT LIKE 'sqlite!_%' ESCAPE '!' AND c.hidden <> 1
   ORDER BY m.name LIKE 'dqlite!_%' ESCAPE '!', m.name, c.cid`;
-const INDEXES_SQL = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
+const INDEXES = `SELECT m.tbl_name, m.name, group_concat(coalesce(i.name, 'an expression'), ', ') FROM sqlite_schema AS m, pragma_index_info(m.name) AS i
   WHERE m.type = 'index' GROUP BY m.name ORDER BY m.name`;
 
 /** Resolves with the tables and views by name, with helper tables last. Rejects like `fetchJson`. */
 export async function readSchema(path) {
-  const [objects, indexes] = await Promise.all([
-    fetchJson(path, { sql: COLUMNS_SQL }),
-    fetchJson(path, { sql: INDEXES_SQL }),
-  ]);
+  const [objects, indexes] = await Promise.all([fetchJson(path, { sql: OBJECTS }), fetchJson(path, { sql: INDEXES })]);
   const schema = new Map();
   for (const [name, type, withoutRowid, sql, column, declared, keyPosition, isNotNull] of objects.rows) {
     if (!schema.has(name)) schema.set(name, { type, withoutRowid, sql, columns: [], indexes: [] });

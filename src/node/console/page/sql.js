@@ -38,10 +38,7 @@ let linkedSql = '';
 let allowsChanges = false;
 /** The restore point that statements run against, or undefined for current data. */
 let restorePoint;
-/**
- * The latest execution: its `database`, `text` and `moment`, and its `status`, `outcome` and `work` (its progress).
- * It has a `controller` while it runs.
- */
+/** The latest execution: `{ database, text, moment, status, outcome, work }`, plus a `controller` while it runs. */
 let lastRun;
 /** These elements survive redraws of the rest of the page. */
 const editorHost = h('div.editor', { id: 'sql' });

@@ -6,7 +6,7 @@ import { requestHistory } from './past.js';
 import { counted, capitalize } from './words.js';
 
 /** The maximum number of tables that a dialog lists. */
-const MAX_LISTED_TABLES = 8;
+const MAX_LISTED = 8;
 
 const reversibilityNote = () =>
   h('p.quiet', {}, 'The restore runs as one transaction and blocks other writes. You can undo it later.');
@@ -49,13 +49,8 @@ function effectList(tables, missing, addedRow = 'newer row') {
       h('strong', {}, table.table),
       ` ${effectText(table, missing, addedRow)}`,
     );
-  const others = tables.length - MAX_LISTED_TABLES;
-  return h(
-    'ul.effects',
-    {},
-    ...tables.slice(0, MAX_LISTED_TABLES).map(item),
-    others > 0 && h('li', {}, `and ${others} more`),
-  );
+  const others = tables.length - MAX_LISTED;
+  return h('ul.effects', {}, ...tables.slice(0, MAX_LISTED).map(item), others > 0 && h('li', {}, `and ${others} more`));
 }
 
 /** Opens the dialog that restores a whole database. The second argument is the comparison result plus the restore point. */

@@ -56,19 +56,15 @@ export class AdminRoutes {
         return memberOf(exchange) === '' ? atLeader(runLocally) : this.#serveAtMember(exchange, runLocally);
       }
       case 'POST running':
-        return this.#serveJsonAtLeader(exchange, true, async fields =>
+        return this.#onLeader(exchange, true, async fields =>
           cancelRunning(exchange, engine, this.#activities, fields),
         );
       case 'POST cluster':
-        return this.#serveJsonAtLeader(exchange, false, fields =>
-          changeMembers(exchange, this.#node.administration(), fields),
-        );
+        return this.#onLeader(exchange, false, fields => changeMembers(exchange, this.#node.administration(), fields));
       case 'GET applications':
         return atLeader(async () => handleApplications(exchange, this.#node.administration()));
       case 'POST applications':
-        return this.#serveJsonAtLeader(exchange, true, fields =>
-          moveApplication(exchange, this.#node.administration(), fields),
-        );
+        return this.#onLeader(exchange, true, fields => moveApplication(exchange, this.#node.administration(), fields));
       case 'GET history':
         return this.#serveNewItems(exchange, after => this.#node.history(after));
       case 'GET events':
@@ -82,11 +78,7 @@ export class AdminRoutes {
     }
   }
 
-  #serveJsonAtLeader(
-    exchange: Exchange,
-    isRepeatable: boolean,
-    serve: (fields: Fields) => Promise<void>,
-  ): Promise<void> {
+  #onLeader(exchange: Exchange, isRepeatable: boolean, serve: (fields: Fields) => Promise<void>): Promise<void> {
     return withJson(exchange, this.#memory, ({ fields, body }) =>
       this.#leadership.run(exchange, { body, runLocally: () => serve(fields), isRepeatable: () => isRepeatable }),
     );

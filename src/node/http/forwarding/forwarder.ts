@@ -1,7 +1,4 @@
-/**
- * Forwards requests over ordinary member connections. Forwarded requests thus use the cluster's encryption, and members
- * do not need a second address in the configuration.
- */
+/** Forwards requests over ordinary member connections, so they use the cluster's encryption and need no second address. */
 
 import http from 'node:http';
 import { CLIENT_HEADER, PEER_HEADER, peerOf } from '../access.ts';

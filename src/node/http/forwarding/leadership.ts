@@ -41,10 +41,7 @@ export const NO_BODY: Omit<LeaderTask, 'runLocally'> = { body: new Uint8Array(0)
 /** How long a request waits for a leader by default. */
 const LEADER_WAIT_MS = 10_000;
 const RETRY_MS = 50;
-/**
- * A forwarded request stops waiting for the old leader this long after a new one is known, because the old leader's
- * machine may be down.
- */
+/** How long a forwarded request still waits for the old leader, whose machine may be down, once a new leader is known. */
 const OLD_LEADER_GRACE_MS = 1000;
 
 const noLeader = (): Failure =>
@@ -119,10 +116,7 @@ export class LeaderRouter {
     }
   }
 
-  /**
-   * Forwards a request and relays its response. Resolves with false if the request had no effect. Rejects with LeaderLost if the
-   * outcome is unknown.
-   */
+  /** Forwards a request and its response. Resolves with false if it had no effect, or rejects with LeaderLost if that is unknown. */
   async forward(exchange: Exchange, address: string, body: Body, outcome?: OutcomeTracker): Promise<boolean> {
     const { response } = exchange;
     const replaced = new AbortController();

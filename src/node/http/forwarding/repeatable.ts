@@ -1,7 +1,4 @@
-/**
- * Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader
- * if the connection breaks.
- */
+/** Classifies a request without running it. A read-only request can run on a follower, or be retried on the next leader. */
 
 import { isTransactionControl, scanSql, type StatementText } from '../../../base/sql/statements.ts';
 import { list, object, type Fields } from '../shape.ts';

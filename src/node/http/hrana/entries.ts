@@ -52,10 +52,7 @@ export class CursorBuffer {
     this.#wakeReader();
   }
 
-  /**
-   * Resolves with up to `count` entries. Waits for at least one, unless the batch has ended. Rejects with the error
-   * that ended the batch.
-   */
+  /** Resolves with up to `count` entries, waiting for at least one unless the batch has ended. Rejects if the batch failed. */
   fetch(count: number): Promise<EntryChunk> {
     const chunk = this.#lastFetch.then(() => this.#next(count));
     this.#lastFetch = chunk.catch(() => {});

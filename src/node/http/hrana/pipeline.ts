@@ -15,10 +15,7 @@ import type { TimeSlicer } from '../time-slicer.ts';
 export interface StreamHolder {
   /** Throws Failure if there are too many streams. Must be called before the first statement runs. */
   admit(): void;
-  /**
-   * Keeps the stream, and returns the baton that identifies it in the client's next request. `interrupt` is called if that
-   * request arrives while the current one is still running.
-   */
+  /** Keeps the stream and returns its baton. `interrupt` is called if the next request arrives while this one is still running. */
   keep(state: StreamState, interrupt?: () => void): string;
   readonly baseUrl: string | undefined;
   readonly slicer: TimeSlicer;

@@ -19,13 +19,7 @@ import { cursorStyle, NO_COLUMNS, RESULT_WITHOUT_ROWS, resultStyle } from './sty
 import { decodeBase64 } from '../base64.ts';
 import { writeAscii, writeJson } from '../../../base/lib/json-text.ts';
 import { integer, flagOrTrue, list, object, text, type Fields } from '../shape.ts';
-import {
-  NO_PARAMETERS,
-  runStatement,
-  type StatementEffect,
-  type JsonOutput,
-  type StatementRequest,
-} from '../statement.ts';
+import { NO_PARAMETERS, runSql, type StatementEffect, type JsonOutput, type StatementRequest } from '../statement.ts';
 import type { HttpMemory } from '../memory.ts';
 import { StoredSql } from './stored-texts.ts';
 import { TimeSlicer } from '../time-slicer.ts';
@@ -328,12 +322,7 @@ export class HranaStream {
     if (this.#loss !== undefined && request.mode !== 'prepare' && !this.#mayRun(this.#loss, request.sql))
       return NO_EFFECT;
     try {
-      const effect = await runStatement(
-        this.#open(),
-        this.#options.clock,
-        { parameters: NO_PARAMETERS, ...request },
-        output,
-      );
+      const effect = await runSql(this.#open(), this.#options.clock, { parameters: NO_PARAMETERS, ...request }, output);
       this.#hasRun = true;
       return effect;
     } catch (error) {

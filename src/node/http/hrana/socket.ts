@@ -1,7 +1,4 @@
-/**
- * Hrana over one WebSocket (versions 1 to 3, JSON). A client can have many concurrent streams, and each stream runs its requests
- * in order. All streams end with the connection.
- */
+/** Hrana 1 to 3 (JSON) over one WebSocket. It carries many concurrent streams, each of which runs its requests in order. */
 
 import type { Timer } from '../../../base/host/types.ts';
 import { UnreadResponse } from '../../../core/engine/index.ts';

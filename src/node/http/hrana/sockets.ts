@@ -28,10 +28,7 @@ const MAX_PENDING_BYTES = 1024 * 1024;
 
 /** The maximum number of bytes that a client may send before it presents a token. */
 const MAX_HELLO_BYTES = 64 * 1024;
-/**
- * `ws` throws if a close reason exceeds 123 bytes. Three bytes are reserved for U+FFFD, which replaces a character that
- * is split by truncation.
- */
+/** `ws` throws if a close reason exceeds 123 bytes. Three are reserved for the U+FFFD that replaces a truncated character. */
 const MAX_REASON_BYTES = 120;
 
 const POLICY_VIOLATION = 1008;

@@ -11,10 +11,7 @@ const MAX_TEXT_LENGTH = 16 * 1024 * 1024;
 /** The total limit across clients. Above it, each client may still store a small amount, so that none is starved. */
 const MAX_TOTAL_LENGTH = 64 * 1024 * 1024;
 
-/**
- * Rewrites BEGIN READONLY, which the Rust client sends but only libSQL accepts. SQLite parses the word after BEGIN TRANSACTION as
- * a name and ignores it.
- */
+/** Rewrites the Rust client's BEGIN READONLY, which only libSQL accepts. SQLite ignores a name after BEGIN TRANSACTION. */
 const toStandardSql = (sql: string): string =>
   sql.length < 20 && /^BEGIN READONLY;?$/i.test(sql) ? 'BEGIN TRANSACTION READONLY' : sql;
 

@@ -14,7 +14,7 @@ import {
 import { Failure, failureOf, Misdirected, needsLeader } from '../failure.ts';
 import { writeAscii } from '../../../base/lib/json-text.ts';
 import { list, object, text, wellFormed, type Fields } from '../shape.ts';
-import { NO_PARAMETERS, runStatement, type JsonOutput } from '../statement.ts';
+import { NO_PARAMETERS, runSql, type JsonOutput } from '../statement.ts';
 import { TimeSlicer } from '../time-slicer.ts';
 
 export const VALUES: RowStyle['values'] = {
@@ -120,7 +120,7 @@ export class PlainSql {
     writeAscii(writer, '{');
     try {
       const request = { sql, mode, parameters, style: mode === 'query' ? ROWS : { ...ROWS, isWithoutRows: true } };
-      const { affectedRows, lastInsertId } = await runStatement(this.#session, this.#clock, request, output);
+      const { affectedRows, lastInsertId } = await runSql(this.#session, this.#clock, request, output);
       writeAscii(writer, `"rowsAffected":${affectedRows},"lastInsertId":"${lastInsertId}"}`);
       this.#hasRun = true;
     } catch (error) {

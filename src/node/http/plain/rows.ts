@@ -10,7 +10,7 @@ import { databaseKey } from '../hrana/requests.ts';
 import { idempotencyKeyOf } from './once.ts';
 import { parametersOf, VALUES } from './requests.ts';
 import { text, type Fields } from '../shape.ts';
-import { runStatement } from '../statement.ts';
+import { runSql } from '../statement.ts';
 
 const LINES: RowStyle = {
   values: VALUES,
@@ -57,12 +57,7 @@ export async function streamRows(
   };
   const writeLastLine = (line: object): void => writer.raw(encodeUtf8(`${JSON.stringify(line)}\n`));
   try {
-    const { affectedRows, lastInsertId } = await runStatement(
-      session,
-      clock,
-      { ...request, parameters },
-      { writer, flush },
-    );
+    const { affectedRows, lastInsertId } = await runSql(session, clock, { ...request, parameters }, { writer, flush });
     writeLastLine({ rowsAffected: affectedRows, lastInsertId: String(lastInsertId) });
   } catch (error) {
     if (!response.headersSent) throw needsLeader(error, false) ? new Misdirected() : error;
