@@ -21,10 +21,7 @@ const commandType = { open: 1, frames: 2, undo: 3, checkpoint: 4, part: 0xd7, fo
 /** SQLite's limit (SQLITE_MAX_PAGE_COUNT). */
 const MAX_PAGE_NUMBER = 2 ** 32 - 2;
 
-/**
- * Maximum number of unwritten pages in a new database (256 MiB). Gaps occur because SQLite does not write pages that one
- * transaction both allocates and frees.
- */
+/** Maximum unwritten pages in a new database (256 MiB). SQLite skips pages that one transaction both allocates and frees. */
 export const MAX_UNWRITTEN_PAGES = 65_536;
 
 /** dqlite does not open databases with longer names. */
@@ -169,10 +166,7 @@ export function framesSize(name: Uint8Array, pageCount: number): number {
   return FRAMES_FIXED_SIZE + pad8(name.length + 1) + pageCount * (PAGE_NUMBER_SIZE + PAGE_SIZE);
 }
 
-/**
- * Writes a FRAMES command of `framesSize` bytes into `target` at `offset`. With `part`, the pages are a part of a large
- * transaction.
- */
+/** Writes a FRAMES command of `framesSize` bytes into `target` at `offset`. With `part`, the pages are a part of a large transaction. */
 export function writeFrames(
   target: Uint8Array,
   offset: number,

@@ -247,10 +247,7 @@ export function storedFrameSize(contentSize: number): number {
   return HEADER_SIZE + contentSize + WORD_SIZE * (blockCount + 2);
 }
 
-/**
- * Writes a frame of stored blocks. Call `header`, then `push` for each chunk of content, then `finish`. Their results
- * together are the frame.
- */
+/** Writes an LZ4 frame of uncompressed blocks. Call `header`, then `push` for each chunk, then `finish`. */
 export class StoredFrameWriter {
   readonly #contentSize: number;
   readonly #checksum = new XxHash32();
@@ -272,9 +269,7 @@ export class StoredFrameWriter {
     return writer.written();
   }
 
-  /**
-   * Adds a chunk of content. Calls `emit` with each piece of the frame: the sizes of blocks, and views of the chunk.
-   */
+  /** Adds a chunk of content. Calls `emit` with each piece of the frame: the sizes of blocks, and views of the chunk. */
   push(chunk: Uint8Array, emit: (piece: Uint8Array) => void): void {
     assert(chunk.length <= this.#contentLeft, 'more content than the LZ4 header announces');
     this.#checksum.update(chunk);

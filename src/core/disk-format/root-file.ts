@@ -1,7 +1,4 @@
-/**
- * The data file of a snapshot whose pages are in the page file (raft and disk spec section 5.11). It has the name, size
- * and table locations of each database.
- */
+/** A root file: a snapshot that lists each database's name, size and page table locations (raft and disk spec section 5.11). */
 
 import { DecodeError, encodeUtf8, Reader, Writer } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';

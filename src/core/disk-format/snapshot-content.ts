@@ -71,10 +71,7 @@ export function snapshotContentSize(databases: readonly DatabaseExtent[]): numbe
 export interface SnapshotSink {
   /** Starts a database. `name`, like the pages that follow, is a view that is valid only during the call. */
   beginDatabase(name: Uint8Array, mainPages: number): void;
-  /**
-   * Called for pages 1 to `mainPages` in order, then for the pages of the WAL. Later images of a page replace earlier
-   * ones.
-   */
+  /** Called for pages 1 to `mainPages` in order, then for the pages of the WAL. Later images of a page replace earlier ones. */
   page(pageNumber: number, bytes: Uint8Array): void;
   /** Called instead of `page` if an earlier database (0-based) has the same page. If omitted, shared pages are an error. */
   sharedPage?(pageNumber: number, database: number): void;

@@ -252,9 +252,7 @@ export class Feeds implements HistoryOwner, SubscriptionOwner {
     this.comparisons.clear();
   }
 
-  /**
-   * Notifies the other members which databases have listeners here, and drops the databases that have none anywhere.
-   */
+  /** Notifies the other members which databases have listeners here, and drops the databases that have none anywhere. */
   #renewRetention(): void {
     const nowMs = this.node.clock.monotonicMs();
     const keepMs = Math.max(this.node.engine.options.changeHistoryMs, 2 * TICK_MS);

@@ -31,10 +31,7 @@ export interface FeedNode {
   receivesLog(): boolean;
   /** Asks the leader to announce each commit immediately, until the returned function is called. */
   addLocalReader(): () => void;
-  /**
-   * Asks the other members to retain the versions of these databases. Resolves once they have responded, or after a
-   * short wait. Never rejects.
-   */
+  /** Asks the other members to retain these databases' versions. Resolves when they respond or after a short wait. Never rejects. */
   askToRetain(keys: readonly string[]): Promise<void>;
   close(): void;
 }

@@ -204,10 +204,7 @@ export class SegmentLoader {
     for (const name of names) if (name.startsWith(TORN_PREFIX)) await this.#files.remove(this.#path(name));
   }
 
-  /**
-   * Moves damaged segments aside and trims padded ones. Call only after closing the open segments, whose indexes follow the last
-   * closed one.
-   */
+  /** Moves damaged segments aside and trims padded segments. Call it after closing the open segments, whose indexes depend on them. */
   async #repairClosedSegments(): Promise<void> {
     for (const { name, error } of this.#damagedSegments) {
       await this.#files.rename(this.#path(name), this.#path(DAMAGED_PREFIX + name));

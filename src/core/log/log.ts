@@ -82,10 +82,7 @@ export interface ExistingLog {
   readonly state: LoadedState;
 }
 
-/**
- * `failed`: an append, a truncation or the installation of a snapshot has failed. Nothing can be appended until
- * `recover` has resolved.
- */
+/** 'failed' follows a failed append, truncation or snapshot install. Nothing can be appended until `recover` has resolved. */
 type State = 'idle' | 'appending' | 'failed';
 
 const OPEN_HINTS: Readonly<Partial<Record<FileErrorCode, string>>> = {
@@ -155,10 +152,7 @@ export class Log {
     this.#lastIndex = this.#segments[this.#segments.length - 1]?.lastIndex ?? loaded.firstIndex - 1;
   }
 
-  /**
-   * Opens a directory, and creates it if it does not exist. Rejects with DqliteError DAMAGED, LOCKED or IO. A damaged
-   * directory stays unchanged.
-   */
+  /** Opens or creates a directory. Rejects with DqliteError DAMAGED, LOCKED or IO. A damaged directory is left unchanged. */
   static async open(options: LogOptions): Promise<Log> {
     const { files, directory } = options;
     try {
@@ -218,9 +212,7 @@ export class Log {
     }
   }
 
-  /**
-   * Whether the directory has no entries, no snapshot and no vote. An interrupted `bootstrap` may have stored term 1.
-   */
+  /** Whether the directory has no entries, no snapshot and no vote. An interrupted `bootstrap` may have stored term 1. */
   get isNew(): boolean {
     return isNew(this.#metadata, this.#snapshot, this.#segments);
   }
@@ -347,10 +339,7 @@ export class Log {
     if (this.#files.isCheckDue) await this.#files.check();
   }
 
-  /**
-   * Makes `checkFiles` call `restore` when another process has removed or changed this file. The node must write it
-   * through `ExistingLog.files`.
-   */
+  /** Makes `checkFiles` call `restore` if another process removes or changes the file. Write the file only via `ExistingLog.files`. */
   protect(name: string, restore: () => Promise<void>): void {
     this.#watchedFiles.watch(name);
     this.#restorers.set(name, restore);
@@ -463,10 +452,7 @@ export class Log {
     return this.#isRepaired;
   }
 
-  /**
-   * Makes the log writable again after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes what was
-   * begun, and checks that there is space.
-   */
+  /** Makes the log writable after a failed `append`, `truncate` or `installSnapshot`: finishes or undoes it, and checks for space. */
   async recover(): Promise<void> {
     assert(this.#state === 'failed', 'nothing has failed');
     if (this.#unfinishedStep !== undefined) {

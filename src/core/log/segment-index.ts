@@ -1,7 +1,4 @@
-/**
- * The position of each entry in one segment file, so that old entries can be read from the disk. This takes about 35
- * bytes of memory per entry.
- */
+/** The position of each entry in one segment file, for reading old entries from disk. Uses about 35 bytes of memory per entry. */
 
 import { assert } from '../../base/lib/assert.ts';
 import type { RaftEntryType, Index, Term } from '../raft/index.ts';

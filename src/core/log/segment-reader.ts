@@ -35,9 +35,7 @@ export class SegmentReader {
     this.#directory = directory;
   }
 
-  /**
-   * Reads entries. Rejects with DqliteError DAMAGED if a file is missing or was changed, otherwise with `FileError`.
-   */
+  /** Reads entries. Rejects with DqliteError DAMAGED if a file is missing or was changed, otherwise with `FileError`. */
   read(wanted: readonly WantedEntry[]): Promise<RaftEntry[]> {
     return this.#enqueue(async () => {
       const entries: RaftEntry[] = [];

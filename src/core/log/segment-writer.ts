@@ -94,10 +94,7 @@ export class SegmentWriter {
     return Math.max(this.usedBytes, SEGMENT_HEADER_SIZE);
   }
 
-  /**
-   * Writes a batch; durable when it resolves. If it rejects, only `repair` or `abandon` may follow. `blocking`: see
-   * `File`.
-   */
+  /** Writes a batch; durable when it resolves. If it rejects, only `repair` or `abandon` may follow. `blocking`: see `File`. */
   async write(header: Uint8Array, data: readonly Uint8Array[], blocking = false): Promise<void> {
     const pieces: Uint8Array[] = this.usedBytes === 0 ? [encodeSegmentHeader(), header, ...data] : [header, ...data];
     let end = this.usedBytes;

@@ -1,7 +1,4 @@
-/**
- * Writes the content of a snapshot to a file as an LZ4 frame, and buffers it, so that many small chunks need only a few
- * writes.
- */
+/** Writes the content of a snapshot to a file as an LZ4 frame, and buffers it, so that many small chunks need only a few writes. */
 
 import { StoredFrameWriter } from '../disk-format/index.ts';
 import type { File } from '../../base/host/types.ts';

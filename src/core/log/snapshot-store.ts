@@ -57,9 +57,7 @@ export interface SnapshotContent {
 /** A snapshot from another node. It is in a temporary file until it is published or discarded. */
 export interface ReceivedSnapshot {
   readonly snapshot: Snapshot;
-  /**
-   * Writes the next bytes. The caller can reuse them when it resolves. Rejects with DecodeError if they are invalid.
-   */
+  /** Writes the next bytes. The caller can reuse them when it resolves. Rejects with DecodeError if they are invalid. */
   push(bytes: Uint8Array): Promise<void>;
   /** Must be called after the last byte. Rejects like `push`. */
   finish(): Promise<void>;
@@ -257,10 +255,7 @@ export class SnapshotStore {
     });
   }
 
-  /**
-   * Opens a snapshot. Its content stays readable even if this store removes the snapshot meanwhile. Reading it rejects
-   * with DqliteError DAMAGED.
-   */
+  /** Opens a snapshot, which stays readable even if this store removes it. Reading damaged content rejects with DqliteError DAMAGED. */
   async open(snapshot: SnapshotFileName, mayShare = false): Promise<SnapshotStream> {
     const stored = this.databasesOf(snapshot);
     const explain = (error: unknown): unknown => this.#toDamageError(snapshot, error);
@@ -299,9 +294,7 @@ export class SnapshotStore {
     );
   }
 
-  /**
-   * Writes a snapshot and then removes the oldest ones. When it resolves, the snapshot is durable and the newest one.
-   */
+  /** Writes a snapshot and then removes the oldest ones. When it resolves, the snapshot is durable and the newest one. */
   async write(meta: Omit<Snapshot, 'timestampMs'>, content: SnapshotContent): Promise<Snapshot> {
     const snapshot = this.#withTimestamp(meta);
     try {

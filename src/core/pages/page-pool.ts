@@ -95,10 +95,7 @@ export class PagePool {
     return hasWaited;
   }
 
-  /**
-   * Returns a view of a page's image. A cold page is copied to `buffer`, or to new memory. Meant for bulk reads, so it
-   * does not fill the cache.
-   */
+  /** Returns a view of a page's image, or a copy of a cold page in `buffer` or new memory. For bulk reads: does not fill the cache. */
   content(image: number, stored: StoredVersion, page: number, buffer?: Uint8Array): Uint8Array {
     return image === COLD ? this.coldPage(stored, page, buffer) : this.slabs.view(image);
   }

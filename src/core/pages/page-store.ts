@@ -40,10 +40,7 @@ export interface PageBatch {
   readonly version: number;
   /** The size of the database after the batch, in pages. */
   readonly size: number;
-  /**
-   * Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section
-   * 4.4).
-   */
+  /** Whether the database becomes smaller or is deleted. C dqlite 1.11.1 cannot apply that (raft and disk spec section 4.4). */
   readonly shrinks: boolean;
   /** The changed pages, without those beyond the size. */
   readonly pages: readonly number[] | Int32Array;
@@ -85,10 +82,7 @@ export class PageStore implements SqlitePages {
   readonly #holds = new Set<VersionPin[]>();
   mayShrink = true;
 
-  /**
-   * Creates a database with one version, which is committed. By default this is version 1 of a new database, with one
-   * page (raft and disk spec section 4.4).
-   */
+  /** Creates a database with one committed version: `shared`, or a new one-page database (raft and disk spec section 4.4). */
   constructor(pool: PagePool, shared?: SharedVersion) {
     const { version, size, stored } = shared ?? { version: 1, size: 1, stored: NOTHING_STORED };
     this.pool = pool;
@@ -365,10 +359,7 @@ export class PageStore implements SqlitePages {
     return oldest.batch;
   }
 
-  /**
-   * Publishes and commits changes from the log or from a leader. There must be no uncommitted versions. Returns the
-   * changes as a batch.
-   */
+  /** Publishes and commits changes from the log or from a leader. There must be no uncommitted versions. Returns the changes as a batch. */
   apply(change: WriteSet | StoredChange): PageBatch {
     assert(this.#newest === this.committed, 'changes of another node cannot follow uncommitted ones');
     try {
@@ -383,10 +374,7 @@ export class PageStore implements SqlitePages {
     return this.commit();
   }
 
-  /**
-   * Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets
-   * its own images.
-   */
+  /** Like `apply`, for a copy of another database's version with a new page 1. The copy shares the cold pages, and gets its own images. */
   applyCopy({ size, images, stored }: PageMapping, firstPage: Uint8Array): PageBatch {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;

@@ -28,10 +28,7 @@ const INVALIDATED = new Error('concurrent commits invalidated this read');
 /** Returns the cells of an empty table, for use while no database is attached. */
 const emptyCells = (): Int32Array => new Int32Array(cellIndex(SIZE_PAGE) + 2);
 
-/**
- * Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a
- * timeout.
- */
+/** Requests a page for the cache of a partial mirror, and blocks while `answers[0]` is `seen`. Returns false after a timeout. */
 export type FetchPage = (page: number, answers: Int32Array, seen: number) => boolean;
 
 const scratch = new Uint8Array(PAGE_SIZE);
@@ -51,10 +48,7 @@ export class SharedPages implements SqlitePages {
   /** The version that the read sees, relative to the table's first version, and the size of the database. */
   #version = 0;
   #size = 0;
-  /**
-   * The version number shown to SQLite. SQLite keeps its page cache while this number is unchanged, so it is also incremented
-   * after an invalidated read.
-   */
+  /** The version number shown to SQLite. Incrementing it makes SQLite drop its page cache, as needed after an invalidated read. */
   #sqliteVersion = 1;
   /** A version that the node has started to write into the table, and may not have finished. */
   #nextVersion = 0;

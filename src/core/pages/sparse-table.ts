@@ -18,9 +18,7 @@ import { NOTHING_STORED } from './stored-version.ts';
 
 const MAX_PAGE_VERSION = 2 ** 31 - 1;
 
-/**
- * Returns the cache key of a page's content. `firstVersion` is the version from which the table's page versions count.
- */
+/** Returns the cache key of a page's content. `firstVersion` is the version from which the table's page versions count. */
 export const cacheKey = (firstVersion: number, pageVersion: number): number => (firstVersion + pageVersion) | 0;
 
 export class SparseTable {

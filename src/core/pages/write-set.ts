@@ -172,9 +172,7 @@ export class WriteSet {
     return { size, stored: base.stored, images: new Map([...base.images, ...this.images]) };
   }
 
-  /**
-   * If the set has spilled, completes its version in the page file. Throws like `PageFile`, and the set stays valid.
-   */
+  /** If the set has spilled, completes its version in the page file. Throws like `PageFile`, and the set stays valid. */
   finish(): StoredChange | undefined {
     if (this.#writer === undefined) return undefined;
     const writer = this.#spill();

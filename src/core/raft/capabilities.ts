@@ -3,15 +3,9 @@
 import type { PeerProgress } from './progress.ts';
 
 export interface Capabilities {
-  /**
-   * Whether a member runs C dqlite 1.11.1, or may run it because it has not replied yet (design rules, "Shrinking
-   * databases").
-   */
+  /** Whether a member runs C dqlite 1.11.1, or may run it because it has not replied yet (design rules, "Shrinking databases"). */
   readonly hasOldMembers: boolean;
-  /**
-   * Whether all members can apply transaction parts. A member that has not replied yet is assumed to support them; if it does
-   * not, it gets a snapshot instead.
-   */
+  /** Whether all members can apply transaction parts. A member that has not replied is assumed to, and gets a snapshot if it cannot. */
   readonly acceptsParts: boolean;
   /** Whether all members can apply fork commands, with the same assumption as `acceptsParts`. */
   readonly acceptsForks: boolean;

@@ -194,10 +194,7 @@ export class Core {
     this.emit({ kind: 'finished', request, error });
   }
 
-  /**
-   * Sets term and vote. Terms never decrease, and a vote is never changed within a term (design rules, "One vote per
-   * term").
-   */
+  /** Sets term and vote. Terms never decrease, and a vote is never changed within a term (design rules, "One vote per term"). */
   setTerm(term: Term, votedFor: ServerId | undefined): void {
     assert(
       term > this.#term || (term === this.#term && this.#votedFor === undefined),

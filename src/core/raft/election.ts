@@ -288,10 +288,7 @@ export class Election {
     this.#countVote(from.id);
   }
 
-  /**
-   * Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is
-   * durable.
-   */
+  /** Handles the leader's request to take over: starts an election without a pre-vote, as soon as this node's log is durable. */
   timeoutNow(from: RaftPeer, message: TimeoutNow): void {
     const core = this.#core;
     this.#pendingTimeoutNow = undefined;

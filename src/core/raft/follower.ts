@@ -350,10 +350,7 @@ export class Follower {
     return lastIndex <= commitIndex || log.termAt(lastIndex) === lastTerm;
   }
 
-  /**
-   * Acknowledges a snapshot whose last entry is already in this node's log, as soon as that entry is durable. Returns whether the
-   * log has the entry.
-   */
+  /** If the log has the snapshot's last entry, acknowledges the snapshot once that entry is durable, and returns true. */
   #acknowledgeIfKnown(from: RaftPeer, message: InstallSnapshot): boolean {
     const core = this.#core;
     if (!this.#hasLastEntryOf(message)) return false;

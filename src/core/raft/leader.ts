@@ -82,10 +82,7 @@ export class Leader {
     this.#syncProgress();
   }
 
-  /**
-   * Appends a barrier. Committing it commits the entries of earlier terms. Once the host has applied the barrier, it
-   * has applied those entries too.
-   */
+  /** Appends a barrier, whose commit also commits the entries of earlier terms. The host applies those entries before the barrier. */
   appendBarrier(): void {
     this.#append([{ type: 'barrier', data: BARRIER_DATA }]);
   }
@@ -334,10 +331,7 @@ export class Leader {
     else if (core.commit(lastIndex)) this.#changeCommitted();
   }
 
-  /**
-   * Ends this leadership: answers the requests that still wait for it. After TimeoutNow, a transfer is answered when
-   * the next leader is known.
-   */
+  /** Ends this leadership and answers its pending requests. A transfer that has sent TimeoutNow waits for the next leader. */
   end(): void {
     const core = this.#core;
     this.confirmation.end();

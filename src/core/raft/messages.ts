@@ -44,9 +44,7 @@ export interface AppendEntries {
 export interface AppendEntriesResult {
   readonly kind: 'appendEntriesResult';
   readonly term: Term;
-  /**
-   * 0 if accepted. Otherwise the previous index of the rejected message, or the last index of the rejected snapshot.
-   */
+  /** 0 if the message was accepted. Otherwise the rejected message's previous index, or the rejected snapshot's last index. */
   readonly rejected: Index;
   /**
    * If accepted: the last durable index. dqlite-node counts only entries that it has compared with the leader's log; C

@@ -57,10 +57,7 @@ export interface RaftOptions {
   readonly mayOweLease?: boolean;
   /** The index of the configuration that this node was last bound to (see `witness.ts`). The default, 0, means none. */
   readonly witnessIndex?: Index;
-  /**
-   * Returns whether a command is a transaction part, which some members cannot apply (design rules, "Large transactions"). The
-   * default always returns false.
-   */
+  /** Returns whether a command is a transaction part, which some members cannot apply (design rules, "Large transactions"). */
   readonly isPart?: (data: Uint8Array) => boolean;
   /** Returns whether a command is a fork, which some members cannot apply (design rules, "Forks"). */
   readonly isFork?: (data: Uint8Array) => boolean;

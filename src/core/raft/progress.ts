@@ -35,10 +35,7 @@ interface InflightMessage {
   readonly bytes: number;
 }
 
-/**
- * A message that a C member has not answered yet. An acknowledgement of it proves that the logs match up to
- * `lastIndex`.
- */
+/** A message that a C member has not answered yet. An acknowledgement of it proves that the logs match up to `lastIndex`. */
 interface UnackedMessage {
   readonly previousIndex: Index;
   readonly lastIndex: Index;
@@ -208,9 +205,7 @@ export class PeerProgress {
     this.isWaiting = false;
   }
 
-  /**
-   * Records that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate.
-   */
+  /** Records that the member has rejected a snapshot, or has not acknowledged it in time. The first retry is immediate. */
   snapshotFailed(nowMs: number): void {
     if (this.failedSnapshots > 0) {
       this.nextSnapshotMs = nowMs + Math.min(SNAPSHOT_PAUSE_MS * 2 ** this.failedSnapshots, MAX_SNAPSHOT_PAUSE_MS);
@@ -245,10 +240,7 @@ export class PeerProgress {
     if (this.state === 'probe') this.isWaiting = true;
   }
 
-  /**
-   * Handles an acknowledgement of `lastIndex` and stops tracking the message that it answers. Returns the highest index at which
-   * the logs are proven to match.
-   */
+  /** Matches an acknowledgement to the message that it answers. Returns the highest index at which the logs are proven to match. */
   provenMatch(lastIndex: Index, barrierIndex: Index): Index {
     if (!this.mayOverstateMatch(barrierIndex)) {
       if (this.#unacked.length > 0) this.#unacked = [];

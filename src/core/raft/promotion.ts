@@ -41,10 +41,7 @@ export class Promotion {
     return false;
   }
 
-  /**
-   * Returns whether the server is down or too slow. `heardMs`: when it last replied, or when this leader began to
-   * replicate to it.
-   */
+  /** Returns whether the server is down or too slow. `heardMs`: when it last replied, or when this leader began to replicate to it. */
   hasFailed(nowMs: number, heardMs: number): boolean {
     if (nowMs - heardMs > Math.max(MAX_SILENCE_MS, 2 * this.#electionTimeoutMs)) return true;
     const elapsedMs = nowMs - this.#startMs;

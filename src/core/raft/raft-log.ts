@@ -120,10 +120,7 @@ export class RaftLog {
     return entries;
   }
 
-  /**
-   * Returns the index of the last entry up to `index` whose term is at most `term`. Entries above it cannot match a log
-   * that has `term` at `index`.
-   */
+  /** Returns the last index up to `index` whose term is at most `term`. No later entry can match a log that has `term` at `index`. */
   lastIndexOfTerm(index: Index, term: Term): Index {
     for (let i = this.#runs.length - 1; i >= 0; i--) {
       const run = this.#runs[i]!;

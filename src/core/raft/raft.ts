@@ -38,10 +38,7 @@ const unknownClusterMessage = (peer: RaftPeer, self: ServerId): string =>
   `"dqlite-node serve --join ${peer.address}" and its usual options. If that is a different cluster, remove the member from it: ` +
   `"dqlite-node cluster -s ${peer.address} remove ${self}"`;
 
-/**
- * The message kinds from which a node learns of a new leader. TimeoutNow is excluded, because a node accepts it only from the
- * leader that it already follows.
- */
+/** The message kinds from which a node learns of a new leader. TimeoutNow is accepted only from the leader already being followed. */
 const LEADER_MESSAGE_KINDS = { appendEntries: true, readProbe: true, installSnapshot: true };
 
 /**
@@ -217,10 +214,7 @@ export class Raft {
     return log.forgetOldestData();
   }
 
-  /**
-   * Handles one input. Returns the outputs, which the host must carry out in their order. `nowMs`: the monotonic clock,
-   * freshly read for this call.
-   */
+  /** Handles one input and returns the outputs, which the host must execute in order. `nowMs` is a fresh monotonic clock reading. */
   // oxlint-disable-next-line max-lines-per-function -- a list: one case for each input
   step(input: RaftInput, nowMs: number): RaftOutput[] {
     const core = this.#core;
@@ -445,10 +439,7 @@ export class Raft {
     return false;
   }
 
-  /**
-   * Handles the peer's list of members. The peer belongs to this cluster if the list names it, and also names a known
-   * member other than this node.
-   */
+  /** Handles a peer's member list. The peer belongs to this cluster if the list has the peer and a known member besides this node. */
   #membersRead(from: RaftPeer, servers: readonly RaftPeer[]): void {
     const core = this.#core;
     const isMember = servers.some(({ id, address }) => id === from.id && address === from.address);

@@ -56,10 +56,7 @@ export class Reads {
     this.isLeasing = isLeasing;
   }
 
-  /**
-   * Ends leases for this term. Must be called before TimeoutNow is sent, because voters then accept another candidate
-   * at once.
-   */
+  /** Ends leases for this term. Must be called before TimeoutNow is sent, because voters then accept another candidate at once. */
   endLeases(): void {
     this.isLeasing = false;
   }

@@ -38,10 +38,7 @@ export function decodeDemotion(data: Uint8Array): ServerId | undefined {
   return view.getBigUint64(0, true) === DEMOTION_MAGIC ? view.getBigUint64(8, true) : undefined;
 }
 
-/**
- * Returns the next demotion or promotion needed to restore a voter, if any. `demotion` is the latest demotion that the leader has
- * not yet tried to undo.
- */
+/** Returns the next role change needed to restore a voter. `demotion` is the latest demotion that this node has not tried to undo. */
 export function nextRestoration(
   { current, currentIndex }: Configurations,
   progress: ReadonlyMap<ServerId, PeerProgress>,

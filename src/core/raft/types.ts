@@ -76,10 +76,7 @@ export type RaftInput =
   | { readonly kind: 'release' }
   /** Makes this node the only member of a new cluster. Its log must be empty or hold only an installed snapshot. */
   | { readonly kind: 'found'; readonly snapshot?: SnapshotInfo }
-  /**
-   * Sent every heartbeat interval. Apart from `hurry` and `announce`, this is the core's only timer, so timeouts take effect at
-   * the next tick.
-   */
+  /** Sent every heartbeat interval. Timeouts take effect at the next tick: the only other timers are `hurry` and `announce`. */
   | { readonly kind: 'tick' }
   /** A message from a peer, which named itself in CONNECT. InstallSnapshot comes as `snapshotOffered` instead. */
   | { readonly kind: 'received'; readonly from: PeerSender; readonly message: Exclude<RaftMessage, InstallSnapshot> }
@@ -95,10 +92,7 @@ export type RaftInput =
   /** Appends entries. Ignored (no outputs, unchanged last index) unless `canPropose`. */
   | { readonly kind: 'propose'; readonly entries: readonly ProposedEntry[] }
   | { readonly kind: 'change'; readonly request: RequestId; readonly change: MembershipChange }
-  /**
-   * Hands the leadership to `target`; 0: to the most up-to-date voter. The host must drain first (design rules,
-   * "Drain").
-   */
+  /** Transfers leadership to `target`, or to the most up-to-date voter if it is 0. The host must drain first (design rules, "Drain"). */
   | { readonly kind: 'transfer'; readonly request: RequestId; readonly target: ServerId }
   /** Asks for proof that this node still leads, for reads that were already executed. */
   | { readonly kind: 'read'; readonly request: RequestId }

@@ -84,9 +84,7 @@ export class ClusterIdentity {
     return this.#file.write(this.#self, { [PROVISIONAL_KEY]: id });
   }
 
-  /**
-   * Adopts the identity if this node has none yet. If it cannot be written, the node learns it again after a restart.
-   */
+  /** Adopts the identity if this node has none yet. If it cannot be written, the node learns it again after a restart. */
   learn(id: string): void {
     if (this.#id !== undefined) return;
     this.#id = id;

@@ -10,9 +10,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { decodeAscii } from '../../base/lib/user-text.ts';
 import type { ServerId } from '../raft/index.ts';
 
-/**
- * The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished.
- */
+/** The value of the `state` line during an automatic restore. An empty log then means the restore is unfinished. */
 export const RESTORING = 'restoring';
 
 /**
@@ -102,10 +100,7 @@ export class IdFile {
     if (this.#isChanged) await this.restore();
   }
 
-  /**
-   * Replaces the file. `changes` sets further lines; the value undefined removes a line. Durable when it resolves.
-   * Rejects with FileError.
-   */
+  /** Durably replaces the file. `changes` sets lines by key, and an undefined value removes a line. Rejects with FileError. */
   write(self: Identity, changes: Changes = {}): Promise<void> {
     this.change(self, changes);
     this.#isChanged = false;

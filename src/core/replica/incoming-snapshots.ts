@@ -39,10 +39,7 @@ export class IncomingSnapshots {
     this.#warnings = warnings;
   }
 
-  /**
-   * Called when a peer begins to send a snapshot. Returns the receiver for its content, or undefined if this node
-   * rejects it.
-   */
+  /** Called when a peer begins to send a snapshot. Returns the receiver for its content, or undefined if this node rejects it. */
   offer(from: PeerSender, message: InstallSnapshot, size: number): SnapshotReceiver | undefined {
     const { engine, raft } = this.#loop;
     const isMember = findServer(raft.configuration, from.id) !== undefined;

@@ -21,9 +21,7 @@ export interface LeaderWatchOptions {
 
 /** Added to two heartbeat intervals, because timers may be late. */
 export const EXTRA_SILENCE_MS = 100;
-/**
- * The leader's address must accept a connection within this time. It is longer than a round trip to another continent.
- */
+/** The leader's address must accept a connection within this time. It is longer than a round trip to another continent. */
 export const CONNECT_TIMEOUT_MS = 400;
 /** `#silenceMs` doubles at each check of a busy leader, and shrinks by this factor while heartbeats arrive. */
 const SILENCE_DECAY = 0.8;

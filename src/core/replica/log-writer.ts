@@ -131,10 +131,7 @@ export class LogWriter {
     return work.kind === 'truncate' ? this.#truncate(work.firstIndex) : this.#log.installSnapshot(work.received);
   }
 
-  /**
-   * Truncates the log, retrying while the disk is full or too many files are open. The removed entries were never committed, so
-   * no client is waiting.
-   */
+  /** Truncates the log, retrying while the disk is full or too many files are open. No client waits for these uncommitted entries. */
   async #truncate(firstIndex: Index): Promise<void> {
     let attempt = (): Promise<void> => this.#log.truncate(firstIndex);
     for (;;) {

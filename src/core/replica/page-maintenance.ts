@@ -240,10 +240,7 @@ export class PageMaintenance {
     this.#events.snapshotsWanted();
   }
 
-  /**
-   * Verifies the tables of the newest snapshot in turn. The position is derived from the time of day, so a restart does
-   * not reset it.
-   */
+  /** Verifies the tables of the newest snapshot in turn. The position is derived from the time of day, so a restart does not reset it. */
   async #scrub(): Promise<void> {
     const { clock, log } = this.#loop;
     const tables = this.#tablesOf(log.storedDatabases);

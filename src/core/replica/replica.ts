@@ -323,9 +323,7 @@ export class Replica implements Replicator, CoreLoop {
     this.guardedStep({ kind: 'received', from, message: applicable });
   }
 
-  /**
-   * Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them.
-   */
+  /** Drops the first entry that this node could not apply, and all entries after it. The node never acknowledges them. */
   #dropUnsupported(from: RaftPeer, message: AppendEntries): AppendEntries {
     const refusal = this.#applier.findInapplicableEntry(message, this.#snapshots.logBytes);
     if (refusal === undefined) return message;
@@ -358,10 +356,7 @@ export class Replica implements Replicator, CoreLoop {
 
   // --- Ending ---------------------------------------------------------------------------------------------------
 
-  /**
-   * Stops the loop, and resolves when all proposals are written. Takes a final snapshot if other dqlite versions could not use
-   * the log as it is.
-   */
+  /** Stops the loop after all proposals are written. Takes a final snapshot if other dqlite versions could not use the log. */
   async stop(): Promise<void> {
     if (!this.#hasFailed) await this.#snapshots.waitForTransactionParts();
     this.#ticker?.cancel();

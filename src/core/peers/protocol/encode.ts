@@ -23,10 +23,7 @@ const COPIED_SIZE_MAX = 64 * 1024;
 /** Messages are encoded here and then copied, which is faster than allocating a buffer for each. */
 const scratch = new Writer();
 
-/**
- * Returns the pieces of a message, which must be sent one after the other. Large entry data is not copied: the pieces
- * are the data of the entries themselves.
- */
+/** Returns the buffers of a message, to be sent in order. Large entry data is returned as is, without copying. */
 export function encodeMessage(message: Exclude<RaftMessage, InstallSnapshot>): Uint8Array[] {
   switch (message.kind) {
     case 'appendEntries':
