@@ -95,7 +95,7 @@ export class SimulatedObjects {
 
   #store(name: string, bytes: Uint8Array, nowMs: number): Uint8Array {
     const listedAtMs = this.stored.get(name)?.listedAtMs ?? nowMs + this.#random.float() * this.faults.listLagMs;
-    this.stored.set(name, { bytes, listedAtMs: listedAtMs });
+    this.stored.set(name, { bytes, listedAtMs });
     return bytes;
   }
 
@@ -119,7 +119,7 @@ export class SimulatedObjects {
 
   #list(directory: string, { after = '', limit }: ListOptions, nowMs: number): ListedObject[] {
     const sizes = new Map<string, number>();
-    for (const [key, { bytes, listedAtMs: listedAtMs }] of this.stored) {
+    for (const [key, { bytes, listedAtMs }] of this.stored) {
       if (!key.startsWith(directory) || (this.faults.listLagMs > 0 && listedAtMs > nowMs)) continue;
       const slash = key.indexOf('/', directory.length);
       const name = key.slice(directory.length, slash === -1 ? undefined : slash + 1);
