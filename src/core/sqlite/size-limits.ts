@@ -15,7 +15,7 @@ const RESERVED_BYTES = 64 * 2 ** 20;
 
 export const OLD_MEMBER_TEXT = 'a member of the cluster runs a dqlite version that keeps its databases in memory';
 
-/** The error for a transaction that makes a database larger than `PageStore.mayHave` allows. */
+/** The error for a transaction that makes a database larger than `PageStore.allowsSize` allows. */
 export function databasesFullText({ limits }: { readonly limits: Readonly<PageLimits> }): string {
   return (
     `the databases on this node would exceed ${limits.maxDatabasePages * PAGE_SIZE} bytes (maxDatabaseBytes): ` +
