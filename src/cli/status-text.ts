@@ -36,10 +36,10 @@ const REWORDINGS: readonly (readonly [value: RegExp, text: string])[] = [
   [/^one more node may fail/, 'can tolerate 1 node failure'],
   [/^(\d+) more nodes may fail/, 'can tolerate $1 node failures'],
   [/^no further node may fail/, 'cannot tolerate a node failure'],
-  [/no server leaderText/, 'there is no leader'],
+  [/no server leads/, 'there is no leader'],
   [/: no server leads$/, ''],
   [/^(\S+) is gone:/, '$1 is down:'],
-  [/(: |: it )leaderText( in term \d+)?$/, '$1claims to be the leader$2'],
+  [/(: |: it )leads( in term \d+)?$/, '$1claims to be the leader$2'],
   [/cluster without identity$/, 'a cluster that has no ID'],
 ];
 

@@ -35,7 +35,7 @@ test('yields to the event loop between statements or requests after 10 ms', asyn
   assert.equal(turns, COUNT);
 
   const response = { once: () => {}, writeHead: () => response, end: () => {} };
-  const exchange = { response, seen: () => undefined } as unknown as Exchange;
+  const exchange = { response, readToken: () => undefined } as unknown as Exchange;
   const keeper = { slicer: new TimeSlicer(clock), unread, admit: () => {}, keep: () => '', baseUrl: undefined };
   await pipeline(exchange, stream, { requests: Array(COUNT).fill({ type: 'get_autocommit' }) }, keeper);
   assert.equal(turns, 2 * COUNT);
