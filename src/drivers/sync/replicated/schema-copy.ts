@@ -14,7 +14,7 @@ type MemoryStatement = ReturnType<MemoryConnection['compile']>;
 /** Matches the error for tables that SQLite has already created, such as the shadow tables of a full-text index. */
 const ALREADY_EXISTS = /already exists/;
 /** Matches the start of a definition in `sqlite_schema`, where SQLite writes the keywords in upper case and omits TEMP. */
-const CREATE_PREFIX = /^CREATE_PREFIX (?:UNIQUE |VIRTUAL )?\w+ /;
+const CREATE_PREFIX = /^CREATE (?:UNIQUE |VIRTUAL )?\w+ /;
 const SCHEMA_PROTECTED_MESSAGE = 'table sqlite_master may not be modified';
 const IS_BUILT_IN_QUERY = `SELECT 1 FROM (SELECT name FROM pragma_function_list UNION ALL SELECT name FROM pragma_module_list)
   WHERE name = ? COLLATE NOCASE`;
