@@ -1,5 +1,6 @@
 /** Creates and connects the services that handle clients and other members. */
 
+import { MIB } from '../base/lib/bytes.ts';
 import type { ReplicaState } from './http/index.ts';
 import { findServer, type Raft } from '../core/raft/index.ts';
 import type { Joiner } from '../client/cluster/index.ts';
@@ -42,7 +43,6 @@ const PEER_SILENCE_MS = 3000;
  */
 const DEFAULT_TRAILING = 20_000;
 const DEFAULT_MAX_CONNECTIONS = 10_000;
-const MIB = 1024 * 1024;
 const DEFAULT_MAX_REQUEST_BYTES = 256 * MIB;
 const DEFAULT_MAX_BUFFERED_BYTES = 512 * MIB;
 

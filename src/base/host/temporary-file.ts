@@ -4,12 +4,12 @@ import { randomUUID } from 'node:crypto';
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
+import { MIB } from '../lib/bytes.ts';
 import { NodeBlockingFile } from './blocking-file.ts';
 import { reservedBytes, diskSpaceSync } from './disk-space.ts';
 import { fileError } from './file-error.ts';
 import { FileError, type TemporaryFile } from './types.ts';
 
-const MIB = 1024 ** 2;
 /** Caps the disk reserve. Temporary files are short-lived, so they may use more of a large disk than an archive may. */
 const MAX_RESERVED_BYTES = 4096 * MIB;
 /** Free space is checked whenever a file has grown by this much. */

@@ -5,6 +5,7 @@
  */
 
 export const WORD_SIZE = 8;
+export const MIB: number = 1024 * 1024;
 /** The page size of every replicated database, as in C dqlite. */
 export const PAGE_SIZE = 4096;
 

@@ -94,12 +94,8 @@ export class Retries {
         return await work(session, replica.pool);
       } catch (error) {
         if (session !== undefined) replica.pool.release(session, error);
-        if (
-          !(error instanceof DqliteError) ||
-          cancellation?.error !== undefined ||
-          !replica.shouldFallBack(plan, error)
-        )
-          throw error;
+        if (!(error instanceof DqliteError)) throw error;
+        if (cancellation?.error !== undefined || !replica.shouldFallBack(plan, error)) throw error;
       }
     }
     let firstTryMs: number | undefined;

@@ -4,7 +4,7 @@
  * response comes first (wire spec section 5.9).
  */
 
-import { DecodeError } from '../../base/lib/bytes.ts';
+import { DecodeError, viewOf } from '../../base/lib/bytes.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, encodeRequest, responseType, type WireFailure, type Frame } from '../../protocol/wire/index.ts';
 import type { Receiver, WireConnection } from './connection.ts';
@@ -141,7 +141,7 @@ export abstract class Call implements Receiver {
       }
       case responseType.result: {
         if (body.length < 16) throw new DecodeError('truncated result', 0);
-        const view = new DataView(body.buffer, body.byteOffset, body.length);
+        const view = viewOf(body);
         const counters = { lastInsertId: view.getBigInt64(0, true), changes: Number(view.getBigUint64(8, true)) };
         this.counters = counters;
         // Ignore the count unless the statement changes rows, because it may be left over from another caller's

@@ -6,7 +6,7 @@
  */
 
 import { assert } from '../../base/lib/assert.ts';
-import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, Writer, pad8 } from '../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, Reader, WORD_SIZE, Writer, pad8, viewOf } from '../../base/lib/bytes.ts';
 import { decodeReceipts, type LoggedReceipt } from './receipts.ts';
 
 const FORMAT = 1;
@@ -91,7 +91,7 @@ export class FramesCommand implements PageImages {
     if (pageSize !== PAGE_SIZE) throw new DecodeError(`unsupported page size ${pageSize}`, reader.offset - 2);
     reader.skip(2, 'unused');
     this.#bytes = reader.bytes;
-    this.#view = new DataView(reader.bytes.buffer, reader.bytes.byteOffset, reader.bytes.byteLength);
+    this.#view = viewOf(reader.bytes);
     this.#numbersOffset = reader.skip(this.count * PAGE_NUMBER_SIZE, 'page numbers');
     this.pagesOffset = reader.skip(this.count * PAGE_SIZE, 'pages');
     this.source = type === commandType.fork ? reader.textBytes('source name') : undefined;
@@ -181,7 +181,7 @@ export function writeFrames(
   const nameSize = pad8(name.length + 1);
   const numbersOffset = offset + FRAMES_FIXED_SIZE + nameSize;
   const pagesOffset = numbersOffset + pages.count * PAGE_NUMBER_SIZE;
-  const view = new DataView(target.buffer, target.byteOffset, target.byteLength);
+  const view = viewOf(target);
 
   target.fill(0, offset, numbersOffset);
   view.setUint8(offset, FORMAT);

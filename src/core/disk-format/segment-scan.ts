@@ -4,7 +4,7 @@
  * 5.7). `findLaterBatch` helps to distinguish a torn write from damage.
  */
 
-import { DecodeError, Reader, WORD_SIZE } from '../../base/lib/bytes.ts';
+import { DecodeError, Reader, WORD_SIZE, viewOf } from '../../base/lib/bytes.ts';
 import { crc32 } from '../../base/lib/crc32.ts';
 import { type FileScan, FileWindow } from './file-window.ts';
 import {
@@ -108,7 +108,7 @@ export function* findLaterBatch(fileSize: number, start: number): FileScan<numbe
  * first descriptor must be possible in a file with `sizeLeft` more bytes. Batches begin only at multiples of a word.
  */
 function findCandidate(bytes: Uint8Array, sizeLeft: number): number | undefined {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+  const view = viewOf(bytes);
   for (let offset = 0; offset + batchHeaderSize(1) <= bytes.length; offset += WORD_SIZE) {
     const count = view.getUint32(offset + 8, true);
     if (count === 0 || count > BATCH_ENTRIES_MAX || view.getUint32(offset + 12, true) !== 0) continue;

@@ -1,5 +1,6 @@
 /** Settings and limits of the engine. An error caused by a limit names that limit. */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import type { SqliteLimits } from '../sqlite/index.ts';
 
 export interface EngineOptions {
@@ -79,8 +80,6 @@ export interface EngineOptions {
   readonly maxEntryBytes: number;
   readonly sqlite: SqliteLimits;
 }
-
-const MIB = 1024 * 1024;
 
 export const defaultEngineOptions: EngineOptions = {
   busyTimeoutMs: 5000,

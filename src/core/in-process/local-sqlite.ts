@@ -9,6 +9,7 @@
  * pages to the leader.
  */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import type { ThreadHost } from '../../base/host/index.ts';
 import { openMailbox, type Mailbox, type MessagePort } from '../../base/host/mailbox.ts';
 import type { OpenBlocking } from '../../base/lib/blocking-file.ts';
@@ -39,7 +40,6 @@ const MAX_MS = 10;
 const FETCH_MS = 60_000;
 
 const NO_LIMIT = { maxStepMs: 0 };
-const MIB = 2 ** 20;
 const LIMITS: SqliteLimits = {
   maxValueBytes: 128 * MIB,
   maxTransactionBytes: 0,

@@ -1,5 +1,6 @@
 /** Settings of the consensus core. */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import type { Configuration } from './configuration.ts';
 import type { RaftLog } from './raft-log.ts';
 import type { Index, ServerId, Term } from './types.ts';
@@ -65,7 +66,6 @@ export interface RaftOptions {
 
 export type RaftSettings = Required<RaftOptions>;
 
-const MIB = 1024 * 1024;
 /** The heartbeat interval and the two timeouts match C dqlite (raft and disk spec section 6.1). */
 const DEFAULTS = {
   seed: 1,

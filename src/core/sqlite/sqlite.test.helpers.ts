@@ -5,6 +5,7 @@
  */
 
 import assert from 'node:assert/strict';
+import { MIB } from '../../base/lib/bytes.ts';
 import { sameBytes } from '../../base/host/index.ts';
 import { SeededRandom } from '../../base/lib/random.ts';
 import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
@@ -28,8 +29,6 @@ import {
 
 export type Value = number | bigint | string | null | Buffer;
 export type Row = Value[];
-
-const MIB = 1024 * 1024;
 
 export const testLimits: SqliteLimits = {
   maxValueBytes: 128 * MIB,

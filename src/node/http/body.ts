@@ -1,5 +1,6 @@
 /** Reads request bodies within a memory limit. */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { decodeText } from '../../base/lib/user-text.ts';
 import { SMALL_REQUEST_BYTES, type RequestSender } from '../../core/server/index.ts';
@@ -9,7 +10,6 @@ import type { HttpMemory } from './memory.ts';
 import { object, type Fields } from './shape.ts';
 import { TimeSlicer } from './time-slicer.ts';
 
-const MIB = 1024 * 1024;
 /** Limit for one body that is read into memory. */
 export const MAX_BODY_BYTES: number = 64 * MIB;
 

@@ -1,13 +1,12 @@
 /** Buffers results before sending them, so that the client gets an error rather than a partial result. */
 
-import { Writer } from '../../base/lib/bytes.ts';
+import { Writer, MIB } from '../../base/lib/bytes.ts';
 import { SQLITE_TOOBIG } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, UnreadResponse, type UnreadResponses } from '../../core/engine/index.ts';
 import type { Exchange } from './exchange.ts';
 import { Failure } from './failure.ts';
 import type { JsonOutput } from './statement.ts';
 
-const MIB = 1024 * 1024;
 const MAX_BYTES = 64 * MIB;
 
 /** Buffers up to this size are reused, because allocating one takes as long as writing the rows into it. */

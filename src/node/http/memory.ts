@@ -1,9 +1,9 @@
 /** Tracks the memory used by all HTTP clients of a node. */
 
+import { MIB } from '../../base/lib/bytes.ts';
 import type { Clock } from '../../base/host/types.ts';
 import { RequestMemory } from '../../core/server/index.ts';
 
-const MIB = 1024 * 1024;
 /** The total memory limit for requests in progress, over both HTTP and WebSockets. */
 const MAX_REQUEST_BYTES = 256 * MIB;
 

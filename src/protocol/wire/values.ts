@@ -13,6 +13,7 @@ import {
   pad8,
   textLength,
   uint32At,
+  viewOf,
 } from '../../base/lib/bytes.ts';
 import { type ValueType, valueType } from './codes.ts';
 import { writeText } from './text.ts';
@@ -174,7 +175,7 @@ export class ValueCursor {
   }
 
   #dataView(): DataView {
-    this.#view ??= new DataView(this.bytes.buffer, this.bytes.byteOffset, this.bytes.byteLength);
+    this.#view ??= viewOf(this.bytes);
     return this.#view;
   }
 }

@@ -1,5 +1,6 @@
 /** Turns the output of the row diff into the keys with which SQL finds those rows. */
 
+import { viewOf } from '../../base/lib/bytes.ts';
 import { fold } from '../../base/sql/quote.ts';
 import {
   fieldsOf,
@@ -44,7 +45,7 @@ export function* affectedIds({ before, after }: RowDelta, table: UndoTable): Gen
 
 /** Yields the row IDs in an R-Tree node. An interior node yields node numbers instead, which are harmless false positives. */
 function* cellIds(node: Uint8Array, { columns, auxiliaryColumns }: UndoTable): Generator<RowId> {
-  const view = new DataView(node.buffer, node.byteOffset, node.length);
+  const view = viewOf(node);
   const cellBytes = ID_BYTES + COORDINATE_BYTES * (columns.length - 1 - auxiliaryColumns);
   for (let cell = 0; cell < view.getUint16(NODE_COUNT_OFFSET); cell++) {
     yield toRowId([view.getBigInt64(NODE_HEADER_BYTES + cell * cellBytes)]);

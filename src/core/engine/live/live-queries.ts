@@ -3,6 +3,7 @@
  * subscriber is waiting for its next result. Subscribers with the same SQL and parameters share one query.
  */
 
+import { MIB } from '../../../base/lib/bytes.ts';
 import type { Clock } from '../../../base/host/types.ts';
 import { SQLITE_ERROR, SQLITE_NOMEM, SQLITE_TOOBIG } from '../../../base/lib/sqlite-codes.ts';
 import type { ParameterTuple } from '../../../protocol/wire/index.ts';
@@ -14,7 +15,6 @@ import { bytesKey, sqlText, type SqlSource } from '../text/sql-text.ts';
 import { hasPage, PageWatchers, watchBytes } from './page-watchers.ts';
 import { rejectClockUse, runLocally, runRemotely, type LiveRunEngine, type LiveResult } from './run.ts';
 
-const MIB = 1024 * 1024;
 /** Limits the memory of all queries and subscriptions, and separately that of their results and page lists. */
 const MAX_BYTES = 32 * MIB;
 const QUERY_BYTES = 1000;

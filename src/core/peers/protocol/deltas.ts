@@ -7,7 +7,7 @@
  * that share a slot only produce larger messages.
  */
 
-import { PAGE_SIZE, DecodeError, uint32At, type Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { PAGE_SIZE, DecodeError, uint32At, type Reader, type Writer, viewOf } from '../../../base/lib/bytes.ts';
 import { crc32 } from '../../../base/lib/crc32.ts';
 import type { RaftEntry } from '../../raft/index.ts';
 import { decodeCommand, type FramesCommand } from '../../disk-format/index.ts';
@@ -76,7 +76,7 @@ export function writeDelta(writer: Writer, { type, data }: RaftEntry, bases: Bas
   writer.uint32(count);
   writer.raw(data.subarray(0, pagesOffset));
   if (frames === undefined) return;
-  const view = new DataView(data.buffer, data.byteOffset, data.length);
+  const view = viewOf(data);
   const nameHash = hashOf(frames.name);
   for (let index = 0; index < count; index++) {
     const key = (nameHash + frames.pageNumber(index)) & KEY_MASK;

@@ -1,6 +1,6 @@
 /** Encodes the difference between two equally long byte strings as moves and runs (docs/internals/archive-format.md, "Deltas"). */
 
-import { DecodeError, type Reader, type Writer } from '../../../base/lib/bytes.ts';
+import { DecodeError, type Reader, type Writer, viewOf } from '../../../base/lib/bytes.ts';
 import { readVarint, writeVarint } from './varint.ts';
 
 /** For fewer unchanged bytes than this, extending a run is cheaper than starting a new one. */
@@ -33,8 +33,8 @@ export function writeDelta(writer: Writer, image: Uint8Array, next: Uint8Array):
 type Run = readonly [start: number, end: number];
 
 function changedRuns(image: Uint8Array, next: Uint8Array): Run[] {
-  const before = new DataView(image.buffer, image.byteOffset, image.length);
-  const after = new DataView(next.buffer, next.byteOffset, next.length);
+  const before = viewOf(image);
+  const after = viewOf(next);
   const { length } = next;
   const runs: Run[] = [];
   for (let start = 0; ; start = runs.at(-1)![1]) {

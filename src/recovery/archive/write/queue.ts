@@ -1,10 +1,10 @@
 /** Limits how much unarchived log is kept. Commits take precedence over restore points, so the limit shrinks before the disk fills. */
 
+import { MIB } from '../../../base/lib/bytes.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
 import type { Index } from '../../../core/raft/index.ts';
 import type { ArchivedNode, ArchiverOptions } from '../archived-node.ts';
 
-const MIB = 1024 ** 2;
 const MAX_BYTES = 1024 * MIB;
 /** The log retains about this much without an archive, so a smaller queue would lose restore points and free nothing. */
 const MIN_BYTES = 80 * MIB;
