@@ -16,7 +16,8 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
-  // The tombstones. AUTOINCREMENT gives a replaced row a new number, even if it was the last one.
+  // Tombstones for deleted databases. AUTOINCREMENT gives a replaced row a new sequence number, even if it was the last
+  // row.
   'CREATE TABLE IF NOT EXISTS deletion (sequence INTEGER PRIMARY KEY AUTOINCREMENT, database TEXT UNIQUE, is_done INTEGER)',
   'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
 ];
@@ -24,15 +25,15 @@ const LAST_DELETION = 'SELECT coalesce(max(sequence), 0) AS sequence FROM deleti
 const END_DELETION =
   'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
 const NEW_DELETIONS = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
-/** SQLite's internal tables do not count, because a failed import cannot drop them. */
+/** Reads a database's state. `objects` excludes SQLite's internal tables, because a failed import cannot drop them. */
 const STATE = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
-/** How long a refusing machine waits for the others, and for each statement meanwhile. */
+/** How long a machine that refuses to start waits for the other machines to refuse too. */
 const REFUSAL_MS = 30_000;
 const STATEMENT_MS = 5000;
 const PAUSE_MS = 100;
-/** The import of a large file holds its lock for as long as a slow disk needs to copy the file. */
+/** The assumed speed of a slow disk. It scales the lease of the import lock to the size of the file. */
 const SLOW_BYTES_PER_MS = 30_000;
 const MIN_SCALED_LEASE_MS = 15_000;
 
@@ -40,7 +41,7 @@ export interface ReportedFile extends ReplicatedFile {
   readonly fingerprint: string;
 }
 
-/** A database that was created empty has no fingerprint and no source. */
+/** A row of the `import` table. For a database that was created empty, `fingerprint` and `source` are empty strings. */
 interface Import {
   readonly fingerprint: string;
   /** The file and its machine, for messages. */
@@ -52,7 +53,7 @@ export class Catalog {
   readonly #options: FilesOptions;
   readonly #client: Client;
   readonly #existing = new Set<string>();
-  /** The last deletion that `newDeletions` has returned. */
+  /** The sequence number of the last deletion that `newDeletions` has returned. */
   #sequence: number;
 
   static async open(options: FilesOptions): Promise<Catalog> {
@@ -74,7 +75,7 @@ export class Catalog {
     this.#client = client;
   }
 
-  /** Repeats the first start if this machine's paths have changed and nothing is replicated yet: they were wrong. */
+  /** Redoes the first start if this machine's paths changed while nothing is replicated yet, because the old paths were wrong. */
   async resetIfMoved(): Promise<void> {
     const { files, node } = this.#options;
     const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
@@ -86,7 +87,7 @@ export class Catalog {
     });
   }
 
-  /** Returns the entries of the list whose first start is not over. */
+  /** Returns the DQLITE_REPLICATE entries whose first start has not completed. */
   async newEntries(): Promise<string[]> {
     const started = await this.#client.query<{ entry: string }>('SELECT entry FROM started');
     return this.#options.files.entries.filter(entry => !started.some(row => row.entry === entry));
@@ -96,7 +97,7 @@ export class Catalog {
     await this.#client.exec('INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', [this.#entries]);
   }
 
-  /** A report counts only for machines with the same list, because it omits all other files. */
+  /** The key of this machine's report. Reports are comparable only between machines with the same DQLITE_REPLICATE entries. */
   get #entries(): string {
     return JSON.stringify(this.#options.files.entries);
   }
@@ -112,8 +113,8 @@ export class Catalog {
   }
 
   /**
-   * Keeps this machine's node in the quorum until the others have refused too. Then discards the reports, so that the
-   * next start does not use them.
+   * Records that this machine refuses to start, and keeps its node in the quorum until the other machines have refused too. Then
+   * deletes the reports, so that the next start does not use them.
    */
   async refuse(): Promise<void> {
     const client = this.#client;
@@ -126,7 +127,7 @@ export class Catalog {
       while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
       await client.exec('DELETE FROM report', [], options);
     } catch (error) {
-      // The other machines have stopped already.
+      // Ignore cluster errors, which mean that the other machines have already stopped.
       if (!(error instanceof DqliteError)) throw error;
     }
   }
@@ -150,7 +151,7 @@ export class Catalog {
   /** Whether a file with this content has been imported completely. */
   async hasImported(database: string, fingerprint: string): Promise<boolean> {
     let found = await this.importOf(database);
-    // Another machine may be about to record the end of its import.
+    // Wait for the import lock, because another machine may be about to record that its import has finished.
     if (found?.isDone === 0) found = await this.#client.lock(database, () => this.importOf(database));
     return found?.isDone === 1 && found.fingerprint === fingerprint;
   }
@@ -165,7 +166,7 @@ export class Catalog {
     return found;
   }
 
-  /** Whether the database has been created or completely imported. A deletion may count only after `newDeletions`. */
+  /** Whether the database has been created or fully imported. A true result is cached until `newDeletions` sees a deletion. */
   async exists(database: string): Promise<boolean> {
     if (this.#existing.has(database)) return true;
     const sequence = this.#sequence;
@@ -177,7 +178,7 @@ export class Catalog {
     // A deleted database keeps its schema version and one page for as long as it is open.
     const isListed = ({ name, bytes }: DatabaseSummary): boolean => name === database && bytes > 0;
     if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
-    // A failed import removes its tables, but leaves a schema version.
+    // A failed import drops its tables but leaves a nonzero schema version, so check the import record.
     if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
     if (sequence === this.#sequence) this.#existing.add(database);
     return true;
@@ -205,13 +206,14 @@ export class Catalog {
       this.#sequence = Math.max(this.#sequence, sequence);
     }
     const deleted: string[] = [];
-    // An unfinished deletion is in progress, has failed, or has lost its process.
+    // A deletion that is not marked as done may be running or may have failed, so check whether the database still
+    // exists.
     for (const { database, is_done: isDone } of rows)
       if (isDone === 1 || !(await this.exists(database))) deleted.push(database);
     return deleted;
   }
 
-  /** Returns the files whose database the application has deleted, and has not created again. */
+  /** Returns the files whose database the application has deleted and not recreated. */
   async deletedAmong(files: readonly ReplicatedFile[]): Promise<ReplicatedFile[]> {
     if (files.length === 0) return [];
     const sql = 'SELECT key FROM json_each(?) WHERE value IN (SELECT database FROM deletion)';
@@ -236,7 +238,8 @@ export class Catalog {
           hint: 'start the application on that machine, or load the data with "dqlite-node import --restart"',
         });
       }
-      // A database without a record counts as the operator's choice, which ends the wait of a later first start.
+      // Record the creation: a later first start treats a database without an import record as imported by the
+      // operator.
       await this.#client.exec("INSERT OR REPLACE INTO import VALUES (?, '', '', 1)", [database]);
       await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
     });
@@ -245,7 +248,7 @@ export class Catalog {
   /** Imports a file, unless its database exists. */
   import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
     const { node, report } = this.#options;
-    // Counting rows and converting pages block this thread, which then cannot renew the lease.
+    // Extend the lease for large files: counting rows and converting pages block this thread, so it cannot renew.
     const blockedMs = (statSync(file, { throwIfNoEntry: false })?.size ?? 0) / SLOW_BYTES_PER_MS;
     const leaseMs = blockedMs > MIN_SCALED_LEASE_MS ? blockedMs : undefined;
     return this.#unlessExists(database, { signal, leaseMs }, async lost => {
@@ -293,7 +296,7 @@ export class Catalog {
     if (await this.exists(database)) return;
     const locked = async (lost: AbortSignal): Promise<void> => {
       if (await this.exists(database)) return;
-      // A process may have died just after it deleted the database.
+      // Finish any pending tombstone, in case a process died right after it deleted the database.
       await this.#client.exec(END_DELETION, [database]);
       await work(lost);
     };

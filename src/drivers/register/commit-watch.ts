@@ -12,14 +12,14 @@ export class CommitWatch {
     this.#connect = connect;
   }
 
-  /** Returns a value that stays the same only while nothing is committed. Rejects with DqliteError. */
+  /** Returns a version string that changes whenever the database has a new commit. Rejects with DqliteError. */
   async version(): Promise<string> {
     const isNew = this.#connection === undefined;
     try {
       this.#client ??= await this.#connect();
       this.#connection ??= await this.#client.reserve();
       const row = await this.#connection.query<{ data_version: number }>('PRAGMA data_version').first();
-      // Each connection has its own data version.
+      // Include the connection count, because `data_version` values are comparable only within one connection.
       return `${this.#connections}:${row!.data_version}`;
     } catch (error) {
       await this.close();

@@ -1,6 +1,6 @@
 /**
- * Remembers which file this machine has published for a database, so that any other file at the path is noticed. The
- * record is in the node's directory, and all processes of the machine share it.
+ * Records which copy of a database this machine has published, so that any other file at that path is detected. The record is
+ * stored in the node's directory, and all processes of the machine share it.
  */
 
 import { createHash, randomUUID } from 'node:crypto';
@@ -9,24 +9,23 @@ import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 
-/** The lock is held for a few system calls, so an older one belongs to a process that has died. */
+/** A lock older than this was left by a dead process, because the lock is only ever held for a few system calls. */
 const STALE_LOCK_MS = 30_000;
 const LOCK_PAUSE_MS = 10;
-/** The offset of this field in the header of a database file. */
+/** The offset of the write version field in a SQLite file header. */
 export const WRITE_VERSION = 18;
-/** The prefix of temporary files. */
 export const TEMPORARY = '.dqlite-copy-';
 
 export interface Copy {
-  /** The result of `statOf`. */
+  /** The file's size and modification time, as `statSignature` returns them. */
   readonly stat: string;
   readonly fingerprint: string;
 }
 
 export interface Published {
-  /** Has two entries while the file is being replaced, because a crash can leave either file. */
+  /** The valid copies. There are two while the file is being replaced, because a crash can leave either one at the path. */
   readonly copies: readonly Copy[];
-  /** The file has all commits up to this read token. */
+  /** A read token. The copy contains all commits up to this token. */
   readonly token: string;
   /** When the file was last known to be current. */
   readonly atMs: number;
@@ -34,7 +33,7 @@ export interface Published {
   readonly file?: string;
 }
 
-/** Returns what changes when a file is written or replaced, or undefined if it is missing or empty. */
+/** Returns a file's size and modification time as a string, or undefined if the file is missing or empty. */
 export function statOf(file: string): string | undefined {
   const stats = fs.statSync(file, { bigint: true, throwIfNoEntry: false });
   return stats === undefined || stats.size === 0n ? undefined : `${stats.size}:${stats.mtimeNs}`;
@@ -54,7 +53,7 @@ export function syncDirectory(directory: string): void {
 const pathFor = (directory: string, key: string): string =>
   path.join(directory, createHash('sha256').update(key).digest('hex').slice(0, 32));
 
-/** Returns the database whose copy was at this path before its entry got another one. The path must have no links. */
+/** Returns the database that was replicated at this path before its configured path changed. `file` must be canonical. */
 export function formerDatabaseAt(nodeDirectory: string, file: string): string | undefined {
   const marker = `${pathFor(path.resolve(nodeDirectory, 'published'), file)}.former`;
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
@@ -85,7 +84,8 @@ export class CopyRecord {
   read(): Published | undefined {
     const latest = readRecord(this.#path);
     if (latest?.file === undefined || latest.file === this.#file) return latest;
-    // The entry may have returned to an earlier path, for example after a mistake.
+    // The latest record is for another path. The database may have been replicated at this path earlier, so prefer that
+    // record.
     return readRecord(this.#formerRecordOf(this.#file)) ?? latest;
   }
 
@@ -93,11 +93,12 @@ export class CopyRecord {
     return `${pathFor(this.directory, `${this.#database}\0${file}`)}.former-record`;
   }
 
-  /** Looks at the path without reading the file. An `unknown` file may be our copy with a new modification time. */
+  /** Classifies the file at the path without reading it. An `unknown` file may be our copy with a new modification time. */
   get state(): 'absent' | 'ours' | 'unknown' {
     const file = this.#file;
     if (hasContent(`${file}-wal`) || hasContent(`${file}-journal`)) return 'unknown';
-    // Another process may replace the file between these calls, so accept the records before and after.
+    // Another process may replace the file meanwhile, so read the record before and after the `stat` call and accept
+    // either.
     const before = this.read()?.copies ?? [];
     const stat = statOf(file);
     if (stat === undefined) return 'absent';
@@ -111,14 +112,14 @@ export class CopyRecord {
     return this.state === 'unknown' && this.read()?.copies.some(({ stat }) => stat.startsWith(`${size}:`)) === true;
   }
 
-  /** Must be called under the lock. */
+  /** Replaces the record atomically. Must be called inside `withLock`. */
   write(published: Published): void {
     fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });
     fs.renameSync(`${this.#path}.new`, this.#path);
     syncDirectory(this.directory);
   }
 
-  /** If the latest copy is at another path, records that it remains there. Must be called under the lock. */
+  /** If the latest copy is at another path, records that an outdated copy remains there. Must be called inside `withLock`. */
   markFormerPath(): void {
     const latest = readRecord(this.#path);
     if (latest?.file === undefined || latest.file === this.#file) return;
@@ -156,7 +157,7 @@ export class CopyRecord {
     return file;
   }
 
-  /** Returns a duplicate of our copy to which SQLite cannot write, even as root. */
+  /** Returns the path of a duplicate of our copy that SQLite cannot write to, even as root. */
   readOnlyCopy(): string {
     const file = `${this.#path}.readonly`;
     const { mtime } = fs.statSync(this.#file);
@@ -177,7 +178,7 @@ export class CopyRecord {
     return file;
   }
 
-  /** Must be called under the lock. */
+  /** Deletes the record and the read-only duplicate. Must be called inside `withLock`. */
   remove(): void {
     fs.rmSync(`${this.#path}.readonly`, { force: true });
     fs.rmSync(this.#path, { force: true });

@@ -6,7 +6,7 @@ import { optionalVariable, type Environment } from '../../base/lib/environment.t
 const DEFAULT_AGE_S = 60;
 const MAX_AGE_S = 7 * 24 * 3600;
 
-/** Returns the maximum age of published files in milliseconds, or undefined if they are off. Throws TypeError. */
+/** Returns the maximum age of published files in milliseconds, or undefined if publishing is off. Throws TypeError. */
 export function fileAgeOf(env: Environment): number | undefined {
   const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
   if (text === 'off') return undefined;
@@ -25,7 +25,7 @@ export function mayDelete(env: Environment): boolean {
 export const hookOption = (): string =>
   `--require ${JSON.stringify(fileURLToPath(new URL('./hook/index.js', import.meta.url)))}`;
 
-/** An environment without DQLITE_REPLICATE was cleared on purpose, for example for a sandbox, and stays as it is. */
+/** Returns `env` with the hook in NODE_OPTIONS. An `env` without the replication variables, as in a sandbox, is left unchanged. */
 export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const { NODE_OPTIONS: options = '', DQLITE_REPLICATE: databases, DQLITE_REPLICATE_SERVICE: files } = env;
   if (!(databases || files) || options.includes(hookOption())) return env;

@@ -1,6 +1,6 @@
 /**
- * What the hook shows its supervisor, as files in the directory of the instance (DQLITE_INSTANCE). Files work in blocked
- * and in short-lived processes, and their number does not grow with the number of processes.
+ * The hook's reports to its supervisor, stored as files in the instance directory (DQLITE_INSTANCE). Unlike messages, files work
+ * for blocked and short-lived processes. Their number does not grow with the number of processes.
  */
 
 import { createHash } from 'node:crypto';
@@ -11,7 +11,7 @@ const MAX_UNLISTED = 100;
 const UNLISTED = 'unlisted-';
 
 export class Evidence {
-  /** Each process with the hook keeps this file open. Unlike a process id, that ends with the process or its `exec`. */
+  /** Each process with the hook keeps this file open. Unlike a recorded pid, an open descriptor disappears on exit or `exec`. */
   readonly hookFile: string;
   readonly #directory: string;
 
@@ -22,7 +22,7 @@ export class Evidence {
 
   /** Must be called once in each process. */
   recordHook(): void {
-    // The file may belong to another user.
+    // Open the file read-only, because it may belong to another user.
     create(this.hookFile);
     ignoringErrors(() => fs.openSync(this.hookFile, 'r'));
   }
@@ -42,7 +42,7 @@ export class Evidence {
 
   recordUnlisted(file: string): void {
     const name = UNLISTED + createHash('sha256').update(file).digest('hex').slice(0, 16);
-    // A link appears together with its content.
+    // Store the path in a symbolic link, because a link and its content are created atomically.
     ignoringErrors(() => {
       if (this.#unlistedNames.length < MAX_UNLISTED) fs.symlinkSync(`file ${file}`, path.join(this.#directory, name));
     });
@@ -68,11 +68,11 @@ function create(file: string): void {
   });
 }
 
-/** A sandboxed process may be unable to write here. It then proves nothing, but it can still run. */
+/** Ignores errors, because a sandboxed process may be unable to write to the instance directory but must still run. */
 function ignoringErrors(work: () => void): void {
   try {
     work();
   } catch {
-    // See above.
+    // The supervisor then simply gets no report from this process.
   }
 }

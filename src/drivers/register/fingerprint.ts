@@ -27,7 +27,7 @@ export function headerOf(file: string): Buffer {
   }
 }
 
-/** Includes the write-ahead log. Rejects with DqliteError if the file is unreadable or changes meanwhile. */
+/** Hashes a database file, including its write-ahead log. Rejects with DqliteError if the file is unreadable or changes meanwhile. */
 export async function fingerprintOf(file: string): Promise<string> {
   const files = openSource(file);
   let merged: SourceDatabase | undefined;

@@ -1,6 +1,6 @@
 /**
- * Imports an application's existing files once for the whole cluster. The data may be on only one machine, so on the
- * first start with an entry of the list, no machine continues until all have reported their files.
+ * Imports an application's existing files once for the whole cluster. The data may be on only one machine, so on the first start
+ * with a new DQLITE_REPLICATE entry, every machine waits until all machines have reported their files.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -15,7 +15,7 @@ import { PublishedFile } from './published-file.ts';
 import { machinesIn } from './voting-only.ts';
 
 const PAUSE_MS = 100;
-/** How long a wait lasts before it is reported. */
+/** A wait is reported to the user only after it has lasted this long. */
 const QUIET_MS = 1000;
 const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 /** How long an application waits for another process to close a file that it wants to import. */
@@ -27,7 +27,7 @@ export const isTransient = (error: unknown): error is DqliteError =>
 
 export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;
-  /** Returns a sign that the application is still running without the cluster. It may open its files only briefly. */
+  /** Describes any sign that the application is still running outside the cluster. Checking for open files is not enough. */
   readonly findApplication?: () => Promise<string | undefined>;
   readonly onWait?: (what: string) => void;
 }
@@ -75,7 +75,7 @@ function openFileIn(files: readonly ReplicatedFile[]): string | undefined {
   return open && `${open.file} is still open in another process (${open.pid})`;
 }
 
-/** The import renames the original files. A process that has one open would continue to write to it, unnoticed. */
+/** Waits until no other process has the original files open. The import renames them, so later writes would be lost unnoticed. */
 async function waitUntilClosed(
   options: ImportFilesOptions,
   files: readonly ReplicatedFile[],
@@ -91,7 +91,7 @@ async function waitUntilClosed(
   }
 }
 
-/** Rejects if a file would be imported while another process has it open. That process may be importing it too. */
+/** Waits for other processes to close a file that must be imported, and rejects on timeout. Returns early if one is importing it. */
 export async function requireClosed(catalog: Catalog, one: ReplicatedFile): Promise<void> {
   for (const endMs = performance.now() + CLOSE_MS; !(await catalog.exists(one.database)); await sleep(PAUSE_MS)) {
     const user = openFileIn([one]);
@@ -101,7 +101,7 @@ export async function requireClosed(catalog: Catalog, one: ReplicatedFile): Prom
   }
 }
 
-/** Imports a local file if the cluster has no database for it, and otherwise checks that it has no other content. */
+/** Imports a local file if the cluster has no database for it. Then verifies that the file does not differ from the database. */
 export async function adopt(options: ImportFilesOptions, catalog: Catalog, one: ReplicatedFile): Promise<void> {
   if (!(await catalog.exists(one.database))) {
     await catalog.import({ ...one, fingerprint: await fingerprintOf(one.file) }, options.signal);
@@ -120,17 +120,17 @@ async function startTogether(
   const own: ReportedFile[] = [];
   await waitUntilClosed(options, options.files.existing().filter(isNew), waitsFor);
   for (const one of options.files.existing().filter(isNew)) {
-    // The copies of an existing database can differ in age.
+    // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
     if (!(await catalog.exists(one.database))) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
   }
   await catalog.report(own);
-  /** Returns what is still missing, or undefined. */
+  /** Advances the import. Returns a description of what it is waiting for, or undefined if it is complete. */
   const step = async (): Promise<string | undefined> => {
     if ((await catalog.newEntries()).length === 0 || (await hasOtherOrigin(catalog, isNew))) return undefined;
     const reports = await catalog.reports();
     if (!reports.has(address)) await catalog.report(own);
     const machines = await machinesIn(options.connect, join);
-    // Counting also works if the join list spells the addresses differently.
+    // Compare counts rather than addresses, because the join list may spell the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
       return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files. Leave a machine that only votes out of the join list`;
@@ -155,7 +155,7 @@ async function startTogether(
   await catalog.markStarted();
 }
 
-/** Whether a database was imported manually or created without the hook. The operator has then chosen the data. */
+/** Whether a database was imported manually or created without the hook. If so, the operator has already chosen the data. */
 async function hasOtherOrigin(catalog: Catalog, isNew: (one: ReplicatedFile) => boolean): Promise<boolean> {
   for (const { database } of (await catalog.replicated()).filter(isNew))
     if ((await catalog.importOf(database)) === undefined) return true;

@@ -1,4 +1,4 @@
-/** Keeps an application's database files and the cluster in step (docs/guides/register.md). The hook is `hook/index.ts`. */
+/** Keeps an application's database files in sync with the cluster (docs/guides/register.md). The hook is `hook/index.ts`. */
 
 export { fileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
 export { CoverageRecord } from './files/coverage.ts';

@@ -30,8 +30,8 @@ export const named = (files: readonly string[]): string =>
   files.slice(0, MAX_NAMED).join(', ') + (files.length > MAX_NAMED ? ' and more' : '');
 
 /**
- * Returns PATH with a `node` command in front that restores the hook, because shell scripts often replace NODE_OPTIONS.
- * `directory` belongs to the instance.
+ * Creates a `node` shim in the instance's `directory`, and returns PATH with the shim in front. The shim restores the hook,
+ * because shell scripts often overwrite NODE_OPTIONS.
  */
 export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv): string | undefined {
   const bin = path.join(directory, 'bin');
@@ -42,7 +42,7 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
     fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
     `case $NODE_OPTIONS in *${option}*) ;; *) [ -z "$DQLITE_REPLICATE$DQLITE_REPLICATE_SERVICE" ] || export NODE_OPTIONS="$NODE_OPTIONS "${option} ;; esac`,
     'set -f; IFS=:',
-    // A version manager's shim may search PATH again, and would then come back here.
+    // Remove the shim from PATH, or a version manager's shim that searches PATH again would loop back to it.
     'rest=; for one in $PATH; do',
     `  [ "$one" = ${quoted(bin)} ] || rest=\${rest:+$rest:}$one`,
     'done',
@@ -61,10 +61,10 @@ export class InstanceCheck {
   readonly #processes: () => readonly number[];
   /** The listening sockets whose processes have passed the check. */
   #checked = '';
-  /** For each listener that is still loading the hook, when its time is up. */
+  /** For each listening process that is still loading the hook, the deadline by which it must have loaded it. */
   readonly #loading = new Map<number, number>();
   #searchMs = 0;
-  /** What remains true of this machine after the instance, as of the last call of `concerns`. */
+  /** The concerns that still apply to this machine after the instance has ended, as of the last read of `concerns`. */
   lastingConcerns: Concern[] = [];
 
   /** `processes` returns the processes of the instance. */
@@ -83,7 +83,7 @@ export class InstanceCheck {
       const exact = onPort.filter(one => one.host === host);
       const direct = exact.length > 0 ? exact : onPort.filter(one => WILDCARDS.includes(one.host));
       if (!this.#requireHook(otherProcesses(), direct)) return false;
-      // Behind a proxy, any listener may be the application. Once that has shown itself, the others are sidecars.
+      // Behind a proxy, any listener may be the application, so check them all until one opens a replicated database.
       const mayBeAny = !this.#evidence.hasReplicated && !this.#isServedByNode(direct);
       if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
       this.#loading.clear();
@@ -96,7 +96,7 @@ export class InstanceCheck {
     return this.#evidence.hasHook;
   }
 
-  /** Whether the instance has shown that the machine's paths are right. Undefined while it has opened no database. */
+  /** Whether the instance has confirmed that the configured paths are correct. Undefined until it opens a database. */
   get usesListedPaths(): boolean | undefined {
     const { hasHook, hasReplicated, unlisted } = this.#evidence;
     if (unlisted.length > 0) return false;
@@ -107,7 +107,7 @@ export class InstanceCheck {
     return this.#processes().some(pid => isNodeProcess(pid) && listenerOf(openFilesOf(pid), sockets) !== undefined);
   }
 
-  /** Returns false while a listener is still loading the hook. */
+  /** Throws if a listening Node.js process does not have the hook. Returns false while a process is still loading it. */
   #requireHook(pids: readonly number[], sockets: readonly ListeningSocket[]): boolean {
     let isLoaded = true;
     for (const pid of pids.filter(isNodeProcess)) {
@@ -115,7 +115,7 @@ export class InstanceCheck {
       const listener = listenerOf(open, sockets);
       if (listener === undefined || open.includes(this.#evidence.hookFile)) continue;
       isLoaded = false;
-      // A process that is exiting loses its files one by one.
+      // Check again that the process is alive, because an exiting process closes its files one by one.
       if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
       throw new Error(
         `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${ADVICE}`,
@@ -124,7 +124,7 @@ export class InstanceCheck {
     return isLoaded;
   }
 
-  /** With socket activation, or a parent that passes on its socket, a process listens before it has run any code. */
+  /** Whether a process may still be loading the hook. With an inherited socket, a process listens before it has run any code. */
   #isLoading(pid: number): boolean {
     const options = environmentOf(pid).find(entry => entry.startsWith('NODE_OPTIONS='));
     if (options?.includes(hookOption()) !== true) return false;
@@ -151,7 +151,7 @@ export class InstanceCheck {
     return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
   }
 
-  /** Finds the databases of drivers that the hook does not know. */
+  /** Records open SQLite files that are not replicated, which finds the databases of drivers that the hook does not intercept. */
   #search(): void {
     if (performance.now() < this.#searchMs) return;
     this.#searchMs = performance.now() + SEARCH_MS;
@@ -166,7 +166,7 @@ const listenerOf = (open: readonly string[], sockets: readonly ListeningSocket[]
 
 function isDatabase(file: string): boolean {
   try {
-    // Some files of /proc block their reader, and their size is 0.
+    // Check the size before reading, because some files in /proc block their reader. Those report a size of 0.
     const stats = path.isAbsolute(file) ? fs.statSync(file) : undefined;
     return stats?.isFile() === true && stats.size >= 512 && headerOf(file).indexOf('SQLite format 3\0') === 0;
   } catch {

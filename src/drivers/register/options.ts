@@ -1,4 +1,4 @@
-/** What the import and the publisher need to reach the cluster. */
+/** The options that the import and the publisher need to connect to the cluster. */
 
 import type { DatabaseAddress } from '../../recovery/index.ts';
 import type { Client } from '../../client/index.ts';

@@ -3,17 +3,17 @@
 import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 
-/** SQLite's side files, and files that were set aside after an import or a deletion. */
+/** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
 const NEVER = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
 export const LABEL: RegExp = /^([\w.-]+)=(.+)$/s;
 /** The prefix of the helper databases. */
 const RESERVED = 'dqlite-node-';
-/** Ends the search in a loop of symbolic links. */
+/** The maximum number of symbolic links to follow, which guards against link loops. */
 const MAX_LINKS = 8;
 
 export interface ReplicatedFile {
   readonly database: string;
-  /** Absolute, and without symbolic links. */
+  /** The absolute path, with symbolic links resolved. */
   readonly file: string;
 }
 
@@ -32,7 +32,7 @@ interface Pattern {
   readonly baseName: RegExp;
 }
 
-/** Resolves symbolic links, even if their target is missing, as it is between the import and the first copy. */
+/** Resolves symbolic links, even if their target is missing, which is the case between the import and the first copy. */
 export function canonical(file: string, links = 0): string {
   try {
     return realpathSync.native(file);
@@ -46,7 +46,7 @@ export function canonical(file: string, links = 0): string {
   }
 }
 
-/** Returns what the paths of all `ReplicatedFile`s inside a directory start with. */
+/** Returns a directory's canonical path with a trailing separator, which is the prefix of every `ReplicatedFile` inside it. */
 export const prefixOf = (directory: string): string => path.join(canonical(path.resolve(directory)), path.sep);
 
 function linkTarget(file: string): string | undefined {
@@ -59,7 +59,7 @@ function linkTarget(file: string): string | undefined {
 
 export const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
 
-/** As in a shell, a wildcard does not match a leading dot. */
+/** Converts one path segment of a glob to a regular expression. As in a shell, a wildcard does not match a leading dot. */
 const segmentOf = (glob: string): string =>
   (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escaped).join('[^/]*');
 
@@ -121,7 +121,7 @@ export class ReplicatedFiles {
   readonly #patterns: readonly Pattern[];
   readonly #local: readonly Pattern[];
 
-  /** `local` names the files that stay on their machine on purpose. It overrides globs, but not plain paths. Throws TypeError. */
+  /** `local` lists files that are deliberately not replicated. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
     this.#local = local.map(pattern => patternOf(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
     // Plain paths take precedence, and then the globs with the longest names.
@@ -130,7 +130,7 @@ export class ReplicatedFiles {
     for (const { root, glob } of this.#patterns) if (glob === undefined) this.find(root);
   }
 
-  /** The entries of the list, in a form that is the same on every machine. */
+  /** The DQLITE_REPLICATE entries, in a form that is the same on every machine. */
   get entries(): string[] {
     return this.#patterns.map(({ entry }) => entry).toSorted();
   }
@@ -165,7 +165,7 @@ export class ReplicatedFiles {
     return this.#patterns.some(pattern => pattern.glob === undefined && databaseIn(pattern, file) !== undefined);
   }
 
-  /** A cheap test that ignores directories, for paths that are rarely databases. */
+  /** A cheap prefilter that tests only the base name. False means that the file is certainly not replicated. */
   mayMatch(file: string): boolean {
     const name = path.basename(file);
     return this.#patterns.some(({ baseName }) => baseName.test(name));
@@ -191,7 +191,7 @@ export class ReplicatedFiles {
       : databaseIn(pattern, file);
   }
 
-  /** The path must be canonical. Unlike `find`, this never throws. */
+  /** Whether a canonical path is replicated. Unlike `find`, this never throws. */
   isReplicated(file: string): boolean {
     return this.#nameOf(file) !== undefined;
   }
@@ -217,7 +217,7 @@ export class ReplicatedFiles {
 
   fileOf(database: string): string | undefined {
     if (database.startsWith(RESERVED)) return undefined;
-    // The round trip also rejects names that would lead out of the directory.
+    // Mapping the path back to its database name also rejects names that would escape the root directory.
     return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
   }
 

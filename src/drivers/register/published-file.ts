@@ -19,9 +19,9 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 
 /** A leader that sends nothing for this long is frozen or unreachable. */
 const STALL_MS = 15_000;
-/** A temporary file that nobody has written for this long was left by a crash. */
+/** A temporary file that has not been written for this long is assumed to be left over from a crash. */
 const ABANDONED_MS = 600_000;
-/** A file that changes while it is verified may only have been touched, so it is verified again. */
+/** How many times to verify a file that changes during verification. The change may have been only a `touch`. */
 const VERIFY_ATTEMPTS = 3;
 
 /** Something other than dqlite-node has written to a replicated path. */
@@ -61,7 +61,7 @@ function isSameOrLater(token: string, other: string): boolean {
 
 const asideOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
 
-/** A stub is an empty file that stands for a copy. Any write changes its modification time. */
+/** Whether the file is a stub: an empty placeholder for a copy. A stub has modification time 0, which any write would change. */
 function isStub(file: string): boolean {
   const stats = fs.statSync(file, { throwIfNoEntry: false });
   return stats?.size === 0 && stats.mtimeMs === 0;
@@ -80,7 +80,7 @@ export class PublishedFile {
   readonly #database: string;
   readonly #file: string;
   readonly record: CopyRecord;
-  /** Temporary files stay in the node's directory if possible, so that `cp -r` does not see them vanish. */
+  /** The directory for temporary files. It is the node's directory if possible, so that `cp -r` does not see them vanish. */
   #temporaries: string;
 
   constructor(options: FilesOptions, replicated: ReplicatedFile) {
@@ -92,8 +92,8 @@ export class PublishedFile {
   }
 
   /**
-   * Ensures that the path has our copy or no file. Sets a file aside if the cluster has its content. The database must
-   * exist. Rejects with `FileChanged` if the file has other content.
+   * Ensures that the path holds our copy or no file. Any other file is moved aside if the cluster has its content. The database
+   * must exist. Rejects with `FileChangedError` if the file has different content.
    */
   async verify(catalog: Catalog, attemptsLeft: number = VERIFY_ATTEMPTS): Promise<void> {
     const { record } = this;
@@ -107,18 +107,18 @@ export class PublishedFile {
     const published = record.read();
     const isTouched =
       published?.copies.some(copy => copy.fingerprint === fingerprint) === true && !hasContent(`${this.#file}-wal`);
-    // After the first copy, the original file can only have come back through a restore, which must not be ignored.
+    // Accept the original file only before the first copy. Later it means a restore, which must not be ignored.
     const isImported = async (content: string): Promise<boolean> =>
       (published === undefined && (await catalog.hasImported(this.#database, content))) ||
       (await this.#withExport(async (_temporary, copy) => copy.fingerprint === content));
-    // Our copies are in rollback mode. A program that switches one to WAL mode is about to write to it.
+    // Reject a copy in WAL mode: we publish in rollback mode, so another program is about to write to it.
     const isKnown =
       fingerprint !== undefined &&
       (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
-    // Where no copy is kept, the file is likely a template, which can have rows too.
+    // Do not suggest importing the file if copies are off: it is then probably a template, even if it has rows.
     const mayLoad = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
     const mustRetry = await record.locked(() => {
-      // Another process has dealt with the file meanwhile.
+      // Another process has already replaced or moved the file.
       if (record.state !== 'unknown') return false;
       const isStable = statOf(this.#file) === stat;
       if (!isStable && attemptsLeft > 1) return true;
@@ -135,14 +135,14 @@ export class PublishedFile {
     const target = asideOf(file, fingerprint);
     this.record.setPlaced(false);
     this.record.setMode(fs.statSync(file).mode);
-    // The journal is not hot, or the file would have no fingerprint.
+    // Deleting the journal is safe: a file with a hot journal would have had no fingerprint.
     for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
     fs.renameSync(file, target);
     if (fs.existsSync(`${file}-wal`)) fs.renameSync(`${file}-wal`, `${target}-wal`);
     this.#options.report(`dqlite-node moved ${file} to ${target}. The cluster has its data, so you can delete it`);
   }
 
-  /** A crash between the two renames leaves the write-ahead log of the imported file behind. */
+  /** Finishes an interrupted `#setAside`: a crash between its two renames leaves the write-ahead log at the old path. */
   async #resumeSetAside(catalog: Catalog): Promise<void> {
     const file = this.#file;
     const target = asideOf(file, (await catalog.importOf(this.#database))?.fingerprint ?? '');
@@ -152,7 +152,7 @@ export class PublishedFile {
     });
   }
 
-  /** `mayLoad`: the file may be data that the operator wants instead of the database. */
+  /** Returns the error for a file that differs from the database. `mayLoad` adds advice on importing the file instead. */
   #changed(mayLoad: boolean): FileChanged {
     const file = this.#file;
     const cause =
@@ -176,8 +176,8 @@ export class PublishedFile {
   }
 
   /**
-   * Replaces the file with a new copy, unless `isDeleted` resolves with true once that is ready. `token` must have been
-   * read before this call. Rejects like `verify`.
+   * Exports a new copy and replaces the file with it, unless `isDeleted` then resolves with true. `token` must have been read
+   * before this call. Rejects like `verify`.
    */
   async publish(token: string, atMs: number, isDeleted: () => Promise<boolean>): Promise<void> {
     const { record } = this;
@@ -187,7 +187,7 @@ export class PublishedFile {
       if (record.state === 'unknown') throw this.#changed(false);
     };
     const replace = (temporary: string, copy: Copy): void => {
-      // A process that began later may have finished first.
+      // Another process may already have published a copy that is at least as new.
       if (this.includes(token)) return;
       requireKnown();
       const previous = record.read();
@@ -197,7 +197,7 @@ export class PublishedFile {
       const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
       record.markFormerPath();
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
-      // Writing the record waits for the disk, and another program may have written the file meanwhile.
+      // Check again, because another program may have written the file while the record was being flushed.
       requireKnown();
       fs.renameSync(temporary, this.#file);
       syncDirectory(directory);
@@ -206,7 +206,7 @@ export class PublishedFile {
     try {
       await this.#withExport(async (temporary, copy) => {
         const hadRecord = this.#options.hasCopies !== false && record.read() !== undefined;
-        // A process of this machine that deletes the database after the check also removes the record.
+        // If a local process deletes the database after the `isDeleted` check, it also removes the record.
         const isDiscarded = (): boolean => hadRecord && record.read() === undefined;
         if (!(await isDeleted())) await record.locked(() => isDiscarded() || replace(temporary, copy));
       });
@@ -241,7 +241,7 @@ export class PublishedFile {
     if (fs.existsSync(file)) return;
     try {
       fs.mkdirSync(path.dirname(file), { recursive: true });
-      // Another process may publish a copy meanwhile, which must keep its time.
+      // Set the time through the descriptor, so that it cannot affect a copy that another process publishes meanwhile.
       const descriptor = fs.openSync(file, 'wx');
       try {
         fs.futimesSync(descriptor, 0, 0);
@@ -249,7 +249,7 @@ export class PublishedFile {
         fs.closeSync(descriptor);
       }
     } catch {
-      // The application can run without the stub, and its directory may be read-only.
+      // Ignore the error: the directory may be read-only, and the application can run without the stub.
     }
   }
 
@@ -257,7 +257,7 @@ export class PublishedFile {
     if (isStub(this.#file)) fs.rmSync(this.#file, { force: true });
   }
 
-  /** Removes our copy, which would otherwise become silently outdated. A file that matches a glob leaves a stub. */
+  /** Removes our copy, which would otherwise silently become outdated. A file that is listed only by a glob is replaced by a stub. */
   async withdraw(): Promise<void> {
     const { record } = this;
     if (record.read() !== undefined) {
@@ -270,8 +270,8 @@ export class PublishedFile {
   }
 
   /**
-   * Removes what is left of a deleted database. An unknown file is set aside if it may be an old copy, which it is not
-   * if it has appeared since the deletion. `isStarting`: this machine cannot tell when the file appeared.
+   * Removes the local files of a deleted database. An unknown file is moved aside if it may be an old copy, and kept if it
+   * appeared after the deletion. With `isStarting`, its age is unknown, so it counts as possibly old.
    */
   async discard(isStarting = false): Promise<void> {
     const { record } = this;

@@ -11,21 +11,21 @@ import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
 
 const CHECK_MS = 1000;
-/** The header field that changes when SQLite writes to a database, but not while the file is being copied. */
+/** The offset of the change counter in the file header. It changes when SQLite writes, but not while the file is being copied. */
 const CHANGE_COUNTER = 24;
 /** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
 const EXIT_MS = 2000;
-/** Rounds start at least this many times their duration apart, so large databases do not keep the disk busy. */
+/** Publishing rounds start at least this multiple of their duration apart, so that large databases do not keep the disk busy. */
 const REST_FACTOR = 10;
 /** How often to look for files that have appeared since the last round. */
 const SEARCH_MS = 5000;
 /** How often to look for copies to remove if publishing is off. */
 const OFF_ROUND_MS = 30_000;
-/** Each watch keeps a connection. Further databases are copied after a commit to any database. */
+/** The limit on `CommitWatch`es, which each hold a connection. A database without one is copied after a commit to any database. */
 const MAX_WATCHES = 256;
 
 export interface PublishOptions extends FilesOptions {
-  /** Undefined turns publishing off. Writes to the paths are still noticed. */
+  /** The maximum age of a copy. Undefined turns publishing off, but writes to the paths are still detected. */
   readonly maxAgeMs: number | undefined;
   /** Called once, when something else has written to a replicated path. */
   onChanged(error: FileChanged): void;
@@ -56,7 +56,7 @@ export async function publishFiles(options: PublishOptions): Promise<FilePublish
 }
 
 export class FilePublisher {
-  /** The files that have no database. The application has written the `backups` through `node:fs`, next to a database. */
+  /** Files that have no database. `backups` are those that the application wrote through `node:fs` next to a database. */
   strays: { readonly foreign: readonly string[]; readonly backups: readonly string[] } = { foreign: [], backups: [] };
   readonly #options: PublishOptions;
   readonly #catalog: Catalog;
@@ -115,13 +115,13 @@ export class FilePublisher {
   }
 
   async #round(): Promise<void> {
-    // Another process of this machine may have just published a file.
+    // Skip recent copies, because another process of this machine may have just published them.
     await this.#refreshAll((this.#options.maxAgeMs ?? 0) / 4);
     if (this.#isFailing) this.#options.report('dqlite-node has updated the database files');
     this.#isFailing = false;
   }
 
-  /** Verifies a file when it is unknown twice in a row, because the application may still be copying a template. */
+  /** Verifies each file that is `unknown` in two consecutive checks. One is not enough: the application may be copying a template. */
   async #check(): Promise<void> {
     for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
@@ -150,7 +150,7 @@ export class FilePublisher {
     for (const one of await this.#catalog.deletedAmong(files)) await new PublishedFile(this.#options, one).discard();
   }
 
-  /** Runs `work` on a database's file, and ignores a failure that a deletion meanwhile explains. */
+  /** Runs `work` on a database's file, and ignores its failure if the database was deleted meanwhile. */
   async #unlessDeleted(database: string, work: () => Promise<void>): Promise<void> {
     const entry = this.#entries.get(database);
     try {
@@ -161,7 +161,7 @@ export class FilePublisher {
     }
   }
 
-  /** Whether the cluster has the database now. If it was deleted, the path is left without a copy. */
+  /** Whether the cluster has the database now. If it was deleted, this also removes the local copy. */
   async exists(one: ReplicatedFile): Promise<boolean> {
     await this.#followDeletions();
     if (await this.#catalog.exists(one.database)) return true;
@@ -181,7 +181,7 @@ export class FilePublisher {
     const entry = this.#entries.get(one.database);
     await this.#catalog.delete(one.database);
     await this.#followDeletions();
-    // A copy in progress must not arrive after the application has put another file at the path.
+    // Wait for any copy in progress, so that it cannot overwrite a file that the application puts at the path later.
     await entry?.queue;
   }
 
@@ -191,18 +191,18 @@ export class FilePublisher {
     for (const one of await this.#catalog.deletedAmong(files)) await this.prepare(one, false);
   }
 
-  /** Gives each database a file at once, however long its copy takes. */
+  /** Creates a stub for each database that has no file yet, so that it is visible before its copy is ready. */
   async reveal(): Promise<void> {
     const { files, maxAgeMs } = this.#options;
     for (const one of await this.below(''))
       if (maxAgeMs !== undefined || !files.isNamed(one.file)) this.#entryOf(one).file.reveal();
   }
 
-  /** Looks for changes from outside at once, and calls `onChanged`. The application must not be running on this machine. */
+  /** Checks for outside changes now, and calls `onChanged` if there is one. The application must not be running on this machine. */
   async check(): Promise<void> {
     try {
       for (const one of this.#options.files.existing()) {
-        // Only files that are not our copies cost a request.
+        // Skip our own copies, so that only other files cost a request to the cluster.
         const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
         if (!isOurs && (await this.exists(one))) await this.#entryOf(one).file.verify(this.#catalog);
         else if (!isOurs && hasContent(one.file)) this.#checkStray(one, this.#counters.get(one.file));
@@ -213,7 +213,7 @@ export class FilePublisher {
     }
   }
 
-  /** Adds new files to the check. If a file has no database, a driver without the hook may own it. */
+  /** Finds new files and adds them to the periodic check. A file without a database may belong to a driver that bypasses the hook. */
   async #search(): Promise<void> {
     const counters = new Map<string, number>();
     const strays: ReplicatedFile[] = [];
@@ -239,7 +239,7 @@ export class FilePublisher {
     this.strays = sorted;
   }
 
-  /** A driver such as sql.js also saves its database through `node:fs`, so that alone does not make a file a backup. */
+  /** Whether a stray file looks like a backup. A write through `node:fs` is not enough, because sql.js saves its database that way. */
   #isBackup(one: ReplicatedFile): boolean {
     const { files, node } = this.#options;
     const isPlaced = new CopyRecord(node.directory, one).placedMs !== undefined;
@@ -251,7 +251,7 @@ export class FilePublisher {
     const { file } = one;
     const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
     const { placedMs = 0 } = new CopyRecord(this.#options.node.directory, one);
-    // Each new backup has another counter.
+    // Ignore a changed counter if the application just wrote the file, because each new backup has a different one.
     const isWritten = (counter !== before && placedMs < this.#searchMs - SEARCH_MS) || hasContent(`${file}-wal`);
     if (before === undefined || !isWritten) return counter;
     throw new FileChanged(
@@ -262,7 +262,7 @@ export class FilePublisher {
     );
   }
 
-  /** Makes all files current. */
+  /** Brings all copies up to date. */
   refresh(): Promise<void> {
     return this.#refreshAll(0);
   }
@@ -277,10 +277,10 @@ export class FilePublisher {
   async #refreshAll(allowedMs: number): Promise<void> {
     let failure: { readonly error: unknown } | undefined;
     const replicated = await this.below('');
-    // A deletion before this process started is not among the new ones.
+    // Also discard the files of databases deleted before this process started, which `newDeletions` does not report.
     await this.#discardDeleted(this.#options.files.present().filter(({ database }) => !this.#entries.has(database)));
     for (const one of replicated) {
-      // One failing file must not let the others get old.
+      // Continue after a failure, so that one failing file does not leave the other copies outdated.
       await this.#refresh(one, allowedMs).catch((error: unknown) => {
         if (error instanceof FileChanged) throw error;
         failure ??= { error };
@@ -289,7 +289,7 @@ export class FilePublisher {
     if (failure !== undefined) throw failure.error;
   }
 
-  /** Makes one file current, if the cluster has its database. If publishing is off, the next round removes the copy. */
+  /** Brings one copy up to date, if the cluster has its database. If publishing is off, the next round removes the copy. */
   async refreshFile(one: ReplicatedFile): Promise<void> {
     if (await this.exists(one)) await this.#refresh(one, 0, true);
   }
@@ -301,7 +301,7 @@ export class FilePublisher {
 
   /** Must be called before the application opens a file. Imports a file that the application has put there. */
   async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
-    // The copy of a deleted database must not be imported.
+    // `exists` discards the copy of a deleted database, which must not be imported below.
     await this.exists(one);
     if (hasContent(one.file) || hasContent(`${one.file}-wal`)) {
       await requireClosed(this.#catalog, one);
@@ -325,13 +325,13 @@ export class FilePublisher {
     return entry;
   }
 
-  /** A copy that was current at most `allowedMs` ago is kept. */
+  /** Updates one copy, unless it was up to date at most `allowedMs` ago. `isWanted` creates the copy even if publishing is off. */
   #refresh(one: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
     const entry = this.#entryOf(one);
     const done = entry.queue.then(async () => {
       const isCurrent = (): boolean => this.#entries.get(one.database) === entry;
       if (isCurrent()) await this.#unlessDeleted(one.database, () => this.#update(entry, allowedMs, isWanted));
-      // A copy that began before a deletion can arrive after it, and must be removed or replaced.
+      // If the database was deleted during the update, the new copy is stale and must be removed or replaced.
       if (!isCurrent() && !this.#isStopped && (await this.exists(one))) await this.#refresh(one, 0, isWanted);
     });
     entry.queue = done.catch(() => {});
@@ -347,7 +347,7 @@ export class FilePublisher {
     const isPresent = file.record.state === 'ours';
     const ageMs = atMs - (file.record.read()?.atMs ?? 0);
     if (isPresent && ageMs >= 0 && ageMs < allowedMs) return;
-    // Both are read before the copy, so a commit during the copy causes another one.
+    // Read the version and the token before the export, so that a commit during the export triggers another one.
     const version = await watch?.version();
     if (isPresent && version !== undefined && version === entry.version) return;
     const token = await this.#catalog.token();
@@ -359,7 +359,7 @@ export class FilePublisher {
       if (!file.includes(token)) await file.publish(token, atMs, isDeleted);
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
-      // Only the file's time may have changed during the export.
+      // The file may only have been touched during the export, so verify its content and try again.
       await file.verify(this.#catalog);
       await file.publish(token, atMs, isDeleted);
     }

@@ -1,4 +1,4 @@
-/** What a machine reports about its flags, so that `status` can vouch for a standby (design rules, "Proof of replication"). */
+/** A machine's configuration report, which lets `status` check a standby before it runs (design rules, "Proof of replication"). */
 
 import fs from 'node:fs';
 import path from 'node:path';
@@ -9,7 +9,7 @@ import { canonical, LABEL, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
-/** HOME or LOG_DIR can lead to replicated data by chance, but a variable with such a name rarely does. */
+/** Names of variables that probably locate the application's data. Others, such as HOME, may point to it by coincidence. */
 const DATA_VARIABLES = /(?:^|_)(?:DATA|DATABASE|DB|SQLITE)(?:DIR|PATH)?(?:_|$)/i;
 /** The target of a variable that names a file of `--replicate-files`, or a directory above a replicated path. */
 const OTHER_DATA = 'other';
@@ -28,10 +28,10 @@ export interface SetupOptions {
   readonly env: NodeJS.ProcessEnv;
 }
 
-/** Identifies the replicated data that a variable points to. It is public, so it must reveal nothing else of the value. */
+/** Identifies the replicated data that a variable points to. The result is published, so it must not reveal the variable's value. */
 function pointedTo(name: string, { files, globs, env }: SetupOptions): string | undefined {
   const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
-  // A word such as a host name may happen to be the name of a directory.
+  // Skip values that do not look like paths, because a word such as a host name may coincide with a directory name.
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
   const file = canonical(path.resolve(value));
   if (files.isReplicated(file)) return digestOf(files.entryOf(file));
@@ -42,14 +42,14 @@ function pointedTo(name: string, { files, globs, env }: SetupOptions): string | 
 export class Setup {
   #report: MachineSetup;
   readonly #file: string;
-  /** What the file contains if the application has used this setup. */
+  /** The digest of this setup. The `verified-setup` file contains it once the application has run with this setup. */
   readonly #digest: string;
   readonly #env: NodeJS.ProcessEnv;
-  /** By variable: see `pointedTo`. */
+  /** For each environment variable, the replicated data that it points to (see `variableTarget`). */
   readonly #targets = new Map<string, string | undefined>();
   /**
-   * Digests of the variables that differ from another machine's, and with which the application has run here.
-   * Undefined until it has run under a supervisor that compares variables.
+   * Digests of the variables that differ from another machine's but were accepted because the application has run here with them.
+   * Undefined until the application has run under a supervisor that compares variables.
    */
   #accepted: string | undefined;
   /** Whether the application has used the replicated paths with the environment of this process. */
@@ -61,7 +61,8 @@ export class Setup {
     const cwd = process.cwd();
     const paths = [...files.paths, ...(globs?.namedRoots ?? [])];
     const relative = (text: string): string => (text === cwd ? '.' : text.replaceAll(`${cwd}/`, './'));
-    // A variable such as HOME can lead the application to a directory that only happens to be the working directory.
+    // Include variables that mention the working directory: the application may find its data through one, such as
+    // HOME.
     const variables = Object.entries(env).flatMap(([name, value = '']) =>
       relative(value) === value || SHELL_VARIABLES.test(name) ? [] : `${name}=${relative(value)}`,
     );
@@ -71,7 +72,7 @@ export class Setup {
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
         this.#targets.set(name, pointedTo(name, options));
-    // Many variables name the working directory or one of its parents.
+    // Ignore variables that name the working directory or one of its parents, because many unrelated variables do.
     const pointers = [...this.#targets].filter(
       ([name, target]) => target && !isWithin(cwd, canonical(path.resolve(env[name]!))),
     );
@@ -105,20 +106,20 @@ export class Setup {
       this.#accepted = (this.#accepted ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
       store(`${this.#file}-variables`, this.#accepted);
     }
-    // A running instance shows which files it opens.
+    // Do not warn while an instance runs here, because it shows directly which files it opens.
     if (names.length === 0 || this.#isProven || isRunning) return [];
     const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once: declare any local databases with --local, and run "dqlite-node move"`;
-    // Without the variable, the application may get the same path from its settings.
+    // An unset variable is only a warning, because the application may get the same path from its own settings.
     const isLikely = pointers.some(
       ([name = '', target]) =>
         names.includes(name) && env[name] && (target !== OTHER_DATA || DATA_VARIABLES.test(name)),
     );
-    // An older supervisor may have verified these very values.
+    // An older supervisor, which did not record variables, may have verified the setup with these same values.
     const mayBeVerified = this.#report.isVerified && this.#accepted === undefined;
     return [{ severity: isLikely && !mayBeVerified ? 'problem' : 'warning', message }];
   }
 
-  /** Records what an instance on this machine has shown. */
+  /** Records whether an instance on this machine has shown that it uses the replicated paths. */
   setVerified(isVerified: boolean): void {
     this.#isProven = isVerified;
     if (isVerified === this.#report.isVerified) return;

@@ -16,27 +16,27 @@ import { FileChanged } from './published-file.ts';
 import { publishFiles, type FilePublisher } from './publisher.ts';
 
 const RETRY_MS = 100;
-/** How often a machine looks for the suspensions of others. It also looks before each start. */
+/** How often a machine checks whether another machine has suspended the application. It also checks before each start. */
 const POLL_MS = 1000;
 const SHARING_MS = 10_000;
-/** Comparing a changed file with the database copies the database, so attempts are this many durations apart. */
+/** Attempts are spaced by this multiple of their duration, because comparing a changed file exports the whole database. */
 const REST_FACTOR = 20;
 
 export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait'> {
   readonly application: string;
   readonly maxAgeMs: number | undefined;
-  /** The suspension of a machine ends when it is removed from the cluster. */
+  /** Whether a machine is still a cluster member. Suspensions by removed machines are ignored. */
   isMember(address: string): boolean;
   /** Called when `concerns` may have changed. */
   changed(): void;
-  /** Called when the files are in order, at the earliest after the first import. */
+  /** Called each time the files have been imported and verified. */
   onReady(): void;
 }
 
 export class SupervisedFiles {
-  /** Undefined until the files are in order, and after a change from outside. */
+  /** Undefined until the files have been imported and verified, and again after an outside change to a file. */
   publisher: FilePublisher | undefined = undefined;
-  /** Whether the first import is still to come. */
+  /** Whether the first import has not completed yet. */
   isWaiting = true;
   readonly #options: SupervisedOptions;
   readonly #closing = new AbortController();
@@ -46,7 +46,7 @@ export class SupervisedFiles {
   #change: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
-  /** Why this machine suspends the application, and what the cluster has stored about that. */
+  /** The reason why this machine suspends the application, if it does. `#storedSuspension` is the value in the cluster. */
   #suspension: string | null = null;
   #stored: string | null = null;
   #storing: Promise<unknown> = Promise.resolve();
@@ -119,7 +119,7 @@ export class SupervisedFiles {
         await this.#retrying(() => this.#open());
       } catch (error) {
         if (error instanceof FileChanged) this.#fileChanged(error);
-        // The cluster may need this node's vote by now.
+        // Exit only during the first import. Later, the cluster may depend on this node's vote.
         else if (this.isWaiting || this.#closing.signal.aborted) throw error;
         else this.#waitsFor = `the database files: ${messageOf(error)}`;
         nextMs = startMs + REST_FACTOR * (performance.now() - startMs);
@@ -132,7 +132,7 @@ export class SupervisedFiles {
   async #open(): Promise<void> {
     const options = this.#options;
     const change = this.#change;
-    // Importing a file that was written without the hook would resume the application that did it.
+    // Do not import a file that was written without the hook: that would resume the application that bypassed the hook.
     if (change !== undefined && existsSync(change.file)) {
       const database = options.files.databaseOf(change.file)!;
       if (!(await this.#withCatalog(catalog => catalog.exists(database)))) return;
@@ -148,7 +148,7 @@ export class SupervisedFiles {
     this.publisher = publisher;
     this.#change = undefined;
     this.#suspension = null;
-    // Other machines would otherwise grant a lease that nobody can use.
+    // Clear the stored suspension now, or other machines would grant a lease that no machine can use.
     await this.#synchronize().catch(() => {});
   }
 
@@ -162,7 +162,7 @@ export class SupervisedFiles {
 
   async #keepPolling(): Promise<never> {
     for (; ; await this.#sleep(POLL_MS)) {
-      // Without a leader, nobody can start the application.
+      // Ignore errors: without a leader, no machine can start the application anyway.
       await this.#synchronize().catch(() => {});
       await this.#findSharing().catch(() => {});
       this.#options.changed();
@@ -223,7 +223,7 @@ export class SupervisedFiles {
     this.#hasRun = true;
   }
 
-  /** Must be called after the application has ended, and before its lease is released, so that no other machine starts it. */
+  /** Must be called after the application exits and before its lease is released, so that a suspension is stored in time. */
   async ended(): Promise<void> {
     await this.publisher?.check();
     this.#hasRun = false;

@@ -1,6 +1,4 @@
-/**
- * The machines of the join list that only vote, so that no import waits for their files (design rules, "Importing files").
- */
+/** Records the machines in the join list that only vote, so that no import waits for their files (design rules, "Importing files"). */
 
 import type { Client } from '../../client/index.ts';
 import { nodeHost } from '../../base/host/index.ts';
@@ -24,7 +22,7 @@ async function using<T>(connect: Connect, work: (client: Client) => Promise<T>):
 const exists = async (client: Client, table: string): Promise<boolean> =>
   (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
 
-/** Must be called only for a new cluster. In an older one, a node may be about to be switched to `run`, with its data. */
+/** Must be called only for a new cluster. In an existing one, a node that has files may be about to switch to `dqlite-node run`. */
 export async function recordVotingOnly(connect: Connect, voters: readonly VotingOnly[]): Promise<void> {
   if (voters.length === 0) return;
   const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';
@@ -41,7 +39,7 @@ export async function machinesIn(connect: Connect, join: readonly string[]): Pro
     const others = ((await nodeHost().serversAt(entry)) ?? []).filter(server => server !== entry);
     for (const server of others.length > 0 ? others : [entry]) machines.add(server);
   }
-  // A machine that has ever run a supervisor may have files.
+  // Exclude any machine that has ever run a supervisor from the voting-only ones, because it may have files.
   const sql = 'SELECT listed FROM voting_only WHERE address NOT IN (SELECT address FROM machine)';
   const voters = await using(connect, async client =>
     (await exists(client, 'voting_only')) && (await exists(client, 'machine')) ? client.query<VotingOnly>(sql) : [],

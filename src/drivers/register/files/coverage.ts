@@ -1,6 +1,6 @@
 /**
- * Records which paths of this machine have been replicated, and under which names. An import needs that to tell this
- * machine's changes from its outdated copies (design rules, "Importing files").
+ * Records which paths of this machine have been replicated, and under which names. An import uses this record to distinguish
+ * local changes from outdated copies (design rules, "Importing files").
  */
 
 import fs from 'node:fs';
@@ -12,18 +12,18 @@ import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 
 /** What was on disk when the application first started here without replicating the paths. */
 interface Baseline {
-  /** By path. Null for a directory. */
+  /** Content hashes by path. Null for a directory. */
   readonly hashes: Record<string, string | null>;
-  /** By path. Missing in the records of older supervisors. */
+  /** File modes by path. Missing in records that older supervisors wrote. */
   readonly modes?: Record<string, number>;
-  /** By path: the identity of each root. */
+  /** The identity (see `identityOf`) of each glob root, by path. */
   readonly roots: Record<string, string | undefined>;
 }
 
 /** A set of globs that this machine has used. */
 export interface Coverage {
   readonly database: string;
-  /** See `idOf`. If the database has been deleted since, a missing row is no evidence of a deleted file. */
+  /** The database's id (see `readDatabaseId`). If the database was recreated since, a missing row does not mean a deleted file. */
   readonly id: string;
   readonly globs: FileGlobs;
   baseline?: Baseline;
@@ -31,7 +31,7 @@ export interface Coverage {
 
 type Stored = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
 
-/** Whether the glob's directory has been removed, unmounted or recreated, so that a missing file proves nothing. */
+/** Whether a glob root above `file` was removed, unmounted or recreated. If so, a missing file does not imply a deletion. */
 export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
   Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
 
@@ -49,23 +49,23 @@ export class CoverageRecord {
     this.#all = stored.map(one => ({ ...one, globs: new FileGlobs(one.globs, databases) }));
   }
 
-  /** The latest comes first. */
+  /** All glob sets that this machine has used, newest first. */
   get all(): readonly Coverage[] {
     return this.#all;
   }
 
-  /** Returns how a path was last replicated, or undefined if it never was. */
+  /** Returns the newest glob set that replicated a path, or undefined if the path was never replicated. */
   of(file: string, isDirectory: boolean): Coverage | undefined {
     return this.#all.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
   }
 
-  /** Whether `adopt` was the last change, and had these arguments. */
+  /** Whether the most recent change to this record was a call of `adopt` with these arguments. */
   isAdopted(database: string, id: string, globs: FileGlobs): boolean {
     const [latest] = this.#all;
     return latest?.id === id && latest.baseline === undefined && isSame(latest, database, globs);
   }
 
-  /** Must be called when the cluster has this machine's files for these globs. */
+  /** Makes these globs the newest set. Must be called when the cluster has this machine's files for them. */
   adopt(database: string, id: string, globs: FileGlobs): void {
     const [latest] = this.#all;
     if (latest?.globs === globs && latest.id === id) return;
@@ -73,13 +73,13 @@ export class CoverageRecord {
     this.save();
   }
 
-  /** Must be called before each start. Records the files that were replicated once, but that `current` omits. */
+  /** Must be called before each start. Records the hashes of files that earlier globs replicated but `current` omits. */
   async recordBaselines(current: FileGlobs | undefined): Promise<void> {
     for (const coverage of this.#all) {
       if (coverage.globs === current || coverage.baseline !== undefined) continue;
       const hashes: Baseline['hashes'] = {};
       const modes: Record<string, number> = {};
-      // The operator may have excluded a path because it cannot be read.
+      // Skip unreadable paths, because the operator may have excluded a path for exactly that reason.
       for (const found of (await list(coverage.globs, '/', true)).values()) {
         await yieldIfDue();
         if (flawOf(found.stats) !== undefined || this.of(found.file, found.stats.isDirectory()) !== coverage) continue;

@@ -6,11 +6,11 @@ import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { isWithin, type FileGlobs } from './globs.ts';
 
-/** Each change commits the whole file. */
+/** The size limit for a replicated file, which exists because each change commits the whole file. */
 export const MAX_FILE_BYTES: number = 16 * 2 ** 20;
-/** The same thread renews the lease and forwards connections, so it never blocks for longer than this and one file. */
+/** Disk work yields to the event loop after this long, because the same thread renews the lease and forwards connections. */
 const SLICE_MS = 4;
-/** A file can change again without a new timestamp for this long. */
+/** The assumed timestamp granularity: within this time, a file can change again without getting a new timestamp. */
 const TIMESTAMP_MS = 2000;
 
 /** What the cluster stores about a file or directory. */
@@ -51,18 +51,18 @@ export function unlessMissing<T>(read: () => T): T | undefined {
 export const statsOf = (file: string): fs.Stats | undefined =>
   unlessMissing(() => fs.lstatSync(file, { throwIfNoEntry: false }));
 
-/** Returns what is at a replicated path, or undefined. */
+/** Returns the file, directory or link at a path, or undefined if it is missing or not replicated. */
 export function find(globs: FileGlobs, file: string): Found | undefined {
   const stats = statsOf(file);
   if (stats === undefined) return undefined;
   const isLinkedDirectory = stats.isSymbolicLink() && leadsToDirectory(file);
   const name = globs.nameOf(file, stats.isDirectory()) ?? (isLinkedDirectory ? globs.nameOf(file, true) : undefined);
-  // Sockets and pipes have no content.
+  // Ignore sockets, pipes and devices, which have no content to replicate.
   const hasData = stats.isFile() || stats.isDirectory() || stats.isSymbolicLink();
   return name === undefined || !hasData ? undefined : { file, name, stats };
 }
 
-/** Whether a directory on the way to the file has been replaced by a symbolic link, or removed. */
+/** Whether one of the file's ancestor directories has been replaced by a symbolic link, or removed. */
 export const hasLinkedParent = (file: string): boolean =>
   unlessMissing(() => fs.realpathSync.native(path.dirname(file))) !== path.dirname(file);
 
@@ -74,10 +74,7 @@ function leadsToDirectory(link: string): boolean {
   }
 }
 
-/**
- * Returns everything that is replicated at or below a path, with each directory before its content. It fails at a path
- * that it cannot list, unless `skipsUnreadable` is true.
- */
+/** Lists all replicated paths at or below `top`, parents first. Rejects at an unreadable path unless `skipsUnreadable` is set. */
 export async function list(globs: FileGlobs, top = '/', skipsUnreadable = false): Promise<Map<string, Found>> {
   const all = new Map<string, Found>();
   const visit = (file: string): Promise<void> => (skipsUnreadable ? add(file).catch(() => {}) : add(file));
@@ -100,30 +97,30 @@ export async function list(globs: FileGlobs, top = '/', skipsUnreadable = false)
 
 export type Flaw = 'link' | 'size';
 
-/** Returns why something cannot be replicated, or undefined. */
+/** Returns why a file cannot be replicated (it is a symbolic link, or too large), or undefined if it can be. */
 export function flawOf(stats: fs.Stats): Flaw | undefined {
   if (stats.isSymbolicLink()) return 'link';
   return stats.isFile() && stats.size > MAX_FILE_BYTES ? 'size' : undefined;
 }
 
-/** Returns a value that changes with the file. */
+/** Returns a string built from a file's metadata that changes whenever the file changes. */
 export function signatureOf(stats: fs.Stats | undefined): string {
   if (stats === undefined) return 'missing';
   const { ino, mode, size, mtimeMs, ctimeMs } = stats;
   return stats.isDirectory() ? String(mode) : [ino, mode, size, mtimeMs, ctimeMs].join();
 }
 
-/** Returns a value that survives a rename, and that differs for a file that is created again. */
+/** Returns an id for a file. It survives a rename, and changes if the file is deleted and created again. */
 export const identityOf = (stats: fs.Stats | undefined): string | undefined =>
   stats && `${stats.ino} ${stats.birthtimeMs}`;
 
-/** Whether every later change will change the signature. */
+/** Whether the file's timestamp is old enough that any further change is certain to alter its signature. */
 export const isSettled = (stats: fs.Stats): boolean =>
   stats.isDirectory() || Math.abs(Date.now() - stats.ctimeMs) > TIMESTAMP_MS;
 
 export const hashOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex');
 
-/** Reads a directory's entry, or a file without a flaw. Returns undefined if it has just been removed. */
+/** Reads the entry and content of a replicable file, or the entry of a directory. Returns undefined if the file was just removed. */
 export function read({ file, name, stats }: Found): { readonly entry: Entry; readonly content?: Buffer } | undefined {
   if (stats.isDirectory()) return { entry: { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null } };
   const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = fs.constants;
@@ -132,7 +129,7 @@ export function read({ file, name, stats }: Found): { readonly entry: Entry; rea
   try {
     const { mode, mtimeMs } = fs.fstatSync(descriptor);
     const content = fs.readFileSync(descriptor);
-    // Without the setuid and setgid bits, because another machine may give the file another owner.
+    // Drop the setuid and setgid bits, because the file may get a different owner on another machine.
     const entry = { name, mode: mode & 0o777, modifiedMs: Math.round(mtimeMs), size: content.length };
     return { entry: { ...entry, hash: hashOf(content) }, content };
   } finally {

@@ -1,6 +1,6 @@
 /**
- * Imports the files of paths that the latest instance has not replicated (design rules, "Importing files"). They may be
- * on any machine, so no machine starts the application until all have offered theirs, and all have imported them.
+ * Imports the files at paths that the latest instance did not replicate (design rules, "Importing files"). These files may be on
+ * any machine, so the application starts only after every machine has offered and imported its files.
  */
 
 import type { Client } from '../../../client/index.ts';
@@ -22,7 +22,7 @@ import {
 
 interface OfferRow {
   readonly address: string;
-  /** JSON: the machine's claims. */
+  /** The machine's `Claim`s, as a JSON array. */
   readonly hashes: string;
   readonly isImported: number;
 }
@@ -39,24 +39,24 @@ export interface ImportSubject {
   readonly client: Client;
   readonly globs: FileGlobs;
   readonly record: CoverageRecord;
-  /** False if the previous step found the import over. */
+  /** False if the previous call of `importStep` found that the import was complete. */
   readonly wasWaiting: boolean;
 }
 
-/** Returns the globs whose files have been imported, each with the exceptions that it had then. */
+/** Returns the globs whose files have been imported, each with the `--local` exceptions that applied at that time. */
 async function startedEntries(client: Client): Promise<{ entry: string; exceptions: string[] }[]> {
   const sql = 'SELECT entry, exceptions FROM started';
   const rows = (await unlessNoTables(client.query<{ entry: string; exceptions: string }>(sql))) ?? [];
   return rows.map(({ entry, exceptions }) => ({ entry, exceptions: JSON.parse(exceptions) as string[] }));
 }
 
-/** A new glob needs an import, and so does the removal of an exception. */
+/** Whether these globs need no import. Adding a glob or removing an exception makes a new import necessary. */
 export async function isImported(client: Client, { entries, exceptions }: FileGlobs): Promise<boolean> {
   const started = (await startedEntries(client)).filter(row => row.exceptions.every(one => exceptions.includes(one)));
   return entries.every(entry => started.some(row => row.entry === entry));
 }
 
-/** Must be called before each start. Files outside the current globs can change from now on, and need a new import. */
+/** Must be called before each start. Marks only `globs` as imported, because files outside them can now change unreplicated. */
 export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
   const { entries = [], exceptions = [] } = globs ?? {};
   const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
@@ -64,7 +64,7 @@ export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefi
   await unlessNoTables(client.batch(['DELETE FROM started', 'DELETE FROM offer', { sql, parameters }]));
 }
 
-/** Takes the import as far as possible. Returns what it is waiting for, or undefined if it is over. */
+/** Advances the import as far as possible. Returns a description of what it is waiting for, or undefined if it is complete. */
 export async function importStep(subject: ImportSubject, options: ImportOptions): Promise<string | undefined> {
   const { database, client, globs, record } = subject;
   const isOver = await isImported(client, globs);
@@ -88,7 +88,7 @@ async function withFormerDatabases(subject: ImportSubject, options: ImportOption
   }
 }
 
-/** `clients` is by database. */
+/** `clients` maps each database name, current or former, to a client. */
 async function offerAndImport(
   subject: ImportSubject,
   clients: ReadonlyMap<string, Client>,
@@ -98,8 +98,8 @@ async function offerAndImport(
   const { address, join = [address] } = options.node;
   const [entries, exceptions] = [JSON.stringify(globs.entries), JSON.stringify(globs.exceptions)];
   const key = entries + exceptions;
-  // The other machines rely on an offer that has been imported, and it cannot be computed again. The record shows
-  // the import first, and the machine may have failed before it marked the offer.
+  // Never recompute an offer that was already imported, because other machines rely on it. Check the local record too:
+  // it is updated first, and this machine may have crashed before it marked the offer as imported.
   const id = (await idOf(client))!;
   const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND (is_imported OR ?)';
   const isDone = (await client.query(done, [address, key, Number(record.isAdopted(database, id, globs))])).length > 0;
@@ -111,7 +111,7 @@ async function offerAndImport(
   const machines = await machinesIn(options.connect, join);
   const { choice } = offers;
   if (choice !== undefined) return choice;
-  // Counting also works if the join list spells the addresses differently.
+  // Compare counts rather than addresses, because the join list may spell the addresses differently.
   if (rows.length < machines.length) {
     const silent = machines.filter(other => !rows.some(row => row.address === other));
     return `${silent.join(', ')} to start with --replicate-files ${globs.entries.join()} and the same --local. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
@@ -119,10 +119,10 @@ async function offerAndImport(
   if (rows.some(row => row.address === address && row.isImported === 0)) {
     const accepted = own.filter(({ claim }) => offers.accepts(claim));
     await importItems(client, accepted, offers.modes, clients, address);
-    // A return to the former name of the application needs an import too.
+    // Retire the former database's globs, so that switching back to the former application name needs an import too.
     for (const [former, other] of clients)
       if (other !== client && own.some(({ source }) => source === former)) await retireOtherGlobs(other, undefined);
-    // This machine may never see the end of the import, after which its files become outdated.
+    // Update the record now: this machine may stop before the import ends, and its files would then become outdated.
     record.adopt(database, id, globs);
     await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
   }
@@ -160,7 +160,8 @@ async function coverageTest({ client, globs }: ImportSubject): Promise<OfferOpti
     excepts: coverageOf(exceptions),
   }));
   const { entries } = globs;
-  // A glob matches the names of the files behind a symbolic link, but does not cover them.
+  // For a current glob, test the path: the glob can match the name of a file behind a symbolic link without covering
+  // it.
   return (file, name, isDirectory) =>
     earlier.some(
       ({ entry, matches, excepts }) =>
@@ -193,7 +194,7 @@ async function importItems(
       entry: { ...entry, mode: modes.get(entry.name) ?? entry.mode },
       content,
     }));
-    // The other kinds are newer than any row that has their name.
+    // Claims other than `new` and `copy` are newer than any stored row of that name, so their mode replaces the row's.
     const exact = batch.flatMap(({ claim: [name, , kind] }) => (kind === 'new' || kind === 'copy' ? [] : name));
     await importEntries(client, agreed, exact, address);
   }

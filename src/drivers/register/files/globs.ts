@@ -14,16 +14,15 @@ export interface Glob {
   readonly root: string;
   /** The symbolic links in the root as it was written. */
   readonly links?: readonly string[];
-  /** The name of the root. */
+  /** The root's name in the cluster, which is the same on every machine. */
   readonly name: string;
   /** The segments below the root. */
   readonly rest: readonly string[];
 }
 
-/** The supervisor passes this to the hook as JSON. */
 export interface GlobSettings {
   readonly globs: readonly Glob[];
-  /** From `--local`. */
+  /** The globs from `--local`. */
   readonly local: readonly Glob[];
   /** The node's data directory, secret file and archive. */
   readonly reserved: readonly string[];
@@ -77,7 +76,7 @@ function parseGlob(given: string, cwd: string): Glob {
 const sourceOf = (segment: string): string =>
   segment === '**' ? '(?:[^/]+/)*' : `${segment.split(/\*+/).map(escaped).join('[^/]*')}/`;
 
-/** The expressions match paths below the root, with a slash at the end. */
+/** Matches paths against one glob. Its regular expressions apply to the path relative to the root, plus a trailing slash. */
 class Matcher {
   readonly root: string;
   readonly name: string;
@@ -111,24 +110,24 @@ class Matcher {
   }
 }
 
-/** Returns a function that tests whether a name belongs to one of these entries. */
+/** Returns a predicate that tests whether a file's name in the cluster matches one of these glob entries. */
 export function coverageOf(entries: readonly string[]): (name: string, isDirectory: boolean) => boolean {
   const rooted = (name: string): string => (path.isAbsolute(name) ? `/absolute${name}` : `/relative/${name}`);
   const matchers = entries.map(entry => new Matcher({ root: '/', name: '', rest: rooted(entry).split('/').slice(1) }));
   return (name, isDirectory) => matchers.some(matcher => matcher.matches(rooted(name), isDirectory));
 }
 
-/** All paths are absolute, and have no symbolic link before their last segment. */
+/** Maps local paths to cluster names and back. All paths must be absolute, with no symbolic link before the last segment. */
 export class FileGlobs {
   readonly settings: GlobSettings;
   readonly roots: readonly string[];
   readonly #globs: readonly Matcher[];
   readonly #local: readonly Matcher[];
-  /** The reserved paths, and the links that the operator has named. */
+  /** Paths that are never replicated: the reserved paths, and symbolic links that appear in a glob as the operator wrote it. */
   readonly #excluded: readonly string[];
   readonly #databases: ReplicatedFiles;
 
-  /** Throws TypeError. */
+  /** Throws TypeError if two directories share a name, or if a glob is inside a reserved path. */
   constructor(settings: GlobSettings, databases: ReplicatedFiles) {
     this.settings = settings;
     this.#databases = databases;
@@ -136,7 +135,7 @@ export class FileGlobs {
       ...settings.reserved,
       ...[...settings.globs, ...settings.local].flatMap(({ links = [] }) => links),
     ];
-    // The order of the options must not decide the name of a file that two globs match.
+    // Sort the globs, so that the order of the options does not decide the name of a file that two globs match.
     this.#globs = settings.globs.map(glob => new Matcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
     this.#local = settings.local.map(glob => new Matcher(glob));
     this.roots = [...new Set(this.#globs.map(({ root }) => root))];
@@ -153,14 +152,14 @@ export class FileGlobs {
     return [...new Set(this.#globs.map(({ entry }) => entry))];
   }
 
-  /** The directories of the globs that have a name. The name of any other glob is its path. */
+  /** The root directories of labeled globs, such as `state=/srv/a/*.json`. An unlabeled glob is named after its path. */
   get namedRoots(): string[] {
     return this.#globs.filter(({ name }) => name.endsWith('=')).map(({ root }) => root);
   }
 
   /**
-   * The entries of `--local` that can override a glob, in the same form, and the pairs of globs that give a file different
-   * names. Removing either kind needs an import.
+   * The `--local` entries that can override a glob, and the pairs of overlapping globs that name a file differently, both in the
+   * machine-independent form of `entries`. Removing any exception makes a new import necessary.
    */
   get exceptions(): string[] {
     const exceptions = this.settings.local.flatMap(({ root, rest }) =>
@@ -177,16 +176,16 @@ export class FileGlobs {
     return [...new Set([...exceptions, ...overlaps])].toSorted();
   }
 
-  /** Returns undefined if the path is not replicated. A directory is replicated if it can contain a match. */
+  /** Returns a path's name in the cluster, or undefined if it is not replicated. A directory counts if it can contain a match. */
   nameOf(file: string, isDirectory: boolean): string | undefined {
     const glob = this.#globs.find(one => one.matches(file, isDirectory));
     if (glob === undefined || this.#isExcluded(file, isDirectory)) return undefined;
     return path.join(glob.name, relativeTo(glob.root, file));
   }
 
-  /** Returns undefined if no glob has this name. */
+  /** Returns the local path for a name in the cluster, or undefined if no glob produces that name. */
   pathOf(name: string, isDirectory: boolean): string | undefined {
-    // The round trip also rejects names that would lead out of the directory.
+    // Mapping the path back to its name also rejects names that would escape the root directory.
     return this.#globs
       .map(glob => path.join(glob.root, glob.name === '.' ? name : name.slice(glob.name.length), '.'))
       .find(file => this.nameOf(file, isDirectory) === name);
@@ -216,7 +215,8 @@ export class FileGlobs {
     try {
       return this.#databases.mayMatch(file) && this.#databases.find(file) !== undefined;
     } catch {
-      // Two databases have one name, which the drivers report.
+      // `find` throws if two databases have the same name. The file is still a database, and the drivers report the
+      // error.
       return true;
     }
   }

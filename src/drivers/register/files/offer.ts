@@ -5,23 +5,24 @@ import { flawOf, list, read, yieldIfDue, type Entry, type Found } from './disk.t
 import { coverageOf, type FileGlobs } from './globs.ts';
 
 /**
+ * How a machine's file relates to the cluster's version.
  * - `new`: the path has never been replicated.
- * - `copy`: it may be an outdated copy, and the cluster has nothing to compare it with.
- * - `changed`, `kept`: the application has run on the machine while the path was not replicated.
+ * - `copy`: the file may be an outdated copy, and the cluster has nothing to compare it with.
+ * - `changed`, `kept`: the application ran here while the path was not replicated, and did or did not change it.
  * - `renamed`: the cluster has the path under another name, or in another database.
  * - `conflict`: the file does not derive from the cluster's version.
  */
 type Kind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 
-/** The hash of a file that must not exist. */
+/** The placeholder hash in a claim for a deleted file. */
 export const DELETED = 'deleted';
 
-/** Older supervisors omit the kind or the mode of the local file. A conflict has its advice instead of a hash. */
+/** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
 export type Claim = readonly [name: string, hash: string | null, kind?: Kind, mode?: number];
 
 export interface Item {
   readonly claim: Claim;
-  /** Missing if there is nothing to store. */
+  /** The row to store in the cluster, if any. */
   readonly entry?: Entry | undefined;
   /** The local file, or the database that has the content. */
   readonly source?: Found | string | undefined;
@@ -36,17 +37,17 @@ export interface OfferOptions {
   readonly database: string;
   readonly globs: FileGlobs;
   readonly record: CoverageRecord;
-  /** By database. Includes `database`, and those of the record. */
+  /** The stored files by database name, for `database` and for every former database in `record`. */
   readonly stored: ReadonlyMap<string, Stored>;
   /** Whether the latest instance has replicated the path. */
   isCovered(file: string, name: string, isDirectory: boolean): boolean;
 }
 
-/** Returns this machine's items, in a stable order. */
+/** Returns what this machine contributes to the import, in a stable order. */
 export async function offerOf(options: OfferOptions): Promise<Item[]> {
   const { database, globs, record, stored } = options;
   const local = await list(globs);
-  /** By path: whether it is a directory. */
+  /** Maps each candidate path to whether it is a directory. */
   const paths = new Map<string, boolean>();
   for (const coverage of [...record.all, { database, globs }]) {
     for (const { name, hash } of stored.get(coverage.database)!.entries.values()) {
@@ -88,7 +89,7 @@ export async function offerOf(options: OfferOptions): Promise<Item[]> {
   return items;
 }
 
-/** The record has paths, so it misses the copies in a directory that has moved. */
+/** Returns a predicate for files that may be outdated copies. The record alone would miss copies in a directory that has moved. */
 function copyTest({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
   const latest = record.all[0]?.globs;
   if (latest?.roots.some(root => globs.nameOf(root, true) === undefined) === true) return () => true;
@@ -111,7 +112,7 @@ interface Replicated {
   readonly record: CoverageRecord;
 }
 
-/** Returns what the application has done to a path on this machine since it was last replicated. */
+/** Returns the claims that describe how the application changed a path on this machine since it was last replicated. */
 function changeOf({ file, name, found, row, coverage, record }: Replicated): Item[] {
   const { baseline, database } = coverage;
   if (baseline === undefined || (found !== undefined && flawOf(found.stats) !== undefined)) return [];
@@ -120,7 +121,7 @@ function changeOf({ file, name, found, row, coverage, record }: Replicated): Ite
   if (entry === undefined)
     return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
   if (entry.hash === before) {
-    // A chmod is not `changed`, because it does not conflict with another machine's new content.
+    // Report a chmod as `kept`, not `changed`, because it does not conflict with new content from another machine.
     const isChmod = entry.mode !== (baseline.modes?.[file] ?? entry.mode) && !isRootReplaced(baseline, file);
     if (!isChmod || row?.hash !== before) return [{ claim: [name, before, 'kept'] }];
     return [{ claim: [name, before, 'kept', entry.mode], entry: { ...row, name }, source: database }];
@@ -128,7 +129,7 @@ function changeOf({ file, name, found, row, coverage, record }: Replicated): Ite
   if (row === undefined || row.hash === before || row.hash === entry.hash)
     return [{ claim: [name, entry.hash, 'changed', entry.mode], entry, source: found }];
   if (before !== undefined) {
-    // The operator may now move the file away, which must not count as a deletion.
+    // Forget the baseline hash: the operator may resolve the conflict by moving the file away, which is not a deletion.
     Reflect.deleteProperty(baseline.hashes, file);
     record.save();
   }
@@ -147,7 +148,7 @@ const isLocalContent = ({ hash, kind }: Claimed): boolean =>
 /** The claims of all machines. */
 export class Offers {
   readonly #byName = new Map<string, Claimed[]>();
-  /** By name. If machines disagree about a mode, each permission needs all of them. */
+  /** File modes by name. If machines disagree, the mode is the intersection of their permission bits. */
   readonly modes: Map<string, number> = new Map();
   readonly #haveCopies = new Set<string>();
 
@@ -159,7 +160,7 @@ export class Offers {
     }
   }
 
-  /** What the operator must decide, or undefined. */
+  /** A description of the first conflict that the operator must resolve, or undefined if the machines agree. */
   get choice(): string | undefined {
     for (const [name, all] of this.#byName) {
       const choice = this.#choiceFor(all);
@@ -178,7 +179,7 @@ export class Offers {
     );
     const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
     if (other !== undefined) {
-      // Moving a changed file away would count as its deletion.
+      // Do not advise moving a changed file away, because that would count as deleting it.
       const advice = changed
         ? 'Copy the correct file over the other one'
         : 'Keep the correct file, and move the other one away';

@@ -11,21 +11,21 @@ export interface PlacementOptions {
   readonly store: FileStore;
   /** Whether the application last ran on this machine. */
   readonly wasHere: boolean;
-  /** Where local files are kept that differ from the cluster's. */
+  /** The directory to which local files are moved if they differ from the cluster's. */
   readonly asideDirectory: string;
-  /** The hashes of the files that this machine has had from the cluster. Those files are stale, not different. */
+  /** The hashes of contents that this machine knows were once committed. A local file with such a hash is outdated and safe to delete. */
   readonly committed: ReadonlySet<string>;
   readonly signal: AbortSignal;
 }
 
-/** Returns the files that were moved aside. Can be repeated after any interruption. */
+/** Writes the cluster's files to disk, and returns the paths that were moved aside. Safe to repeat after an interruption. */
 export function placeFiles(options: PlacementOptions): Promise<string[]> {
   return new Placement(options).run();
 }
 
 class Placement {
   readonly #options: PlacementOptions;
-  /** By path. */
+  /** The cluster's files and directories, by local path. */
   readonly #wanted = new Map<string, Entry>();
   readonly #moved: string[] = [];
 
@@ -44,7 +44,7 @@ class Placement {
     for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
     for (const found of local.toReversed()) {
       await this.#pause();
-      // The cluster has only an earlier version of a file that has outgrown the limit here.
+      // Keep a local file that grew past the size limit here, because the cluster has only an earlier version of it.
       if (wasHere && flawOf(found.stats) === 'size') this.#wanted.delete(found.file);
       else if (!this.#wanted.has(found.file)) this.#removeUnwanted(found);
     }
@@ -67,18 +67,18 @@ class Placement {
         this.#write(file, entry, contents.get(entry.hash!));
       }
     }
-    // The working directory is not the application's data.
+    // Restore directory modes, except for the working directory, which is not the application's data.
     for (const { file, entry } of directories) if (entry.name !== '.') setMode(file, entry.mode);
     return this.#moved;
   }
 
-  /** The instance may have been canceled, and the next one may be running. */
+  /** Yields to the event loop. Throws if this instance was canceled meanwhile, because the next instance may be running. */
   async #pause(): Promise<void> {
     await yieldIfDue();
     this.#options.signal.throwIfAborted();
   }
 
-  /** What cannot be replicated stays in place, and `status` reports it. */
+  /** Removes a path that the cluster does not have. A file that cannot be replicated stays in place, and `status` reports it. */
   #removeUnwanted({ file, stats }: Found): void {
     if (!stats.isDirectory()) {
       if (flawOf(stats) === undefined) this.#clear(file);
@@ -93,7 +93,7 @@ class Placement {
     return read({ file, name: '', stats })?.entry.hash ?? undefined;
   }
 
-  /** Frees a path. */
+  /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
   #clear(file: string): void {
     const { asideDirectory, committed } = this.#options;
     const stats = statsOf(file);
@@ -101,7 +101,7 @@ class Placement {
     const hash = this.#hashAt(file);
     if (hash !== undefined && committed.has(hash)) return fs.unlinkSync(file);
     if (stats.isDirectory() && fs.readdirSync(file).length === 0) return fs.rmdirSync(file);
-    // A file that comes back with each new container is kept only once.
+    // Name the directory after the hash, so that a file that reappears in each new container is kept only once.
     const target = path.join(asideDirectory, (hash ?? hashOf(`${stats.ino} ${stats.ctimeMs}`)).slice(0, 16), file);
     fs.mkdirSync(path.dirname(target), { recursive: true, mode: 0o700 });
     try {
@@ -114,7 +114,7 @@ class Placement {
     this.#moved.push(file);
   }
 
-  /** Follows no symbolic link, because it could lead out of the globs' directories. */
+  /** Creates a directory and its parents. Does not follow symbolic links, which could lead outside the globs' directories. */
   #makeDirectory(directory: string): void {
     if (directory === '/') return;
     this.#makeDirectory(path.dirname(directory));
@@ -138,7 +138,7 @@ class Placement {
   }
 }
 
-/** A supervisor that runs as root may start the application as another user. */
+/** If running as root, gives a file the owner of `owner` or of its directory, because the application may run as another user. */
 function inheritOwner(file: string, owner?: fs.Stats): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = owner ?? fs.statSync(path.dirname(file));
@@ -155,7 +155,7 @@ function setMode(file: string, mode: number): void {
   if ((fs.lstatSync(file).mode & 0o7777) !== (mode & 0o7777)) unlessForeign(() => fs.chmodSync(file, mode & 0o7777));
 }
 
-/** A mounted volume or file often belongs to another user, or is read-only. */
+/** Runs `change` and ignores EPERM and EROFS, because a mounted volume often belongs to another user or is read-only. */
 function unlessForeign(change: () => void): void {
   try {
     change();

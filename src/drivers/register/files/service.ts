@@ -24,9 +24,9 @@ import type { FileChange, Hold } from './uploader.ts';
 /** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
 const STANDBY_MS = 5000;
 const IMPORT_POLL_MS = 200;
-/** How long a wait lasts before it is reported. */
+/** A wait is reported to the user only after it has lasted this long. */
 const QUIET_MS = 1000;
-/** The pause between polls is at least this many times their duration. */
+/** The pause between polls is at least this multiple of the time that a poll keeps the event loop busy. */
 const REST_FACTOR = 3;
 const RETRY_MS = 50;
 const TOKEN_MS = 10_000;
@@ -37,7 +37,7 @@ export interface ServiceSettings extends GlobSettings {
   readonly token: string;
 }
 
-/** `begin` announces a change. `commit` completes one, and `begun` is the id of its `begin`. */
+/** A request from the hook. `begin` announces a change, and `commit` completes it. `begun` is the id of the `begin` message. */
 export interface Message extends FileChange {
   readonly id: number;
   readonly step: 'begin' | 'commit';
@@ -61,7 +61,7 @@ export interface ServiceOptions extends ImportOptions {
 }
 
 export class FileService {
-  /** Whether the first import is still to come. */
+  /** Whether the first import has not completed yet. */
   isWaiting = true;
   readonly #globs: FileGlobs;
   readonly #token = randomBytes(16).toString('hex');
@@ -73,14 +73,14 @@ export class FileService {
   #session: FileSession | undefined = undefined;
   #wake: () => void = () => {};
 
-  /** A file that cannot be replicated may exist only on a standby, and the application then runs without it. */
+  /** Problems found while this machine is a standby. A file that cannot be replicated may exist only here. */
   #standbyConcerns: readonly Concern[] = [];
 
   constructor(globs: FileGlobs) {
     this.#globs = globs;
   }
 
-  /** Machines that replicate the same files have the same digest. */
+  /** A hash of the globs and exceptions. Machines that replicate the same files have the same digest. */
   get digest(): string {
     return hashOf(JSON.stringify([this.#globs.entries, this.#globs.exceptions])).slice(0, 16);
   }
@@ -100,7 +100,7 @@ export class FileService {
     return JSON.stringify(settings);
   }
 
-  /** Takes part in each import. While the application runs here, its session watches the database. Resolves after `close`. */
+  /** Takes part in imports until `close`. Polling pauses while the application runs here, because its session watches the database. */
   async run(options: ServiceOptions): Promise<void> {
     this.#options = options;
     this.#changed();
@@ -124,7 +124,7 @@ export class FileService {
         this.#waitsFor = waitsFor;
       } catch (error) {
         wasWaiting = true;
-        // The session reports its own errors.
+        // Report the error only during an import. At other times, the session reports its own errors.
         if (this.#waitsFor !== undefined && !isTransient(error))
           this.#waitsFor = `the import of the files: ${messageOf(error)}`;
       }
@@ -150,7 +150,7 @@ export class FileService {
       connect: () => options.connect(databaseOf(options.application), epoch),
       changed: () => this.#changed(),
     });
-    // The instance may have failed because an import is due.
+    // Wake the import loop when the instance ends, because it may have failed for lack of an import.
     signal.addEventListener('abort', () => this.#wake());
     await session.open();
     await options.record.recordBaselines(this.#globs);
@@ -178,7 +178,7 @@ export class FileService {
       const token = socket.read(this.#token.length) as Buffer | null;
       if (token === null) return;
       socket.off('readable', readToken).setTimeout(0);
-      // The time of the comparison must not reveal the token.
+      // Compare hashes, so that the timing of the comparison does not reveal the token.
       if (hashOf(token) === hashOf(this.#token)) this.#serve(socket);
       else socket.destroy();
     };
@@ -192,7 +192,7 @@ export class FileService {
       holds.delete(begun);
       held?.session.uploader.release(held.hold);
       const session = this.#session;
-      // The start of an instance may have replaced what the change has written.
+      // Also reject a change that began under an earlier instance, because the restart may have overwritten its file.
       if (session === undefined || (held !== undefined && held.session !== session))
         return { id, error: { code: 'EROFS', message: 'the application is not running on this machine' } };
       try {
@@ -221,8 +221,8 @@ export interface WithoutFilesOptions extends Pick<ServiceOptions, 'application' 
 }
 
 /**
- * Must be called before each start without `--replicate-files`. That instance can change files that the cluster has, so
- * the next start with the option needs an import.
+ * Must be called before each start without `--replicate-files`. Such an instance can change files that the cluster has, so this
+ * makes the next start with the option run an import.
  */
 export async function beginWithoutFiles(
   { application, record, connect, cluster }: WithoutFilesOptions,
@@ -237,7 +237,7 @@ export async function beginWithoutFiles(
       await retireOtherGlobs(client, undefined).finally(() => client.close({ timeoutMs: 0 }));
       break;
     } catch (error) {
-      // A leader that cannot list its databases is older than the option.
+      // A leader that cannot list its databases predates `--replicate-files`, so there is nothing to retire.
       if (error instanceof DqliteError && error.code === 'UNSUPPORTED') break;
       if (!isTransient(error)) throw error;
     }

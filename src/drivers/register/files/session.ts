@@ -17,7 +17,7 @@ import { Uploader } from './uploader.ts';
 
 const RETRY_MS = 50;
 const SCAN_MS = 1000;
-/** The pause between scans is at least this many times their duration. */
+/** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
 const REST_FACTOR = 5;
 
 const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
@@ -28,7 +28,7 @@ const FLAW_TEXTS: Readonly<Record<Flaw, string>> = {
   link: "symbolic links are not replicated. Declare these with --local. For a link to a directory, add 'LINK/**' to --replicate-files or --local",
 };
 
-/** `flaws` is by path. */
+/** Returns the concerns for files that cannot be replicated. `flaws` maps each path to the reason. */
 export const flawConcerns = (flaws: ReadonlyMap<string, Flaw | undefined>): Concern[] =>
   Object.entries(FLAW_TEXTS).flatMap(([flaw, text]) =>
     concern('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
@@ -37,7 +37,7 @@ export const flawConcerns = (flaws: ReadonlyMap<string, Flaw | undefined>): Conc
 export interface SessionOptions {
   readonly globs: FileGlobs;
   readonly address: string;
-  /** In the node's data directory. */
+  /** The subdirectory of the node's data directory in which the session keeps its state. */
   readonly directory: string;
   /** Aborted when the instance has ended. */
   readonly signal: AbortSignal;
@@ -54,7 +54,7 @@ export class FileSession {
   readonly #aside: string;
   #client: Client | undefined = undefined;
   #store: FileStore | undefined = undefined;
-  /** After an error, the store does not know what has been committed. */
+  /** Whether the store must be reopened, because an error left it unsure of what has been committed. */
   #isInDoubt = true;
   #turn: Promise<unknown> = Promise.resolve();
   #moved: readonly string[] = [];
@@ -93,13 +93,13 @@ export class FileSession {
     const committed = new Set(unlessMissing(() => fs.readFileSync(this.#ledger, 'utf8'))?.split('\n'));
     let wasHere: boolean | undefined;
     await this.#withStore(async store => {
-      // An empty database would move every file aside.
+      // Do not place files before the import is complete: an empty database would move every local file aside.
       if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
       await retireOtherGlobs(this.#client!, globs);
       wasHere ??= store.previous === address;
       this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
     });
-    // `status` must show a file over the limit as soon as the application runs.
+    // Scan now, because `status` must show an oversized file as soon as the application runs.
     await this.scan(true);
     this.#keepScanning().catch(() => {});
   }
@@ -109,7 +109,7 @@ export class FileSession {
     if (this.#failure instanceof FilesDiverged) throw this.#failure;
   }
 
-  /** Never rejects. A failure becomes a concern. */
+  /** Commits changes that the hook did not report. Never rejects: a failure is reported through `concerns`. */
   async scan(isLast: boolean): Promise<void> {
     try {
       await this.uploader.scan(isLast);
@@ -127,12 +127,12 @@ export class FileSession {
       await sleep(pauseMs, undefined, { signal: this.#options.signal });
       const { active } = performance.eventLoopUtilization();
       await this.scan(false);
-      // Waiting for a leader is no reason to scan less often.
+      // Measure event loop time, not elapsed time, so that waiting for a leader does not make scans less frequent.
       pauseMs = Math.max(SCAN_MS, REST_FACTOR * (performance.eventLoopUtilization().active - active));
     }
   }
 
-  /** Records contents that the cluster has, so that a later start can tell outdated files from different ones. */
+  /** Records the hashes of committed contents, so that a later start can distinguish outdated files from modified ones. */
   #record(hashes: readonly string[], flag: 'a' | 'w'): void {
     if (flag === 'a' && hashes.length === 0) return;
     try {
@@ -150,7 +150,7 @@ export class FileSession {
     return done;
   }
 
-  /** Without a leader, this ends when the supervisor gives up its lease. */
+  /** Runs `work`, retrying after transient errors. Without a leader, it retries until the supervisor gives up its lease. */
   async #retrying<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
     const { address, signal } = this.#options;
     for (; ; await sleep(RETRY_MS, undefined, { signal })) {

@@ -16,15 +16,15 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS identity AS SELECT hex(randomblob(8)) AS id',
 ];
 const ROWS = `SELECT value ->> 'name', value ->> 'mode', value ->> 'modifiedMs', value ->> 'size', value ->> 'hash' FROM json_each(?)`;
-/** Keeps a delayed request from changing the files after the import. */
+/** A SQL condition that keeps a delayed import request from changing files after the import has finished. */
 const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_imported)';
-/** How much content one request carries. */
+/** The content size at which a batch is sent as one request. */
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
 
 export const databaseOf = (application: string): string => `dqlite-node-files-${application}`;
 
-/** The instance must be replaced, so that it starts with the files that the cluster has. */
+/** Thrown if the local files no longer match the cluster's. The instance must be restarted with the cluster's files. */
 export class FilesDiverged extends Error {
   constructor(reason = 'the database with the replicated files was restored or changed from outside') {
     super(reason);
@@ -46,7 +46,7 @@ export async function unlessNoTables<T>(request: PromiseLike<T>): Promise<T | un
   }
 }
 
-/** Returns what tells the database from an earlier one with its name, or undefined if it has no tables. */
+/** Returns the random id that distinguishes this database from a deleted one of the same name, or undefined if it has no tables. */
 export async function idOf(client: Client): Promise<string | undefined> {
   return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
 }
@@ -84,7 +84,7 @@ export function* batchesOf<T extends { readonly entry: Entry }>(items: Iterable<
   if (batch.length > 0) yield batch;
 }
 
-/** Stores files during an import. Unless its name is in `exact`, a file only removes permissions from an equal one. */
+/** Stores files during an import. If a stored file has the same content, the modes are intersected, unless its name is in `exact`. */
 export async function importEntries(
   client: Client,
   files: readonly { readonly entry: Entry; readonly content?: Uint8Array | undefined }[],
@@ -107,16 +107,16 @@ export async function importDeletions(client: Client, names: readonly string[], 
 }
 
 /**
- * The only writer during an epoch. Each transaction requires the version that the previous one has left, so a request
- * with an unknown outcome cannot commit after a later one.
+ * The only writer of the file database during an epoch. Each transaction checks and increments a version number, so a request
+ * with an unknown outcome cannot commit after a later request.
  */
 export class FileStore {
-  /** What the cluster has, by name. */
+  /** The files and directories in the cluster, by name. */
   readonly entries: Map<string, Entry>;
-  /** The address of the machine that was the writer before. */
+  /** The address of the machine that was the previous writer. */
   readonly previous: string | null;
   readonly #client: Client;
-  /** By hash: how many entries have the content. */
+  /** For each content hash, the number of entries that refer to it. */
   readonly #uses = new Map<string, number>();
   #version: number;
   #contents: BatchStatement[] = [];
@@ -126,13 +126,13 @@ export class FileStore {
   static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
     const row = await writerOf(client);
     const { version } = row;
-    // Earlier attempts have left one of these versions.
+    // The failed request may or may not have incremented the version. Any other value means an outside change.
     if (after !== undefined && version !== after.#version && version !== after.#version + 1) throw new FilesDiverged();
     if (after !== undefined) after.#version = version;
     const sql = 'UPDATE writer SET version = version + 1, address = ? WHERE version = ?';
     if ((await client.exec(sql, [address, version])).rowsAffected === 0) return FileStore.open(client, address, after);
     if (after !== undefined) after.#version++;
-    // An interrupted upload leaves contents behind.
+    // Delete unreferenced contents, which an interrupted upload can leave behind.
     await client.exec('DELETE FROM content WHERE NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)');
     return new FileStore(client, version + 1, row.address, await entriesIn(client));
   }
@@ -152,12 +152,11 @@ export class FileStore {
     else this.#uses.set(entry.hash, uses);
   }
 
-  /** Returns the contents by their hash. */
   contents(hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
     return contentsIn(this.#client, hashes);
   }
 
-  /** Adds a content for the next `commit`. Large amounts are sent ahead, and no file refers to them until then. */
+  /** Adds file content to the next `commit`. Full batches are sent early, but no file refers to them until the commit. */
   async stage(hash: string, content: Uint8Array): Promise<void> {
     if (this.#uses.has(hash)) return;
     if (this.#contentBytes >= BATCH_BYTES || this.#contents.length >= BATCH_FILES) await this.#write([]);
@@ -196,7 +195,7 @@ export class FileStore {
   }
 
   async #write(statements: readonly BatchStatement[]): Promise<void> {
-    // Any other version violates NOT NULL.
+    // If the version is not the expected one, CASE yields NULL, and the NOT NULL constraint fails the transaction.
     const sql = 'UPDATE writer SET version = CASE version WHEN ? THEN version + 1 END';
     await this.#client.batch([{ sql, parameters: [this.#version] }, ...this.#contents, ...statements]);
     this.#version++;

@@ -1,6 +1,7 @@
 /**
- * Commits the changes of the local files while the application runs. The hook and the scan only name paths. This class
- * reads what is at them, one batch at a time, so the cluster's state never goes back, whichever process has written.
+ * Commits changes to local files while the application runs. The hook and the scan report only paths. This class reads the
+ * current content of those paths, one batch at a time, so the cluster never regresses to an older version, whichever process
+ * wrote it.
  */
 
 import path from 'node:path';
@@ -22,27 +23,27 @@ import {
 import { isWithin, type FileGlobs } from './globs.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
-/** For how long the scan ignores a file that the application has truncated. It may never close the file. */
+/** How long the scan ignores a truncated file that is still open. There is a limit because the application may never close it. */
 const HOLD_MS = 10_000;
-/** For how long a commit waits for a concurrent call that is overwriting the same file. */
+/** How long a commit waits for a concurrent call that is overwriting the same file. */
 const OVERWRITE_MS = 250;
-/** A file that keeps changing is uploaded at this scan. */
+/** A file that keeps changing is uploaded anyway after this many consecutive scans. */
 const MAX_SCANS = 3;
 
-/** What a call of the application does to its paths. */
+/** The change that one `node:fs` call makes to its paths. */
 export interface FileChange {
   readonly paths: readonly string[];
   /**
-   * - `entry`: a call changes it in one step.
-   * - `tree`: everything below it may change too.
-   * - `content`: a call writes it in several steps.
-   * - `stream`: it was truncated, and is open for writing.
-   * - `open`: it is open for writing, and was not truncated.
+   * - `entry`: the call changes the path in one step.
+   * - `tree`: everything below the path may change too.
+   * - `content`: the call writes the file in several steps.
+   * - `stream`: the file was truncated, and is open for writing.
+   * - `open`: the file is open for writing, and was not truncated.
    */
   readonly kind: 'entry' | 'tree' | 'content' | 'stream' | 'open';
 }
 
-/** A change that has begun. */
+/** A change that has begun but has not been committed. The scan skips its paths. */
 export interface Hold extends FileChange {
   readonly startMs: number;
 }
@@ -54,14 +55,14 @@ interface Request extends Hold {
 }
 
 interface Outcome {
-  /** Undefined if the path is missing or is a symbolic link. */
+  /** The file's id (see `identityOf`), or undefined if the path is missing or is a symbolic link. */
   readonly identity: string | undefined;
-  /** Undefined unless the same signature will prove that the path is unchanged. */
+  /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
   readonly flaw: Flaw | undefined;
 }
 
-/** Runs work on the store, and repeats it after a transient error. */
+/** Runs `work` on the store, and retries it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
 
 const covers = ({ paths, kind }: FileChange, file: string): boolean =>
@@ -70,26 +71,26 @@ const covers = ({ paths, kind }: FileChange, file: string): boolean =>
 export class Uploader {
   /** The paths that cannot be replicated. */
   readonly flaws: Map<string, Flaw> = new Map();
-  /** The entries that matched no file at the last scan. */
+  /** The glob entries that matched no file in the last scan. */
   unmatched: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
   readonly #committed: (hashes: readonly string[]) => void;
   readonly #holds = new Set<Hold>();
-  /** By path: the signature of what the cluster has. */
+  /** For each path, the signature of the local file when it was last committed. */
   readonly #signatures = new Map<string, string>();
-  /** By path: which file was there at its last commit. */
+  /** For each path, the identity of the local file when it was last committed. */
   readonly #identities = new Map<string, string>();
-  /** By path: what the last scan found changed, and how many scans in a row have. */
+  /** For each path that the last scan found changed: its signature, and the number of consecutive scans that saw it change. */
   #changed = new Map<string, { readonly signature: string; readonly scans: number }>();
   readonly #paths = new WeakMap<Entry, string | undefined>();
-  /** By root: its file system. */
+  /** For each glob root, the device id of its file system. */
   readonly #devices = new Map<string, number>();
   #queue: Request[] = [];
   #retries: Request[] = [];
   #isBusy = false;
 
-  /** `committed` is called with the contents of each commit, before its calls complete. */
+  /** `committed` is called with the content hashes of each commit, before the application's calls complete. */
   constructor(globs: FileGlobs, withStore: WithStore, committed: (hashes: readonly string[]) => void) {
     this.#committed = committed;
     this.#globs = globs;
@@ -107,14 +108,14 @@ export class Uploader {
     this.#holds.delete(hold);
   }
 
-  /** Must be called if the process of a change has died. If that ends the instance, the last complete version remains. */
+  /** Must be called if a process dies during a change. The partial file stays held, so the cluster keeps the last complete version. */
   abandon(hold: Hold): void {
     if (hold.kind === 'stream') return;
     this.release(hold);
     if (hold.kind === 'content') this.hold({ ...hold, kind: 'stream' });
   }
 
-  /** Resolves when the cluster has what is at the paths now, or something newer. */
+  /** Resolves when the cluster has the current content of the paths, or a newer version. */
   commit(change: FileChange, hold?: Hold): Promise<void> {
     return this.#request(change, hold?.startMs ?? Infinity, false);
   }
@@ -126,7 +127,7 @@ export class Uploader {
     });
   }
 
-  /** Commits the changes that the hook has not reported. Unless `isLast`, it waits for the next scan to confirm them. */
+  /** Commits changes that the hook has not reported. Unless `isLast` is set, a change waits until the next scan confirms it. */
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
     for (const hold of isLast ? [] : this.#holds)
@@ -144,13 +145,13 @@ export class Uploader {
     for (const [file, signature] of changed) {
       const isMissing = signature === 'missing';
       const scans = isMissing && !isStable(file) ? 1 : (before.get(file)?.scans ?? 1);
-      // Another program may still be writing a file that has just changed, and that may be the new name of a missing one.
+      // Wait for stable files: one that just changed may still be being written, or may be a missing file's new name.
       const isDue = isLast || (isMissing ? areAllStable : isStable(file)) || scans >= MAX_SCANS;
       if (isDue) paths.push(file);
       this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
     }
     const matched = new Set([...local.values()].flatMap(one => (one.stats.isFile() ? globs.entriesOf(one.file) : [])));
-    // At its first start, the application has not created its files yet.
+    // Skip this for the scan at startup, when the application may not have created its files yet.
     if (!isLast) this.unmatched = globs.entries.filter(entry => !matched.has(entry));
     await this.#request({ paths, kind: 'entry' }, Infinity, true);
   }
@@ -160,14 +161,14 @@ export class Uploader {
     while (this.#queue.length > 0) {
       const requests = this.#queue.splice(0);
       if (await this.#settle(requests, requests.length === 1)) continue;
-      // One unreadable file must not fail the calls for other files.
+      // Retry the requests one by one, so that one unreadable file does not fail the calls for other files.
       this.#retries = requests;
       while (requests.length > 0) await this.#settle(requests.splice(0, 1), true);
     }
     this.#isBusy = false;
   }
 
-  /** Returns false if the requests have failed, and are still open. */
+  /** Uploads and settles the requests. After a failure without `isFinal`, leaves them pending and returns false. */
   async #settle(requests: readonly Request[], isFinal: boolean): Promise<boolean> {
     try {
       await this.#withStore(store => this.#upload(store, requests));
@@ -199,7 +200,7 @@ export class Uploader {
         if (!outcomes.has(file) || !outcome.identity !== !outcomes.get(file)!.identity) fresh.push(file);
         outcomes.set(file, outcome);
       }
-      // A concurrent rename may have moved these files, and one side of it must not be committed without the other.
+      // A concurrent rename may have moved these files. Its source and target must be committed together.
       const renames = this.#pending.filter(one => one.paths.length === 2 && fresh.some(file => covers(one, file)));
       reported = await this.#affectedBy(store, renames);
     }
@@ -216,7 +217,7 @@ export class Uploader {
     }
   }
 
-  /** The last version that fit follows a file over the limit to its new name, unless the cluster has that name. */
+  /** If an oversized file was renamed, moves its last replicated version to the new name, unless the cluster has that name. */
   #followOversized(store: FileStore, outcomes: Map<string, Outcome>, changes: Map<string, Entry | undefined>): void {
     for (const [file, { identity, flaw }] of outcomes) {
       const name = flaw === 'size' ? this.#globs.nameOf(file, false) : undefined;
@@ -238,7 +239,7 @@ export class Uploader {
     return all;
   }
 
-  /** A root that vanishes without the hook was probably moved or unmounted, and must not take the cluster's files along. */
+  /** Throws if another program removed or replaced a root. It was probably unmounted, so its files must not be deleted from the cluster. */
   async #checkRoot(store: FileStore, root: string): Promise<void> {
     const stats = statsOf(root);
     const isSame = stats?.isDirectory() === true && stats.dev === (this.#devices.get(root) ?? stats.dev);
@@ -276,12 +277,12 @@ export class Uploader {
     return paths;
   }
 
-  /** Adds what differs at a path to `changes`. */
+  /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
   async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<Outcome> {
     const found = hasLinkedParent(file) ? undefined : find(this.#globs, file);
     const signature = found !== undefined && isSettled(found.stats) ? signatureOf(found.stats) : undefined;
     const flaw = found && flawOf(found.stats);
-    // This may be the second comparison for one commit.
+    // Drop earlier results for this path, because one commit may compare it twice.
     for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
     if (flaw === 'size') return { identity: identityOf(found?.stats), signature, flaw };
     const { entry, content } = (found !== undefined && flaw === undefined ? read(found) : undefined) ?? {};
@@ -299,7 +300,7 @@ export class Uploader {
     return { identity: identityOf(found?.stats), signature, flaw };
   }
 
-  /** A descriptor that was opened before `sinceMs` may be the one that is waiting for this commit. */
+  /** Whether another call is writing the file. Streams opened before `sinceMs` are ignored: one may be waiting for this commit. */
   #isBeingOverwritten(file: string, sinceMs: number): boolean {
     return [...this.#holds].some(
       ({ kind, paths, startMs }) =>
@@ -307,12 +308,12 @@ export class Uploader {
     );
   }
 
-  /** If another program has moved a file since the scan listed it, the scan does not have its new name. */
+  /** Whether the file vanished after the scan listed it. It may have been renamed, and the scan does not know the new name yet. */
   #hasJustVanished(file: string): boolean {
     return this.#changed.get(file)?.signature !== 'missing' && statsOf(file) === undefined;
   }
 
-  /** The scan leaves a file to the call that is changing it, so that both sides of a rename are in one transaction. */
+  /** Whether no pending call is changing the file. The scan skips other files, so that a rename commits in one transaction. */
   #mayScan(file: string): boolean {
     return !this.#pending.some(change => covers(change, file));
   }

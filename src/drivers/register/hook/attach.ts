@@ -7,7 +7,7 @@ import { intercept } from './file-guard.ts';
 import type { Keeper } from './keeper.ts';
 
 type Method = (this: object, ...values: unknown[]) => unknown;
-/** Returns the name to use instead, or throws EROFS. */
+/** Checks a file name in SQL. Returns the name to use in its place, or throws EROFS. */
 type Check = (name: string) => string;
 
 /** The methods of all drivers that take SQL, and those of their statements that take parameters. */
@@ -26,7 +26,7 @@ function checkFor(keeper: Keeper, verb: string): Check {
     });
 }
 
-/** Returns the word that names a statement's file. */
+/** Returns the token that names the file of an ATTACH or VACUUM INTO statement. */
 function fileWordOf(words: readonly Word[]): Word | undefined {
   const verb = words[0]?.keyword;
   if (verb === 'attach') return words[words[1]?.keyword === 'database' ? 2 : 1];
@@ -34,11 +34,11 @@ function fileWordOf(words: readonly Word[]): Word | undefined {
 }
 
 interface Checked {
-  /** The SQL with its literal file names checked. */
+  /** The SQL, with replicated file names replaced by the names of their read-only copies. */
   sql: string;
   /** The check for the parameters, if one of them is a file name. */
   check?: Check;
-  /** These check the literal names again, which updates their snapshots. */
+  /** Callbacks that check the literal file names again before each execution, which refreshes their read-only copies. */
   readonly again: (() => unknown)[];
 }
 
@@ -75,7 +75,7 @@ function wrap(target: object, names: readonly string[], wrapper: (original: Meth
   }
 }
 
-/** `Database` is the result of `either`. */
+/** Checks the file names in SQL that goes to the native driver. `Database` is the class that `combineClasses` returned. */
 export function guardSql(keeper: Keeper, Database: Class, Real: Class): void {
   wrap(Database.prototype, WITH_SQL, original => {
     return function (...values) {

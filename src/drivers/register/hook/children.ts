@@ -6,7 +6,7 @@ import { withHook } from '../environment.ts';
 
 type Options = { readonly env?: NodeJS.ProcessEnv | symbol } | null | undefined;
 
-/** Returns the arguments with the hook in the options at `position`. */
+/** Returns the call's arguments, with the hook added to the `env` of the options object at `position`. */
 function restored(values: unknown[], position: number): unknown[] {
   const options = values[position] as Options;
   const env = options?.env ?? process.env;
@@ -15,7 +15,7 @@ function restored(values: unknown[], position: number): unknown[] {
 }
 
 export function keepHookInChildren(): void {
-  // All asynchronous functions end in this method.
+  // All asynchronous functions of `node:child_process` end up calling `ChildProcess.prototype.spawn`.
   const prototype = childProcess.ChildProcess.prototype as unknown as { spawn: (options: object) => unknown };
   prototype.spawn = new Proxy(prototype.spawn, {
     apply(spawn, self, [options]: [{ envPairs?: string[] }]) {

@@ -19,7 +19,7 @@ const THREAD_START_MS = 60_000;
 interface Start extends Pick<ServiceSettings, 'port' | 'token'> {
   /** Carries messages and their replies. */
   readonly channel: MessagePort;
-  /** Its only word is 0 until the thread has started, changes with each reply, and is -1 after the thread has ended. */
+  /** A shared word: 0 until the thread has started, a new positive value after each reply, and -1 after the thread has exited. */
   readonly signs: Int32Array;
 }
 
@@ -84,8 +84,8 @@ const threadEnded = (id: number): Reply => ({
 });
 
 /**
- * Ends the process if its instance has been replaced. A thread that waits for a hung supervisor sends nothing to the
- * leader, so it would never be rejected. Never rejects.
+ * Queries the leader, whose fencing check ends the process if its instance has been replaced. A process that is blocked on a hung
+ * supervisor would otherwise never contact the leader. Never rejects.
  */
 async function checkFence(): Promise<void> {
   try {
@@ -98,7 +98,7 @@ async function checkFence(): Promise<void> {
     const client = await connect({ servers: [...join, address], database, secret, secretFile, ...fencing });
     await client.query('SELECT 1').finally(() => client.close({ timeoutMs: 0 }));
   } catch {
-    // Without a leader, no other instance can start.
+    // Ignore the error: without a leader, no other instance can start either.
   }
 }
 
@@ -135,7 +135,6 @@ function relay({ port, token, channel, signs }: Start): void {
   });
 }
 
-/** The entry point of the thread. */
 export function main(): (message: unknown) => void {
   return message => {
     const start = message as Start;

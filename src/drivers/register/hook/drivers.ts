@@ -1,4 +1,4 @@
-/** The stand-ins for the SQLite drivers. Each opens replicated paths with our driver, and all others with the real one. */
+/** The replacements for the SQLite driver modules. Each opens replicated paths with our driver, and other paths with the real one. */
 
 import path from 'node:path';
 import type { ClusterOptions } from '../../sync/replicated/options.ts';
@@ -21,10 +21,10 @@ interface Api {
   readonly Ours: Class;
   readonly Real: Class | undefined;
   readonly real: RealModule;
-  /** Returns the name of the database, if the first argument is one. */
+  /** Returns the file name from the constructor's first argument, or undefined if that argument is not a file name. */
   nameOf(first: unknown): string | undefined;
   mayCreate(values: readonly unknown[]): boolean;
-  /** Returns the arguments for our class. */
+  /** Converts the application's constructor arguments to the arguments for our class. */
   valuesFor(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
 
@@ -53,7 +53,7 @@ function redirected(keeper: Keeper, api: Api): Class {
   return Database;
 }
 
-/** A native backup would write to the copy at the path, and report a restore that never reaches the database. */
+/** Runs a backup unless its target is a replicated path. There it would overwrite only the copy, and not restore the database. */
 async function guardedBackup<T>(keeper: Keeper, target: unknown, backup: () => T): Promise<Awaited<T>> {
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
   if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
@@ -65,7 +65,7 @@ async function guardedBackup<T>(keeper: Keeper, target: unknown, backup: () => T
 const exportsOf = (real: RealModule): Exports | undefined => (real instanceof Error ? undefined : real);
 const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as Exports;
 
-/** Keeps only the options that the real driver knows, because `database` or `address` would configure ours. */
+/** Keeps only the options that the real driver knows. Others, such as `database` or `address`, would misconfigure our driver. */
 const withOptions =
   (known: readonly string[]): Api['valuesFor'] =>
   (values, ours) => {
@@ -73,7 +73,7 @@ const withOptions =
     return [values[0], { ...Object.fromEntries(options), ...ours }];
   };
 
-/** `require` returns the default export, which has the others as properties. */
+/** Loads the synchronous driver. `require` returns its default export, which has the named exports as properties. */
 const syncDriver = (): typeof Sync.default & typeof Sync =>
   load('../../sync/index.js') as typeof Sync.default & typeof Sync;
 

@@ -16,14 +16,14 @@ function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescr
   }
 }
 
-/** `choose` returns the class and the arguments for a new instance. `construct` must run the function that it gets. */
+/** `choose` returns the class and the arguments for a new instance. `construct` wraps the constructor call, and must run `work`. */
 export function either(
   Ours: Class,
   Real: Class | undefined,
   choose: (values: unknown[]) => readonly [Class, unknown[]],
   construct: (work: () => object) => object,
 ): Class {
-  // better-sqlite3 can be called without `new`.
+  // This is a function rather than a class, because better-sqlite3's `Database` can be called without `new`.
   function Database(...given: unknown[]): object {
     const [Chosen, values] = choose(given);
     const target = (new.target as unknown as Class | undefined) ?? Database;
@@ -37,7 +37,7 @@ export function either(
       constructing = outer;
     }
   }
-  // Native code checks that an instance inherits from the real class.
+  // Inherit from the real class, because its native code checks the prototype chain of each instance.
   const { prototype: base } = Real ?? Ours;
   const prototype = Object.setPrototypeOf(Database.prototype, base) as object;
   const lookUp = (self: object, key: PropertyKey): unknown =>
@@ -62,8 +62,8 @@ export function either(
 }
 
 /**
- * Returns a class whose `instanceof` accepts the instances of both. If its constructor takes a database,
- * `RealDatabase` selects the class for a new instance.
+ * Returns a class whose `instanceof` accepts instances of both `Ours` and `Real`. If the constructor takes a database,
+ * `RealDatabase` is used to decide which of the two classes to instantiate.
  */
 export function union(Ours: Class, Real: Class | undefined, RealDatabase?: Class): Class {
   if (Real === undefined) return Ours;

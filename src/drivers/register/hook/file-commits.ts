@@ -13,7 +13,7 @@ import { CommitLink } from './commit-link.ts';
 import { pathOf, truncates } from './file-guard.ts';
 import type { Keeper } from './keeper.ts';
 
-/** How an argument names a file. `target` follows a symbolic link at the end, and may also be a descriptor. */
+/** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
 type Argument = 'target' | 'link' | undefined;
 type Style = 'sync' | 'callback' | 'promise';
 type FileFunction = (...values: unknown[]) => unknown;
@@ -41,9 +41,9 @@ const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...Argument
 const WRITES = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
-/** What happens around one call. */
+/** What to commit for one intercepted call. */
 interface Plan {
-  /** Committed after the call, even if it fails, because it may have done a part of its work. */
+  /** The change to commit after the call. It is committed even if the call fails, because the call may have partly succeeded. */
   readonly change?: FileChange | undefined;
   /** The id of the message that has announced the change. */
   readonly begun?: number | undefined;
@@ -124,12 +124,12 @@ class Commits {
     patch('mkstemp', () => ({ succeeded: (result, isSync) => this.#madeTemporary(result, isSync) }));
     for (const name of WRITES) patch(name, ([descriptor]) => this.#write(descriptor));
     patch('close', ([descriptor]) => this.#close(descriptor));
-    // Applications take the "finish" event as the end of a write, and it comes before the file is closed.
+    // Commit before the "finish" event, which applications treat as the end of a write although the file is still open.
     const stream = Object.assign(fs.WriteStream.prototype, {
       _final: fs.WriteStream.prototype._final ?? ((done: () => void): void => done()),
     });
     this.#patch(stream, '_final', 'callback', (_, self) => this.#finish(self as Finishing));
-    // The system closes these files. Asynchronous code was cut off, and may have written only a part.
+    // At exit, commit files that synchronous code left open. Skip the others, whose writes may be incomplete.
     process.once('exit', () => {
       for (const [descriptor, { isSync }] of this.#descriptors) {
         const { change, begun } = (isSync === true && this.#close(descriptor)) || {};
@@ -149,9 +149,9 @@ class Commits {
       if (descriptor !== undefined) return this.#pathAt(descriptor);
       const given = pathOf(value);
       if (!given || given.includes('\0')) return undefined;
-      // Unlike path.resolve, the system applies ".." after following a link.
+      // Do not use `path.resolve`: it removes ".." before following symbolic links, whereas the OS does so afterwards.
       const written = path.isAbsolute(given) ? given : `${process.cwd()}/${given}`;
-      // Node.js replaces a lone surrogate in the same way.
+      // Replace lone surrogates as Node.js does when it passes the path to the OS.
       const file = Buffer.from(written).toString();
       return type === 'target' ? canonical(file) : path.join(canonical(path.dirname(file)), path.basename(file));
     } catch {
@@ -171,7 +171,7 @@ class Commits {
     return paths.length === 0 ? undefined : { kind, paths };
   }
 
-  /** Throws if this machine must not change the files. */
+  /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
   #begin(name: string, change: FileChange): number {
     const reply = this.#linked.call({ ...change, step: 'begin' });
     if (reply.error !== undefined) throw errorOf(reply, name, change)!;
@@ -183,7 +183,7 @@ class Commits {
     return change && { change, begun: this.#begin(name, change) };
   }
 
-  /** Tools make sure that their directories exist, which must also work on a standby. */
+  /** Skips a directory that already exists, because tools call `mkdir` to ensure that it does, even on a standby. */
   #mkdir(directory: string | undefined): Plan | undefined {
     return fs.existsSync(directory ?? '') ? undefined : this.#change('mkdir', 'entry', [directory]);
   }
@@ -206,13 +206,13 @@ class Commits {
     return this.#opened(handle ?? fd, { file: this.#resolve(file)!, begun: undefined, isSync });
   }
 
-  /** `state` is undefined if the file is open only for reading. */
+  /** Tracks a newly opened descriptor or FileHandle. `state` is undefined if the file is open only for reading. */
   #opened(opened: unknown, state: Descriptor | undefined): boolean {
     const descriptor = descriptorOf(opened)!;
     if (state === undefined) this.#descriptors.delete(descriptor);
     else this.#descriptors.set(descriptor, state);
     if (typeof opened !== 'object' || opened === null) return false;
-    // Each FileHandle has its own `close`, and the class is not exported.
+    // Patch through the instance: each FileHandle has its own `close`, and Node.js does not export the class.
     if (state !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
     const prototype = Object.getPrototypeOf(opened) as object;
     if (this.#patchedPrototypes.has(prototype)) return false;
@@ -229,7 +229,7 @@ class Commits {
     return this.#change('write', 'entry', [this.#resolve(descriptor)]);
   }
 
-  /** The application may overwrite the file before the stream closes it, so the close must not commit it again. */
+  /** Commits a write stream at "finish", but not again at close, because the application may have overwritten the file by then. */
   #finish({ fd, autoClose }: Finishing): Plan | undefined {
     const file = this.#descriptors.get(fd)?.file;
     if (file === undefined || !autoClose) return this.#change('end', 'entry', [this.#resolve(fd)]);
@@ -247,7 +247,7 @@ class Commits {
     return { change: change ?? (begun === undefined ? undefined : { kind: 'entry', paths: [file] }), begun };
   }
 
-  /** Makes a function report a failed commit like its own errors: by throwing, by rejecting, or to its callback. */
+  /** Wraps a `node:fs` function so that it commits its change. A failed commit is reported like the function's own errors. */
   #patch(api: object, key: string, style: Style, planOf: (values: unknown[], self: unknown) => Plan | undefined): void {
     const original: unknown = Reflect.get(api, key);
     if (typeof original !== 'function') return;
@@ -265,7 +265,8 @@ class Commits {
       }
       if (plan === undefined) return Reflect.apply(target, self, values);
       const call = (given: unknown[]): unknown => {
-        // The filter of `cp` is the application's code.
+        // Keep intercepting during a `cp` with a filter, because the filter is application code that may write files
+        // too.
         this.#isNested =
           plan.change !== undefined && (name !== 'cp' || !(given[2] as fs.CopyOptions | undefined)?.filter);
         try {
@@ -317,7 +318,7 @@ class Commits {
       const [failure, result] = results;
       if ((!failure && plan.succeeded?.(result, false) === false) || plan.change === undefined)
         return void callback(...results);
-      // An exception in the callback must not become a rejection.
+      // Call the callback on the next tick, so that an exception in it is uncaught rather than an unhandled rejection.
       void this.#commit(name, plan).then(error =>
         process.nextTick(callback, ...(error && !failure ? [error] : results)),
       );

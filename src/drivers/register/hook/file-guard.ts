@@ -1,6 +1,7 @@
 /**
- * Intercepts `node:fs` for replicated paths. A published file is updated before the application reads it, and the
- * application cannot overwrite it, because that would not affect the database. Deleting it fails too, or deletes the database.
+ * Intercepts `node:fs` for replicated paths. A published file is updated before the application reads it. Overwriting it fails,
+ * because that would not affect the database. Deleting it fails too, unless deletion is allowed, in which case it deletes the
+ * database.
  */
 
 import assert from 'node:assert';
@@ -12,10 +13,10 @@ import { fileURLToPath } from 'node:url';
 import { prefixOf, type ReplicatedFile } from '../patterns.ts';
 import type { Keeper } from './keeper.ts';
 
-/** What a function does with a path. `tree` reads a file or a whole directory, `remove` takes one away, and `merge` copies one here. */
+/** How a function uses a path. `tree` reads a file or directory, `remove` deletes or moves it, and `merge` copies onto it. */
 type Use = 'test' | 'stat' | 'read' | 'merge' | 'tree' | 'open' | 'change' | 'remove';
 
-/** The uses of each function's first arguments. Streams call `open`. */
+/** How each `node:fs` function uses its leading path arguments. Streams are covered because they call `open`. */
 const USES: Readonly<Record<string, readonly Use[]>> = {
   exists: ['test'],
   access: ['test'],
@@ -46,7 +47,7 @@ export function pathOf(value: unknown): string | undefined {
   return typeof value === 'string' ? value : undefined;
 }
 
-/** Opening for writing is allowed, because applications use it to make sure that a file exists and is writable. */
+/** Whether `open` flags truncate the file. Other write modes are allowed: applications use them to check that a file is writable. */
 export const truncates = (flags: unknown): boolean =>
   typeof flags === 'number' ? (flags & fs.constants.O_TRUNC) !== 0 : typeof flags === 'string' && flags.includes('w');
 
@@ -63,20 +64,20 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
     const stats = fs.lstatSync(file);
     return stats.isDirectory() ? 'directory' : stats.isSymbolicLink() ? 'link' : 'file';
   } catch {
-    // The application's call reports this error.
+    // Ignore the error, because the application's own call will report it.
     return undefined;
   }
 }
 
-/** Whether a path stands for a database. Any other file at the path is not ours, and may be moved away. */
+/** Whether the path represents a replicated database. A foreign file at the path does not, so the application may move it. */
 function standsForDatabase(keeper: Keeper, one: ReplicatedFile): boolean {
   const state = keeper.verifiedStateOf(one);
   return state !== 'unknown' && ((state === 'ours' && !keeper.mayDelete) || keeper.hasDatabase(one));
 }
 
 /**
- * Resolves `..` as the operating system does, which is after symbolic links. Returns undefined if the path names nothing
- * and cannot be created either, so that the call fails or has no effect.
+ * Resolves `..` after following symbolic links, as the operating system does. Returns undefined if the path neither exists nor
+ * can be created, in which case the call fails or has no effect.
  */
 function physical(given: string): string | undefined {
   const [, head, tail = ''] = /^(.*(?<=^|[/\\])\.\.)([/\\].*)?$/s.exec(given) ?? [];
@@ -90,7 +91,7 @@ function physical(given: string): string | undefined {
   return file || undefined;
 }
 
-/** Whether Node.js accepts the options of a call. It checks them before it looks for the file. */
+/** Whether Node.js accepts the options of a deleting call. Probes with a missing path, because options are validated first. */
 function hasValidOptions(name: string, options: unknown): boolean {
   try {
     if (name !== 'unlink' && typeof options !== 'function')
@@ -101,7 +102,7 @@ function hasValidOptions(name: string, options: unknown): boolean {
   return true;
 }
 
-/** Whether the call is certain to delete what is at the path. Deleting a link leaves its target alone. */
+/** Whether the call is certain to delete the file at the path. Deleting a symbolic link does not delete its target. */
 function deletes(name: string, given: string, values: readonly unknown[]): boolean {
   const trimmed = given.replace(/(?<=.)[/\\]+$/, '');
   const kind = kindOf(trimmed);
@@ -112,7 +113,7 @@ function deletes(name: string, given: string, values: readonly unknown[]): boole
   return kind === 'directory' || trimmed !== given ? name !== 'unlink' && isRecursive : name !== 'rmdir';
 }
 
-/** Deletes the databases that the files stand for if the call may do that, and otherwise throws EROFS. */
+/** If the call is an allowed deletion, deletes the databases of the affected files. Otherwise throws EROFS if any is a database. */
 function change(
   keeper: Keeper,
   name: string,
@@ -133,12 +134,12 @@ function change(
     fs.mkdirSync(path.dirname(one.file), { recursive: true });
     fs.accessSync(path.dirname(one.file), fs.constants.W_OK);
     keeper.delete(one);
-    // The application's call must find something to delete.
+    // Leave an empty file at the path, so that the application's own call does not fail with ENOENT.
     fs.closeSync(fs.openSync(one.file, 'a'));
   }
 }
 
-/** Must be called when the application has written a file or directory. A restore is then durable when it returns. */
+/** Must be called after the application writes a file or directory. Imports files that replace deleted databases before returning. */
 export function afterWrite(keeper: Keeper, given: string): void {
   const { files } = keeper;
   if (!keeper.mayDelete) return;
@@ -150,7 +151,7 @@ export function afterWrite(keeper: Keeper, given: string): void {
 
 const copyOptionsOf = (values: readonly unknown[]): fs.CopyOptions => values[2] ?? {};
 
-/** Makes a `cp` with a filter check each file that the filter accepts. Only the filter knows which those are. */
+/** Wraps the filter of a `cp` call to check each file that it accepts, because only the filter knows which files are copied. */
 function guardFilter(keeper: Keeper, values: unknown[]): void {
   const options = copyOptionsOf(values);
   const { filter } = options;
@@ -175,14 +176,14 @@ function affectedBy(keeper: Keeper, use: Use, given: string, values: readonly un
   if (one !== undefined) return [one];
   const isMissingTree = kind === undefined && (use === 'merge' || (values[1] as fs.RmOptions | undefined)?.recursive);
   if ((kind !== 'directory' && isMissingTree !== true) || !files.isAbove(given)) return [];
-  // A new database of another machine has no file here yet, and without copies, a database may never get one.
+  // Ask the cluster if a database may have no local file: another machine just created it, or copies are off.
   const below = keeper.mayDelete || !keeper.hasCopies ? keeper.databasesBelow(given) : files.below(given);
   if (use === 'remove') return below;
   const [source = '', target] = [pathOf(values[0]), prefixOf(given)];
   return below.filter(({ file }) => fs.existsSync(path.join(source, path.relative(target, file))));
 }
 
-/** Returns a path to use instead of `given`, or undefined. May change the flags of `open` in `values`. */
+/** Checks one path argument. Returns a replacement for `given`, or undefined. May change the flags of `open` in `values`. */
 export function intercept(
   keeper: Keeper,
   name: string,
@@ -196,7 +197,7 @@ export function intercept(
   if (use === 'change' || use === 'remove' || use === 'merge') {
     const { force = true, filter } = name === 'cp' ? copyOptionsOf(values) : {};
     if (use === 'merge' && typeof filter === 'function') return undefined;
-    // `cp` resolves its paths as text.
+    // Unlike other functions, `cp` resolves ".." textually, without following symbolic links.
     const target = use === 'merge' ? given : physical(given);
     if (target === undefined) return undefined;
     const affected = affectedBy(keeper, use, target, values);
@@ -205,14 +206,15 @@ export function intercept(
   } else if (one === undefined) {
     if (use === 'tree' && files.isAbove(given)) keeper.refresh(undefined);
   } else {
-    // Writes then fail, instead of going to the copy.
+    // Open a database's copy read-only, so that writes fail instead of changing only the copy.
     const isWriter = use === 'open' && writes(values[1]) && standsForDatabase(keeper, one);
     const isLook = use === 'test' || use === 'stat' || (use === 'open' && appends(values[1]));
     if (isWriter) values[1] = 'r';
-    // An application that misses its file would start from scratch, or put a template there.
+    // Without copies, show a placeholder. If the file appeared missing, the application would initialize a new
+    // database.
     if (!keeper.hasCopies && isLook) return use === 'open' && !isWriter ? undefined : keeper.placeholderOf(one);
     if (use !== 'test' || keeper.stateOf(one) !== 'ours') keeper.refresh(one);
-    // Asking removes the copy of a database that another machine has deleted.
+    // Called for its side effect: it removes the copy if another machine has deleted the database.
     else if (keeper.mayDelete) keeper.hasDatabase(one);
   }
   return undefined;
@@ -238,7 +240,7 @@ function followed(style: Style, values: unknown[], call: () => unknown, done: (r
   return call();
 }
 
-/** Returns the absolute path at which a call puts a whole file or directory, or begins to. */
+/** Returns the absolute path of the file or directory that a call writes or starts to write in full, if any. */
 function writtenBy(name: string, values: readonly unknown[]): string | undefined {
   const isFirst = name === 'writeFile' || (name === 'open' && truncates(values[1]));
   const file = isFirst || USES[name]!.length === 2 ? pathOf(values[isFirst ? 0 : 1]) : undefined;
@@ -267,7 +269,7 @@ function guardedClose(keeper: Keeper, original: FileFunction, style: Style): Fil
   });
 }
 
-/** Returns a function that reports errors like the original: by throwing, by rejecting, or to its callback. */
+/** Wraps a `node:fs` function with the checks. Their errors are thrown, rejected or passed to the callback, like the original's. */
 function guarded(keeper: Keeper, name: string, original: FileFunction, style: Style): FileFunction {
   return new Proxy(original, {
     apply(target, self, values: unknown[]) {
@@ -287,11 +289,13 @@ function guarded(keeper: Keeper, name: string, original: FileFunction, style: St
       } catch (error) {
         const callback = values.at(-1);
         if (style === 'promise') return Promise.reject(error);
-        // The callback of `exists` takes no error, and `false` would make the application start from scratch.
+        // Throw for `exists` too: its callback takes no error, and `false` would make the application start from
+        // scratch.
         if (style === 'sync' || name === 'exists' || typeof callback !== 'function') throw error;
         return process.nextTick(callback, error);
       }
-      // Some functions call others, which need not update the file again.
+      // Suspend interception during the call: some `node:fs` functions call others, which need not refresh the file
+      // again.
       const apply = (): unknown => Reflect.apply(target, self, values);
       const call = (): unknown => (isReplicated && name !== 'cp' ? keeper.inside(apply) : apply());
       const file = isReplicated && keeper.mayDelete ? writtenBy(name, values) : undefined;

@@ -22,7 +22,7 @@ import { Keeper } from './keeper.ts';
 import { redirectDrivers } from './loader.ts';
 import { guardAddons } from './native-guard.ts';
 
-/** The command line must be able to import a file that the hook rejects. */
+/** Whether this process is the dqlite-node CLI, which runs without the hook so that it can import files that the hook rejects. */
 function isCommandLine(): boolean {
   try {
     return realpathSync(process.argv[1] ?? '') === fileURLToPath(new URL('../../../cli/main.js', import.meta.url));
@@ -31,7 +31,7 @@ function isCommandLine(): boolean {
   }
 }
 
-/** A package manager's hook proves nothing about the script that it starts. */
+/** Whether this is npm or a similar tool. That it loaded the hook does not prove that the script that it starts will. */
 const isPackageManager = (): boolean =>
   /^(?:npm|npx|pnpm|yarn|corepack)(?:-cli|-[\d.]+)?(?:\.[cm]?js)?$/.test(path.basename(process.argv[1] ?? ''));
 

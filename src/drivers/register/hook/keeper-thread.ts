@@ -1,4 +1,4 @@
-/** The thread that imports and publishes an application's files, also while the application is blocked. */
+/** The thread that imports and publishes an application's files. It keeps working while the application's thread is blocked. */
 
 import { Rpc, type ThreadPort } from '../../../base/host/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
@@ -73,7 +73,6 @@ function runnerOf(
   };
 }
 
-/** The entry point of the thread. */
 export function main(port: ThreadPort): (message: unknown) => void {
   const parent = new Rpc<KeeperCallbacks>(port);
   let run: KeeperMethods['run'];

@@ -20,7 +20,7 @@ const THREAD_START_MS = 60_000;
 /** How often a process that has not used a replicated path looks for writes that bypass the hook. */
 const IDLE_CHECK_MS = 10_000;
 const MAX_UNLISTED = 100;
-/** How many files are checked after each child process. The publisher checks all of them, a little later. */
+/** How many recently used files are checked when a child process exits. The publisher's periodic check covers the rest. */
 const MAX_RECENT = 100;
 
 export interface KeeperOptions {
@@ -29,13 +29,13 @@ export interface KeeperOptions {
   readonly maxAgeMs: number | undefined;
   /** Whether deleting a file deletes its database. */
   readonly mayDelete: boolean;
-  /** Undefined without a supervisor. */
+  /** Where the hook reports to its supervisor, or undefined if there is no supervisor. */
   readonly evidence: Evidence | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
   readonly isSupervised: boolean;
 }
 
-/** Gives up a blocking call when the thread has exited, or after `limitMs`. */
+/** Returns a `callSync` callback that aborts the blocking call when the thread has exited, or after `limitMs`. */
 const untilExit =
   (limitMs = Infinity) =>
   (waitedMs: number, hasExited: boolean): void => {
@@ -77,7 +77,7 @@ export class Keeper {
     }
   }
 
-  /** Returns `ours` if this machine has published the file that is at the path now. */
+  /** Classifies the file at a replicated path. `ours` means that it is the copy that this machine published. */
   stateOf(one: ReplicatedFile): CopyRecord['state'] {
     return this.inside(() => new CopyRecord(this.#options.directory, one).state);
   }
@@ -88,7 +88,7 @@ export class Keeper {
     return this.stateOf(one);
   }
 
-  /** Whether the database is known to exist without asking the cluster. Any process may delete it, if that is allowed. */
+  /** Whether the database is known to exist without asking the cluster. Never true if any process is allowed to delete it. */
   #isPrepared(one: ReplicatedFile): boolean {
     return !this.mayDelete && this.#prepared.has(one.database);
   }
@@ -97,7 +97,7 @@ export class Keeper {
   prepare(one: ReplicatedFile, mayCreate: boolean): boolean {
     if (this.#isPrepared(one)) return true;
     const exists = this.#call('prepare', one, mayCreate);
-    // There is no answer while the process is exiting.
+    // `exists` is undefined while the process is exiting. Treat that as true.
     if (exists !== true) return exists === undefined;
     if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
     this.#prepared.add(one.database);
@@ -116,7 +116,7 @@ export class Keeper {
       const listed = database && this.files.fileOf(database);
       if (listed) {
         const message = `${file} is an outdated copy of the database ${database}, which is now replicated at ${listed}: correct the list of replicated files, or declare this file as local`;
-        // The application may swallow the exception.
+        // Print the message too, because the application may swallow the exception.
         print(`dqlite-node: ${message}`);
         throw new Error(message);
       }
@@ -146,19 +146,19 @@ export class Keeper {
     this.#remember(one);
   }
 
-  /** Imports those of the files that have taken the place of a deleted database. */
+  /** Imports any of these files that the application has written in place of a deleted database. */
   restore(files: readonly ReplicatedFile[]): void {
     const placed = files.filter(one => this.stateOf(one) === 'unknown');
     if (placed.length > 0) this.#call('restore', placed);
   }
 
-  /** Returns a file of the database's size, or undefined if the cluster does not have the database. */
+  /** Returns the path of a sparse file with the database's size, or undefined if the cluster does not have the database. */
   placeholderOf(one: ReplicatedFile): string | undefined {
     const bytes = this.#call('sizeOf', one);
     return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
   }
 
-  /** Returns a file with the data of the copy that SQLite can only read, or undefined if there is no database. */
+  /** Returns the path of a read-only duplicate of the published copy, or undefined if there is no database. */
   readOnlyCopyOf(one: ReplicatedFile): string | undefined {
     if (this.verifiedStateOf(one) === 'absent') this.refresh(one);
     else if (this.mayDelete) this.hasDatabase(one);
@@ -166,8 +166,8 @@ export class Keeper {
   }
 
   /**
-   * Must be called when a child process has ended, before the application learns of it. The child may have restored a
-   * backup: that stops the application, or imports the file if the database was deleted.
+   * Must be called when a child process has exited, before the application is notified. If the child restored a backup over a
+   * replicated path, this stops the application, or imports the file if its database was deleted.
    */
   afterChild(): void {
     for (const one of this.#recent.values()) {
@@ -185,12 +185,12 @@ export class Keeper {
     if (this.#recent.size > MAX_RECENT) this.#recent.delete(this.#recent.keys().next().value!);
   }
 
-  /** Must be called before the application writes a file that has no database. */
+  /** Records that the application itself is writing a file at a path that has no database. Must be called before the write. */
   placed(one: ReplicatedFile): void {
     new CopyRecord(this.#options.directory, one).setPlaced(true);
   }
 
-  /** Makes one file current, or all of them. */
+  /** Brings the copy of one database up to date, or all copies if no file is given. */
   refresh(one: ReplicatedFile | undefined): void {
     if (one === undefined) this.#call('refresh');
     else this.#call('refreshFile', one);
@@ -214,7 +214,7 @@ export class Keeper {
     }
   }
 
-  /** Returns undefined while the process is exiting. */
+  /** Runs an operation on the publisher thread and blocks for its result. Returns undefined while the process is exiting. */
   #call<Name extends keyof Operations>(
     name: Name,
     ...args: Parameters<Operations[Name]>
@@ -245,7 +245,7 @@ export class Keeper {
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
     rpc.callSync(untilExit(THREAD_START_MS), 'start', start);
-    // Nothing updates the files after this process. The node stops only after the exit handlers.
+    // Update the copies at exit, because no supervisor will. The node is still running during the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
     return rpc;
   }

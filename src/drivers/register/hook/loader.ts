@@ -1,4 +1,4 @@
-/** Makes `require`, `import` and `process.getBuiltinModule` return the stand-ins for the SQLite drivers. */
+/** Makes `require`, `import` and `process.getBuiltinModule` return our replacements for the SQLite drivers. */
 
 import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
@@ -27,8 +27,8 @@ interface Context {
 type Resolve = (name: string, context: Context, next: (name: string, context: Context) => unknown) => unknown;
 
 /**
- * Returns a resolve hook that turns the import of a driver into a module that exports its stand-in. Node.js 20 runs the
- * source of this function on another thread, so it must not use anything outside itself.
+ * Returns a resolve hook that maps the import of a driver to a module that exports its replacement. Node.js 20 runs the source of
+ * this function on another thread, so it must not refer to anything outside itself.
  */
 function resolverFor(exported: Readonly<Record<string, readonly string[]>>, global: string): Resolve {
   return (name, context, next) => {
@@ -70,7 +70,7 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   };
   const loader = Module as unknown as Loader;
   const { _load: load } = loader;
-  /** Keyed by the real driver's file, because an application can have several versions of a package. */
+  /** The replacement modules, keyed by the real driver's file, because an application can have several versions of a package. */
   const standIns = new Map<string, unknown>();
 
   function standIn(name: string, parent: string | null | undefined): unknown {
@@ -93,7 +93,7 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
     return standIns.get(key);
   }
 
-  // A driver can have any specifier: an alias, a path, or the hashed link that Next.js creates.
+  // Also detect drivers by file, because the specifier may be an alias, a path, or a hashed link that Next.js creates.
   const evaluate = loader._extensions['.js']!;
   loader._extensions['.js'] = function (this: unknown, module, file, ...rest) {
     const name = keeper.inside(() => packageOf(file));

@@ -21,7 +21,7 @@ function refuse(keeper: Keeper, name: unknown, advice = DRIVER_ADVICE): void {
   if (file === undefined) return;
   if (keeper.inside(() => keeper.files.find(file)) === undefined) return keeper.openedLocally(file);
   const message = `${file} would not be replicated, because the application opens it with ${advice}`;
-  // The application may swallow the exception.
+  // Print the message too, because the application may swallow the exception.
   print(`dqlite-node: ${message}`);
   throw new Error(message);
 }
@@ -55,7 +55,7 @@ export function guardAddons(keeper: Keeper): void {
   process.dlopen = new Proxy(process.dlopen.bind(process), {
     apply(dlopen, _self, values: [{ exports?: Record<string, unknown> }, ...unknown[]]) {
       Reflect.apply(dlopen, process, values);
-      // File names do not identify a driver: better-sqlite3 names its addon after the platform.
+      // Detect drivers by their exports, not by file name: better-sqlite3 names its addon after the platform.
       const { exports } = values[0];
       for (const name of ['databaseOpen', 'databaseOpenWithSync']) {
         // These are the functions of libSQL, whose first argument can also be a URL.
@@ -70,7 +70,7 @@ export function guardAddons(keeper: Keeper): void {
       if (typeof exports?.['Database'] === 'function' && typeof exports['Statement'] === 'function')
         guardClass(exports, 'Database', ([name]) => refuse(keeper, name));
       if (typeof exports?.['QueryEngine'] !== 'function') return;
-      // With an adapter, the engine opens no file.
+      // With a driver adapter, Prisma's engine does not open the file itself.
       guardClass(exports, 'QueryEngine', ([options, , adapter]) => {
         if (!adapter) refuse(keeper, prismaFileOf(options ?? {}), PRISMA_ADVICE);
       });
