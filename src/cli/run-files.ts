@@ -7,7 +7,7 @@ import type { Cluster } from '../client/index.ts';
 import {
   beginWithoutFiles,
   CoverageRecord,
-  fileAgeOf,
+  maxFileAgeOf,
   FileGlobs,
   FileService,
   hookOption,
@@ -140,7 +140,7 @@ export class RunFiles {
       DQLITE_LOCAL: files.local.join(),
       DQLITE_FILE_AGE: age,
     };
-    this.#maxAgeMs = fileAgeOf(this.env);
+    this.#maxAgeMs = maxFileAgeOf(this.env);
   }
 
   /** Whether the first import is still pending. */
@@ -187,14 +187,14 @@ export class RunFiles {
     const session = await this.#service?.begin(start.epoch!, start.signal);
     // Ignore errors, because the publisher reports them at its next check.
     await within(this.#clock, REFRESH_TIMEOUT_MS, Promise.resolve(supervised.publisher?.refresh())).catch(() => {});
-    await supervised.reveal();
+    await supervised.createStubs();
     const check = new InstanceCheck(this.#files, start.directory, () => start.processes());
     const reportMs = this.#clock.monotonicMs() + HOOK_LOAD_TIMEOUT_MS;
     return {
       env: { PATH: pathWithShim(start.directory, process.env) ?? process.env['PATH'] },
       onStart: () => {
         machine.report('instance', []);
-        supervised.started();
+        supervised.onStarted();
       },
       mayServe: peer => {
         session?.check();
@@ -206,7 +206,7 @@ export class RunFiles {
       },
       ended: async () => {
         machine.report('instance', check.lastingConcerns);
-        await within(this.#clock, SUSPEND_TIMEOUT_MS, Promise.all([supervised.ended(), session?.scan(true)])).catch(
+        await within(this.#clock, SUSPEND_TIMEOUT_MS, Promise.all([supervised.onEnded(), session?.scan(true)])).catch(
           () => {},
         );
       },

@@ -16,8 +16,7 @@ const SCHEMA = [
   'CREATE TABLE IF NOT EXISTS report (entries TEXT, address TEXT, files TEXT, has_refused INTEGER, paths TEXT, PRIMARY KEY (entries, address))',
   'CREATE TABLE IF NOT EXISTS import (database TEXT PRIMARY KEY, fingerprint TEXT, source TEXT, is_done INTEGER)',
   'CREATE TABLE IF NOT EXISTS started (entry TEXT PRIMARY KEY)',
-  // Tombstones for deleted databases. AUTOINCREMENT gives a replaced row a new sequence number, even if it was the last
-  // row.
+  // Tombstones. AUTOINCREMENT gives a replaced row a new sequence number, even if it was the last row.
   'CREATE TABLE IF NOT EXISTS deletion (sequence INTEGER PRIMARY KEY AUTOINCREMENT, database TEXT UNIQUE, is_done INTEGER)',
   'CREATE INDEX IF NOT EXISTS unfinished_deletion ON deletion (sequence) WHERE is_done = 0',
 ];
@@ -26,12 +25,12 @@ const END_DELETION =
   'INSERT OR REPLACE INTO deletion SELECT NULL, database, 1 FROM deletion WHERE database = ? AND is_done = 0';
 const NEW_DELETIONS = 'SELECT * FROM deletion WHERE sequence > ? UNION SELECT * FROM deletion WHERE is_done = 0';
 /** Reads a database's state. `objects` excludes SQLite's internal tables, because a failed import cannot drop them. */
-const STATE = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
+const STATE_QUERY = `SELECT schema_version > 0 AS isWritten, page_count AS pages,
   (SELECT count(*) FROM sqlite_schema WHERE name NOT GLOB 'sqlite_*') AS objects,
   EXISTS (SELECT 1 FROM sqlite_schema WHERE name = ?) AS isPartial FROM pragma_schema_version, pragma_page_count`;
 /** How long a machine that refuses to start waits for the other machines to refuse too. */
-const REFUSAL_MS = 30_000;
-const STATEMENT_MS = 5000;
+const REFUSAL_WAIT_MS = 30_000;
+const STATEMENT_TIMEOUT_MS = 5000;
 const PAUSE_MS = 100;
 /** The assumed speed of a slow disk. It scales the lease of the import lock to the size of the file. */
 const SLOW_BYTES_PER_MS = 30_000;
@@ -42,7 +41,7 @@ export interface ReportedFile extends ReplicatedFile {
 }
 
 /** A row of the `import` table. For a database that was created empty, `fingerprint` and `source` are empty strings. */
-interface Import {
+interface ImportRecord {
   readonly fingerprint: string;
   /** The file and its machine, for messages. */
   readonly source: string;
@@ -52,7 +51,7 @@ interface Import {
 export class Catalog {
   readonly #options: FilesOptions;
   readonly #client: Client;
-  readonly #existing = new Set<string>();
+  readonly #knownToExist = new Set<string>();
   /** The sequence number of the last deletion that `newDeletions` has returned. */
   #sequence: number;
 
@@ -79,11 +78,11 @@ export class Catalog {
   async resetIfMoved(): Promise<void> {
     const { files, node } = this.#options;
     const sql = 'SELECT 1 FROM report WHERE entries = ? AND address = ? AND paths <> ?';
-    const moved = await this.#client.query(sql, [this.#entries, node.address, String(files)]);
-    if (moved.length === 0 || (await this.replicated()).length > 0) return;
+    const moved = await this.#client.query(sql, [this.#reportKey, node.address, String(files)]);
+    if (moved.length === 0 || (await this.listReplicated()).length > 0) return;
     await this.#client.transaction(async transaction => {
-      await transaction.exec('DELETE FROM started WHERE entry IN (SELECT value FROM json_each(?))', [this.#entries]);
-      await transaction.exec('DELETE FROM report WHERE entries = ?', [this.#entries]);
+      await transaction.exec('DELETE FROM started WHERE entry IN (SELECT value FROM json_each(?))', [this.#reportKey]);
+      await transaction.exec('DELETE FROM report WHERE entries = ?', [this.#reportKey]);
     });
   }
 
@@ -94,18 +93,18 @@ export class Catalog {
   }
 
   async markStarted(): Promise<void> {
-    await this.#client.exec('INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', [this.#entries]);
+    await this.#client.exec('INSERT OR IGNORE INTO started SELECT value FROM json_each(?)', [this.#reportKey]);
   }
 
   /** The key of this machine's report. Reports are comparable only between machines with the same DQLITE_REPLICATE entries. */
-  get #entries(): string {
+  get #reportKey(): string {
     return JSON.stringify(this.#options.files.entries);
   }
 
   async report(files: readonly ReportedFile[]): Promise<void> {
     const { address } = this.#options.node;
     await this.#client.exec('INSERT OR REPLACE INTO report VALUES (?, ?, ?, 0, ?)', [
-      this.#entries,
+      this.#reportKey,
       address,
       JSON.stringify(files),
       String(this.#options.files),
@@ -116,14 +115,14 @@ export class Catalog {
    * Records that this machine refuses to start, and keeps its node in the quorum until the other machines have refused too. Then
    * deletes the reports, so that the next start does not use them.
    */
-  async refuse(): Promise<void> {
+  async refuseToStart(): Promise<void> {
     const client = this.#client;
-    const options = { timeoutMs: STATEMENT_MS };
-    const endMs = performance.now() + REFUSAL_MS;
+    const options = { timeoutMs: STATEMENT_TIMEOUT_MS };
+    const endMs = performance.now() + REFUSAL_WAIT_MS;
     try {
       await client.exec('UPDATE report SET has_refused = 1 WHERE address = ?', [this.#options.node.address], options);
       const sql = 'SELECT 1 FROM report WHERE entries = ? AND NOT has_refused';
-      const isOpen = async (): Promise<boolean> => (await client.query(sql, [this.#entries], options)).length > 0;
+      const isOpen = async (): Promise<boolean> => (await client.query(sql, [this.#reportKey], options)).length > 0;
       while (performance.now() < endMs && (await isOpen())) await sleep(PAUSE_MS);
       await client.exec('DELETE FROM report', [], options);
     } catch (error) {
@@ -135,7 +134,7 @@ export class Catalog {
   /** Returns the files of each machine that has reported, by its address. */
   async reports(): Promise<Map<string, ReportedFile[]>> {
     const sql = 'SELECT address, files FROM report WHERE entries = ? ORDER BY address';
-    const rows = await this.#client.query<{ address: string; files: string }>(sql, [this.#entries]);
+    const rows = await this.#client.query<{ address: string; files: string }>(sql, [this.#reportKey]);
     return new Map(rows.map(({ address, files }) => [address, JSON.parse(files) as ReportedFile[]]));
   }
 
@@ -143,21 +142,21 @@ export class Catalog {
     return this.#client.token(options);
   }
 
-  importOf(database: string): Promise<Import | undefined> {
+  importRecordOf(database: string): Promise<ImportRecord | undefined> {
     const sql = 'SELECT fingerprint, source, is_done AS isDone FROM import WHERE database = ?';
-    return this.#client.query<Import>(sql, [database]).first();
+    return this.#client.query<ImportRecord>(sql, [database]).first();
   }
 
   /** Whether a file with this content has been imported completely. */
   async hasImported(database: string, fingerprint: string): Promise<boolean> {
-    let found = await this.importOf(database);
+    let found = await this.importRecordOf(database);
     // Wait for the import lock, because another machine may be about to record that its import has finished.
-    if (found?.isDone === 0) found = await this.#client.lock(database, () => this.importOf(database));
+    if (found?.isDone === 0) found = await this.#client.lock(database, () => this.importRecordOf(database));
     return found?.isDone === 1 && found.fingerprint === fingerprint;
   }
 
   /** Returns the cluster's databases that belong to a replicated path which starts with `prefix`. */
-  async replicated(prefix = ''): Promise<ReplicatedFile[]> {
+  async listReplicated(prefix = ''): Promise<ReplicatedFile[]> {
     const found: ReplicatedFile[] = [];
     for (const { name: database } of await this.#client.cluster.databases()) {
       const file = this.#options.files.fileOf(database);
@@ -168,27 +167,27 @@ export class Catalog {
 
   /** Whether the database has been created or fully imported. A true result is cached until `newDeletions` sees a deletion. */
   async exists(database: string): Promise<boolean> {
-    if (this.#existing.has(database)) return true;
+    if (this.#knownToExist.has(database)) return true;
     const sequence = this.#sequence;
-    const { isWritten, pages, objects, isPartial } = await this.#using(
+    const { isWritten, pages, objects, isPartial } = await this.#withClient(
       database,
-      async client => (await client.query(STATE, [UNFINISHED_IMPORT]).first())!,
+      async client => (await client.query(STATE_QUERY, [UNFINISHED_IMPORT]).first())!,
     );
     if (isWritten === 0 || isPartial === 1) return false;
     // A deleted database keeps its schema version and one page for as long as it is open.
     const isListed = ({ name, bytes }: DatabaseSummary): boolean => name === database && bytes > 0;
     if (pages === 1 && !(await this.#client.cluster.databases()).some(isListed)) return false;
     // A failed import drops its tables but leaves a nonzero schema version, so check the import record.
-    if (objects === 0 && (await this.importOf(database))?.isDone === 0) return false;
-    if (sequence === this.#sequence) this.#existing.add(database);
+    if (objects === 0 && (await this.importRecordOf(database))?.isDone === 0) return false;
+    if (sequence === this.#sequence) this.#knownToExist.add(database);
     return true;
   }
 
   /** Deletes a database, and leaves a tombstone so that no machine imports its copy (design rules, "Deleted files"). */
   async delete(database: string): Promise<void> {
     await this.#client.exec('INSERT OR REPLACE INTO deletion VALUES (NULL, ?, 0)', [database]);
-    this.#existing.delete(database);
-    await this.#using(database, client =>
+    this.#knownToExist.delete(database);
+    await this.#withClient(database, client =>
       client.transaction(transaction => transaction.exec('PRAGMA delete_database')),
     );
     await this.#client.transaction(async transaction => {
@@ -202,50 +201,45 @@ export class Catalog {
     type Row = { database: string; sequence: number; is_done: number };
     const rows = await this.#client.query<Row>(NEW_DELETIONS, [this.#sequence]);
     for (const { database, sequence } of rows) {
-      this.#existing.delete(database);
+      this.#knownToExist.delete(database);
       this.#sequence = Math.max(this.#sequence, sequence);
     }
     const deleted: string[] = [];
-    // A deletion that is not marked as done may be running or may have failed, so check whether the database still
-    // exists.
+    // An unfinished deletion may be running or may have failed, so check whether the database still exists.
     for (const { database, is_done: isDone } of rows)
       if (isDone === 1 || !(await this.exists(database))) deleted.push(database);
     return deleted;
   }
 
   /** Returns the files whose database the application has deleted and not recreated. */
-  async deletedAmong(files: readonly ReplicatedFile[]): Promise<ReplicatedFile[]> {
+  async filterDeleted(files: readonly ReplicatedFile[]): Promise<ReplicatedFile[]> {
     if (files.length === 0) return [];
     const sql = 'SELECT key FROM json_each(?) WHERE value IN (SELECT database FROM deletion)';
-    const rows = await this.#client.query<{ key: number }>(sql, [JSON.stringify(files.map(one => one.database))]);
+    const rows = await this.#client.query<{ key: number }>(sql, [JSON.stringify(files.map(dbFile => dbFile.database))]);
     const deleted: ReplicatedFile[] = [];
     for (const { key } of rows) if (!(await this.exists(files[key]!.database))) deleted.push(files[key]!);
     return deleted;
   }
 
-  /** Returns the size of a database in bytes. */
   sizeOf(database: string): Promise<number> {
     const sql = 'SELECT page_count * page_size AS bytes FROM pragma_page_count, pragma_page_size';
-    return this.#using(database, async client => (await client.query<{ bytes: number }>(sql).first())!.bytes);
+    return this.#withClient(database, async client => (await client.query<{ bytes: number }>(sql).first())!.bytes);
   }
 
-  /** Creates an empty database, unless it exists. */
   create(database: string): Promise<void> {
     return this.#unlessExists(database, {}, async () => {
-      const unfinished = await this.importOf(database);
+      const unfinished = await this.importRecordOf(database);
       if (unfinished?.isDone === 0) {
         throw new DqliteError('CONFIGURATION', `the import of ${unfinished.source} did not finish`, {
           hint: 'start the application on that machine, or load the data with "dqlite-node import --restart"',
         });
       }
-      // Record the creation: a later first start treats a database without an import record as imported by the
-      // operator.
+      // Record the creation, or a later first start would assume that the operator imported the database.
       await this.#client.exec("INSERT OR REPLACE INTO import VALUES (?, '', '', 1)", [database]);
-      await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
+      await this.#withClient(database, client => client.exec(CREATE_DATABASE_SCRIPT));
     });
   }
 
-  /** Imports a file, unless its database exists. */
   import({ database, file, fingerprint }: ReportedFile, signal?: AbortSignal): Promise<void> {
     const { node, report } = this.#options;
     // Extend the lease for large files: counting rows and converting pages block this thread, so it cannot renew.
@@ -273,7 +267,7 @@ export class Catalog {
         });
         for (const note of notes) report(`dqlite-node: ${file}: ${note}`);
         if (source.queryStrings('SELECT 1 FROM sqlite_schema').length === 0)
-          await this.#using(database, client => client.exec(CREATE_DATABASE_SCRIPT));
+          await this.#withClient(database, client => client.exec(CREATE_DATABASE_SCRIPT));
         await this.#client.exec('UPDATE import SET is_done = 1 WHERE database = ?', [database]);
       } catch (error) {
         if (!(error instanceof DqliteError)) throw error;
@@ -303,7 +297,7 @@ export class Catalog {
     await this.#client.lock(database, locked, options);
   }
 
-  async #using<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
+  async #withClient<T>(database: string, work: (client: Client) => Promise<T>): Promise<T> {
     const client = await this.#options.connect(database);
     try {
       return await work(client);

@@ -6,7 +6,7 @@ export class CommitWatch {
   readonly #connect: () => Promise<Client>;
   #client: Client | undefined = undefined;
   #connection: Reserved | undefined = undefined;
-  #connections = 0;
+  #connectionCount = 0;
 
   constructor(connect: () => Promise<Client>) {
     this.#connect = connect;
@@ -20,7 +20,7 @@ export class CommitWatch {
       this.#connection ??= await this.#client.reserve();
       const row = await this.#connection.query<{ data_version: number }>('PRAGMA data_version').first();
       // Include the connection count, because `data_version` values are comparable only within one connection.
-      return `${this.#connections}:${row!.data_version}`;
+      return `${this.#connectionCount}:${row!.data_version}`;
     } catch (error) {
       await this.close();
       if (isNew) throw error;
@@ -30,7 +30,7 @@ export class CommitWatch {
 
   async close(): Promise<void> {
     const client = this.#client;
-    this.#connections++;
+    this.#connectionCount++;
     this.#client = this.#connection = undefined;
     await client?.close({ timeoutMs: 0 });
   }

@@ -14,7 +14,7 @@ const STALE_LOCK_MS = 30_000;
 const LOCK_PAUSE_MS = 10;
 /** The offset of the write version field in a SQLite file header. */
 export const WRITE_VERSION = 18;
-export const TEMPORARY = '.dqlite-copy-';
+export const TEMP_PREFIX = '.dqlite-copy-';
 
 export interface Copy {
   /** The file's size and modification time, as `statSignature` returns them. */
@@ -22,7 +22,7 @@ export interface Copy {
   readonly fingerprint: string;
 }
 
-export interface Published {
+export interface PublishRecord {
   /** The valid copies. There are two while the file is being replaced, because a crash can leave either one at the path. */
   readonly copies: readonly Copy[];
   /** A read token. The copy contains all commits up to this token. */
@@ -34,7 +34,7 @@ export interface Published {
 }
 
 /** Returns a file's size and modification time as a string, or undefined if the file is missing or empty. */
-export function statOf(file: string): string | undefined {
+export function statSignature(file: string): string | undefined {
   const stats = fs.statSync(file, { bigint: true, throwIfNoEntry: false });
   return stats === undefined || stats.size === 0n ? undefined : `${stats.size}:${stats.mtimeNs}`;
 }
@@ -59,9 +59,9 @@ export function formerDatabaseAt(nodeDirectory: string, file: string): string | 
   return fs.existsSync(marker) ? fs.readFileSync(marker, 'utf8') : undefined;
 }
 
-function readRecord(file: string): Published | undefined {
+function readRecord(file: string): PublishRecord | undefined {
   try {
-    return JSON.parse(fs.readFileSync(file, 'utf8')) as Published;
+    return JSON.parse(fs.readFileSync(file, 'utf8')) as PublishRecord;
   } catch (error) {
     if (error instanceof SyntaxError || (error as NodeJS.ErrnoException).code === 'ENOENT') return undefined;
     throw error;
@@ -81,11 +81,10 @@ export class CopyRecord {
     this.#path = pathFor(this.directory, database);
   }
 
-  read(): Published | undefined {
+  read(): PublishRecord | undefined {
     const latest = readRecord(this.#path);
     if (latest?.file === undefined || latest.file === this.#file) return latest;
-    // The latest record is for another path. The database may have been replicated at this path earlier, so prefer that
-    // record.
+    // The latest record is for another path. Prefer an earlier record for this path, if there is one.
     return readRecord(this.#formerRecordOf(this.#file)) ?? latest;
   }
 
@@ -97,10 +96,9 @@ export class CopyRecord {
   get state(): 'absent' | 'ours' | 'unknown' {
     const file = this.#file;
     if (hasContent(`${file}-wal`) || hasContent(`${file}-journal`)) return 'unknown';
-    // Another process may replace the file meanwhile, so read the record before and after the `stat` call and accept
-    // either.
+    // Another process may replace the file meanwhile, so accept the record from before or after the `stat`.
     const before = this.read()?.copies ?? [];
-    const stat = statOf(file);
+    const stat = statSignature(file);
     if (stat === undefined) return 'absent';
     const isListed = (copy: Copy): boolean => copy.stat === stat;
     return before.some(isListed) || this.read()?.copies.some(isListed) === true ? 'ours' : 'unknown';
@@ -108,12 +106,12 @@ export class CopyRecord {
 
   /** Whether the file is `unknown` but has the size of our copy, as it does after `touch`. */
   get mayBeTouched(): boolean {
-    const size = statOf(this.#file)?.split(':')[0];
+    const size = statSignature(this.#file)?.split(':')[0];
     return this.state === 'unknown' && this.read()?.copies.some(({ stat }) => stat.startsWith(`${size}:`)) === true;
   }
 
   /** Replaces the record atomically. Must be called inside `withLock`. */
-  write(published: Published): void {
+  write(published: PublishRecord): void {
     fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });
     fs.renameSync(`${this.#path}.new`, this.#path);
     syncDirectory(this.directory);
@@ -138,18 +136,18 @@ export class CopyRecord {
   }
 
   /** When the application last wrote the file through `node:fs`, as it does for a backup or a template. */
-  get placedMs(): number | undefined {
+  get appWriteTimeMs(): number | undefined {
     return fs.statSync(`${this.#path}.placed`, { throwIfNoEntry: false })?.mtimeMs;
   }
 
-  setPlaced(isPlaced: boolean): void {
-    if (!isPlaced) return fs.rmSync(`${this.#path}.placed`, { force: true });
+  setAppWritten(isAppWritten: boolean): void {
+    if (!isAppWritten) return fs.rmSync(`${this.#path}.placed`, { force: true });
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     fs.writeFileSync(`${this.#path}.placed`, this.#file);
   }
 
   /** Returns a sparse file that stands in for the database in `stat` and `access` if there is no copy. */
-  placeholder(bytes: number): string {
+  createPlaceholder(bytes: number): string {
     const file = `${this.#path}.placeholder`;
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     fs.closeSync(fs.openSync(file, 'a'));
@@ -162,7 +160,7 @@ export class CopyRecord {
     const file = `${this.#path}.readonly`;
     const { mtime } = fs.statSync(this.#file);
     if (fs.statSync(file, { throwIfNoEntry: false })?.mtime.getTime() === mtime.getTime()) return file;
-    const temporary = path.join(this.directory, TEMPORARY + randomUUID());
+    const temporary = path.join(this.directory, TEMP_PREFIX + randomUUID());
     fs.copyFileSync(this.#file, temporary, fs.constants.COPYFILE_FICLONE);
     fs.chmodSync(temporary, 0o600);
     const descriptor = fs.openSync(temporary, 'r+');
@@ -185,7 +183,7 @@ export class CopyRecord {
   }
 
   /** Runs `work` while no other process or thread changes the record or the published file. */
-  async locked<T>(work: () => T): Promise<T> {
+  async withLock<T>(work: () => T): Promise<T> {
     const lock = `${this.#path}.lock`;
     fs.mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     while (fs.mkdirSync(lock, { recursive: true }) === undefined) {

@@ -7,7 +7,7 @@ const DEFAULT_AGE_S = 60;
 const MAX_AGE_S = 7 * 24 * 3600;
 
 /** Returns the maximum age of published files in milliseconds, or undefined if publishing is off. Throws TypeError. */
-export function fileAgeOf(env: Environment): number | undefined {
+export function maxFileAgeOf(env: Environment): number | undefined {
   const text = optionalVariable(env, 'DQLITE_FILE_AGE') ?? String(DEFAULT_AGE_S);
   if (text === 'off') return undefined;
   if (/^[1-9]\d*$/.test(text) && Number(text) <= MAX_AGE_S) return 1000 * Number(text);
@@ -36,7 +36,7 @@ export function withHook(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
 }
 
 /** Returns the comma-separated entries of a variable. */
-export const listOf = (env: Environment, name: string): string[] =>
+export const envList = (env: Environment, name: string): string[] =>
   (optionalVariable(env, name) ?? '')
     .split(',')
     .map(entry => entry.trim())

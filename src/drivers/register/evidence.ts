@@ -8,9 +8,9 @@ import fs from 'node:fs';
 import path from 'node:path';
 
 const MAX_UNLISTED = 100;
-const UNLISTED = 'unlisted-';
+const UNLISTED_PREFIX = 'unlisted-';
 
-export class Evidence {
+export class HookReports {
   /** Each process with the hook keeps this file open. Unlike a recorded pid, an open descriptor disappears on exit or `exec`. */
   readonly hookFile: string;
   readonly #directory: string;
@@ -23,7 +23,7 @@ export class Evidence {
   /** Must be called once in each process. */
   recordHook(): void {
     // Open the file read-only, because it may belong to another user.
-    create(this.hookFile);
+    createMarker(this.hookFile);
     ignoringErrors(() => fs.openSync(this.hookFile, 'r'));
   }
 
@@ -32,7 +32,7 @@ export class Evidence {
   }
 
   recordReplicated(): void {
-    create(path.join(this.#directory, 'replicated'));
+    createMarker(path.join(this.#directory, 'replicated'));
   }
 
   /** Whether the instance has opened a replicated database. */
@@ -41,7 +41,7 @@ export class Evidence {
   }
 
   recordUnlisted(file: string): void {
-    const name = UNLISTED + createHash('sha256').update(file).digest('hex').slice(0, 16);
+    const name = UNLISTED_PREFIX + createHash('sha256').update(file).digest('hex').slice(0, 16);
     // Store the path in a symbolic link, because a link and its content are created atomically.
     ignoringErrors(() => {
       if (this.#unlistedNames.length < MAX_UNLISTED) fs.symlinkSync(`file ${file}`, path.join(this.#directory, name));
@@ -55,12 +55,12 @@ export class Evidence {
   }
 
   get #unlistedNames(): string[] {
-    return fs.readdirSync(this.#directory).filter(name => name.startsWith(UNLISTED));
+    return fs.readdirSync(this.#directory).filter(name => name.startsWith(UNLISTED_PREFIX));
   }
 }
 
 /** Creates an empty file that all users can read, unless it exists. Follows no symbolic link. */
-function create(file: string): void {
+function createMarker(file: string): void {
   ignoringErrors(() => {
     const descriptor = fs.openSync(file, 'wx');
     fs.fchmodSync(descriptor, 0o444);

@@ -8,14 +8,13 @@ import { openSource } from '../../recovery/source/index.ts';
 
 const CHUNK_BYTES = 2 ** 20;
 /** The header fields that an import or export rewrites: format versions, counters, schema cookie, library version. */
-const VOLATILE = [
+const VOLATILE_RANGES = [
   [18, 20],
   [24, 32],
   [40, 44],
   [92, 100],
 ] as const;
 
-/** Returns the 100 bytes of a database file's header. */
 export function headerOf(file: string): Buffer {
   const header = Buffer.alloc(100);
   const descriptor = openSync(file, 'r');
@@ -39,7 +38,7 @@ export async function fingerprintOf(file: string): Promise<string> {
     for (let offset = 0; offset < content.size; offset += CHUNK_BYTES) {
       const chunk = buffer.subarray(0, Math.min(CHUNK_BYTES, content.size - offset));
       content.read(chunk, offset);
-      if (offset === 0) for (const [start, end] of VOLATILE) chunk.fill(0, start, end);
+      if (offset === 0) for (const [start, end] of VOLATILE_RANGES) chunk.fill(0, start, end);
       hash.update(chunk);
       await setImmediate();
     }

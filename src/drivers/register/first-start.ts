@@ -16,14 +16,14 @@ import { machinesIn } from './voting-only.ts';
 
 const PAUSE_MS = 100;
 /** A wait is reported to the user only after it has lasted this long. */
-const QUIET_MS = 1000;
-const TRANSIENT: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
+const REPORT_AFTER_MS = 1000;
+const TRANSIENT_CODES: readonly unknown[] = ['CONNECTION', 'NO_LEADER', 'NOT_LEADER', 'LEADERSHIP_LOST', 'TIMEOUT'];
 /** How long an application waits for another process to close a file that it wants to import. */
-const CLOSE_MS = 10_000;
+const CLOSE_WAIT_MS = 10_000;
 const OPEN_PAUSE_MS = 500;
 
 export const isTransient = (error: unknown): error is DqliteError =>
-  error instanceof DqliteError && TRANSIENT.includes(error.code);
+  error instanceof DqliteError && TRANSIENT_CODES.includes(error.code);
 
 export interface ImportFilesOptions extends FilesOptions {
   readonly signal?: AbortSignal;
@@ -36,8 +36,8 @@ export interface ImportFilesOptions extends FilesOptions {
 export async function importFiles(options: ImportFilesOptions): Promise<void> {
   let reported = '';
   const startMs = performance.now();
-  const waitsFor = (what: string): void => {
-    if (what === reported || performance.now() - startMs < QUIET_MS) return;
+  const onWait = (what: string): void => {
+    if (what === reported || performance.now() - startMs < REPORT_AFTER_MS) return;
     reported = what;
     options.onWait?.(what);
     options.report(`dqlite-node is waiting for ${what}`);
@@ -47,22 +47,22 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
     try {
       catalog = await Catalog.open(options);
       await catalog.resetIfMoved();
-      for (const one of await catalog.deletedAmong(options.files.present()))
-        await new PublishedFile(options, one).discard(true);
+      for (const dbFile of await catalog.filterDeleted(options.files.candidates()))
+        await new PublishedFile(options, dbFile).discard(true);
       const entries = await catalog.newEntries();
-      if (entries.length > 0) await startTogether(options, catalog, entries, waitsFor);
+      if (entries.length > 0) await runFirstStart(options, catalog, entries, onWait);
       const files: ReplicatedFile[] = [];
-      for (const one of options.files.existing()) {
+      for (const dbFile of options.files.nonEmpty()) {
         // A file that the application has written but never opened is a backup, not a database.
-        const isPlaced = new CopyRecord(options.node.directory, one).placedMs !== undefined;
-        if (!isPlaced || (await catalog.exists(one.database))) files.push(one);
+        const isAppWritten = new CopyRecord(options.node.directory, dbFile).appWriteTimeMs !== undefined;
+        if (!isAppWritten || (await catalog.exists(dbFile.database))) files.push(dbFile);
       }
-      await waitUntilClosed(options, files, waitsFor);
-      for (const one of files) await adopt(options, catalog, one);
+      await waitUntilClosed(options, files, onWait);
+      for (const dbFile of files) await importOrVerify(options, catalog, dbFile);
       return;
     } catch (error) {
       if (!isTransient(error)) throw error;
-      waitsFor(`the cluster: ${error.message}`);
+      onWait(`the cluster: ${error.message}`);
     } finally {
       await catalog?.close();
     }
@@ -70,7 +70,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
   }
 }
 
-function openFileIn(files: readonly ReplicatedFile[]): string | undefined {
+function describeOpenFile(files: readonly ReplicatedFile[]): string | undefined {
   const open = findOpenFile(files.map(({ file }) => file));
   return open && `${open.file} is still open in another process (${open.pid})`;
 }
@@ -79,69 +79,78 @@ function openFileIn(files: readonly ReplicatedFile[]): string | undefined {
 async function waitUntilClosed(
   options: ImportFilesOptions,
   files: readonly ReplicatedFile[],
-  waitsFor: (what: string) => void,
+  onWait: (what: string) => void,
 ): Promise<void> {
-  const originals = files.filter(one => new CopyRecord(options.node.directory, one).read() === undefined);
+  const originals = files.filter(dbFile => new CopyRecord(options.node.directory, dbFile).read() === undefined);
   if (originals.length === 0) return;
   for (;;) {
-    const user = openFileIn(originals) ?? (await options.findApplication?.());
-    if (user === undefined) return;
-    waitsFor(`the old application to stop before the import: ${user}`);
+    const blocker = describeOpenFile(originals) ?? (await options.findApplication?.());
+    if (blocker === undefined) return;
+    onWait(`the old application to stop before the import: ${blocker}`);
     await sleep(OPEN_PAUSE_MS, undefined, { signal: options.signal });
   }
 }
 
 /** Waits for other processes to close a file that must be imported, and rejects on timeout. Returns early if one is importing it. */
-export async function requireClosed(catalog: Catalog, one: ReplicatedFile): Promise<void> {
-  for (const endMs = performance.now() + CLOSE_MS; !(await catalog.exists(one.database)); await sleep(PAUSE_MS)) {
-    const user = openFileIn([one]);
-    if (user === undefined || (await catalog.importOf(one.database)) !== undefined) return;
+export async function requireClosed(catalog: Catalog, dbFile: ReplicatedFile): Promise<void> {
+  for (
+    const endMs = performance.now() + CLOSE_WAIT_MS;
+    !(await catalog.exists(dbFile.database));
+    await sleep(PAUSE_MS)
+  ) {
+    const blocker = describeOpenFile([dbFile]);
+    if (blocker === undefined || (await catalog.importRecordOf(dbFile.database)) !== undefined) return;
     if (performance.now() > endMs)
-      throw new DqliteError('CONFIGURATION', user, { hint: 'stop it, so that the file can be imported' });
+      throw new DqliteError('CONFIGURATION', blocker, { hint: 'stop it, so that the file can be imported' });
   }
 }
 
 /** Imports a local file if the cluster has no database for it. Then verifies that the file does not differ from the database. */
-export async function adopt(options: ImportFilesOptions, catalog: Catalog, one: ReplicatedFile): Promise<void> {
-  if (!(await catalog.exists(one.database))) {
-    await catalog.import({ ...one, fingerprint: await fingerprintOf(one.file) }, options.signal);
+export async function importOrVerify(
+  options: ImportFilesOptions,
+  catalog: Catalog,
+  dbFile: ReplicatedFile,
+): Promise<void> {
+  if (!(await catalog.exists(dbFile.database))) {
+    await catalog.import({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) }, options.signal);
   }
-  await new PublishedFile(options, one).verify(catalog);
+  await new PublishedFile(options, dbFile).verify(catalog);
 }
 
-async function startTogether(
+async function runFirstStart(
   options: ImportFilesOptions,
   catalog: Catalog,
   entries: readonly string[],
-  waitsFor: (what: string) => void,
+  onWait: (what: string) => void,
 ): Promise<void> {
   const { address, join = [address] } = options.node;
   const isNew = ({ file }: ReplicatedFile): boolean => entries.includes(options.files.entryOf(file)!);
-  const own: ReportedFile[] = [];
-  await waitUntilClosed(options, options.files.existing().filter(isNew), waitsFor);
-  for (const one of options.files.existing().filter(isNew)) {
+  const ownFiles: ReportedFile[] = [];
+  await waitUntilClosed(options, options.files.nonEmpty().filter(isNew), onWait);
+  for (const dbFile of options.files.nonEmpty().filter(isNew)) {
     // Skip databases that already exist, because their copies on different machines can legitimately differ in age.
-    if (!(await catalog.exists(one.database))) own.push({ ...one, fingerprint: await fingerprintOf(one.file) });
+    if (!(await catalog.exists(dbFile.database)))
+      ownFiles.push({ ...dbFile, fingerprint: await fingerprintOf(dbFile.file) });
   }
-  await catalog.report(own);
+  await catalog.report(ownFiles);
   /** Advances the import. Returns a description of what it is waiting for, or undefined if it is complete. */
   const step = async (): Promise<string | undefined> => {
-    if ((await catalog.newEntries()).length === 0 || (await hasOtherOrigin(catalog, isNew))) return undefined;
+    if ((await catalog.newEntries()).length === 0 || (await hasManualImport(catalog, isNew))) return undefined;
     const reports = await catalog.reports();
-    if (!reports.has(address)) await catalog.report(own);
+    if (!reports.has(address)) await catalog.report(ownFiles);
     const machines = await machinesIn(options.connect, join);
     // Compare counts rather than addresses, because the join list may spell the addresses differently.
     if (reports.size < machines.length) {
       const silent = machines.filter(other => !reports.has(other));
       return `${silent.join(', ')} to report their database files. If the application is not starting there already, start it with the same list of files. Leave a machine that only votes out of the join list`;
     }
-    const difference = differenceIn(reports);
+    const difference = findContentConflict(reports);
     if (difference !== undefined) {
-      await catalog.refuse();
+      await catalog.refuseToStart();
       throw difference;
     }
-    await waitUntilClosed(options, own, waitsFor);
-    for (const one of own) await catalog.import(one, options.signal);
+    await waitUntilClosed(options, ownFiles, onWait);
+    for (const dbFile of ownFiles) await catalog.import(dbFile, options.signal);
     for (const [other, files] of reports) {
       for (const { database, file } of files)
         if (!(await catalog.exists(database))) return `${other} to import ${file}`;
@@ -149,27 +158,27 @@ async function startTogether(
     return undefined;
   };
   for (let missing = await step(); missing !== undefined; missing = await step()) {
-    waitsFor(missing);
+    onWait(missing);
     await sleep(PAUSE_MS, undefined, { signal: options.signal });
   }
   await catalog.markStarted();
 }
 
 /** Whether a database was imported manually or created without the hook. If so, the operator has already chosen the data. */
-async function hasOtherOrigin(catalog: Catalog, isNew: (one: ReplicatedFile) => boolean): Promise<boolean> {
-  for (const { database } of (await catalog.replicated()).filter(isNew))
-    if ((await catalog.importOf(database)) === undefined) return true;
+async function hasManualImport(catalog: Catalog, isNew: (dbFile: ReplicatedFile) => boolean): Promise<boolean> {
+  for (const { database } of (await catalog.listReplicated()).filter(isNew))
+    if ((await catalog.importRecordOf(database)) === undefined) return true;
   return false;
 }
 
-function differenceIn(reports: ReadonlyMap<string, readonly ReportedFile[]>): DqliteError | undefined {
+function findContentConflict(reports: ReadonlyMap<string, readonly ReportedFile[]>): DqliteError | undefined {
   const first = new Map<string, ReportedFile & { readonly address: string }>();
   for (const [address, files] of reports) {
-    for (const one of files) {
-      const other = first.get(one.database) ?? { ...one, address };
-      first.set(one.database, other);
-      if (other.fingerprint === one.fingerprint) continue;
-      const message = `${other.file} on ${other.address} and ${one.file} on ${address} have different contents, so nothing was imported`;
+    for (const dbFile of files) {
+      const other = first.get(dbFile.database) ?? { ...dbFile, address };
+      first.set(dbFile.database, other);
+      if (other.fingerprint === dbFile.fingerprint) continue;
+      const message = `${other.file} on ${other.address} and ${dbFile.file} on ${address} have different contents, so nothing was imported`;
       return new DqliteError('CONFIGURATION', message, {
         hint: 'keep the file on the machine with the correct data, move it elsewhere on the others, and restart all machines',
       });

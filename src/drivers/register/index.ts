@@ -1,6 +1,6 @@
 /** Keeps an application's database files in sync with the cluster (docs/guides/register.md). The hook is `hook/index.ts`. */
 
-export { fileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
+export { maxFileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
 export { CoverageRecord } from './files/coverage.ts';
 export { FileGlobs, parseGlobs } from './files/globs.ts';
 export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';

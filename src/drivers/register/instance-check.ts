@@ -12,22 +12,23 @@ import {
 } from '../../base/host/processes.ts';
 import type { Concern } from '../../protocol/lease/index.ts';
 import { hookOption } from './environment.ts';
-import { Evidence } from './evidence.ts';
+import { HookReports } from './evidence.ts';
 import { headerOf } from './fingerprint.ts';
 import type { ReplicatedFiles } from './patterns.ts';
 
-const ADVICE = 'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
+const HOOK_ADVICE =
+  'If a start script sets NODE_OPTIONS, keep the inherited value: NODE_OPTIONS="$NODE_OPTIONS --more"';
 const WILDCARDS = ['0.0.0.0', '::'];
-const MAX_NAMED = 3;
+const MAX_LISTED = 3;
 /** How often to look for databases that native code has opened, while no replicated one is in use. */
 const SEARCH_MS = 5000;
 /** How long a process that has inherited its listening socket may take to load the hook. */
-const LOAD_MS = 30_000;
+const HOOK_LOAD_TIMEOUT_MS = 30_000;
 
-const quoted = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
+const shellQuote = (text: string): string => `'${text.replaceAll("'", String.raw`'\''`)}'`;
 
-export const named = (files: readonly string[]): string =>
-  files.slice(0, MAX_NAMED).join(', ') + (files.length > MAX_NAMED ? ' and more' : '');
+export const formatList = (files: readonly string[]): string =>
+  files.slice(0, MAX_LISTED).join(', ') + (files.length > MAX_LISTED ? ' and more' : '');
 
 /**
  * Creates a `node` shim in the instance's `directory`, and returns PATH with the shim in front. The shim restores the hook,
@@ -35,8 +36,8 @@ export const named = (files: readonly string[]): string =>
  */
 export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv): string | undefined {
   const bin = path.join(directory, 'bin');
-  if (bin.includes(':') || !PATH.split(':').some(one => fs.existsSync(path.join(one, 'node')))) return undefined;
-  const option = quoted(hookOption());
+  if (bin.includes(':') || !PATH.split(':').some(item => fs.existsSync(path.join(item, 'node')))) return undefined;
+  const option = shellQuote(hookOption());
   const script = [
     // Unlike dash, bash passes on variables with names such as "a.b". With -p, it reads no startup file.
     fs.existsSync('/bin/bash') ? '#!/bin/bash -p' : '#!/bin/sh',
@@ -44,7 +45,7 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
     'set -f; IFS=:',
     // Remove the shim from PATH, or a version manager's shim that searches PATH again would loop back to it.
     'rest=; for one in $PATH; do',
-    `  [ "$one" = ${quoted(bin)} ] || rest=\${rest:+$rest:}$one`,
+    `  [ "$one" = ${shellQuote(bin)} ] || rest=\${rest:+$rest:}$one`,
     'done',
     'found=$(PATH=$rest command -v node) || { echo "node: command not found" >&2; exit 127; }',
     'case $found in */shims/*) PATH=$rest ;; esac',
@@ -57,20 +58,20 @@ export function pathWithShim(directory: string, { PATH = '' }: NodeJS.ProcessEnv
 
 export class InstanceCheck {
   readonly #files: ReplicatedFiles;
-  readonly #evidence: Evidence;
+  readonly #evidence: HookReports;
   readonly #processes: () => readonly number[];
   /** The listening sockets whose processes have passed the check. */
-  #checked = '';
+  #checkedSockets = '';
   /** For each listening process that is still loading the hook, the deadline by which it must have loaded it. */
-  readonly #loading = new Map<number, number>();
-  #searchMs = 0;
+  readonly #loadDeadlines = new Map<number, number>();
+  #nextSearchMs = 0;
   /** The concerns that still apply to this machine after the instance has ended, as of the last read of `concerns`. */
   lastingConcerns: Concern[] = [];
 
   /** `processes` returns the processes of the instance. */
   constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
     this.#files = files;
-    this.#evidence = new Evidence(fs.realpathSync(directory));
+    this.#evidence = new HookReports(fs.realpathSync(directory));
     this.#processes = processes;
   }
 
@@ -78,16 +79,16 @@ export class InstanceCheck {
   mayServe({ host, port }: Omit<ListeningSocket, 'socket'>): boolean {
     const all = listeners();
     const key = all.map(({ socket }) => socket).join();
-    if (key !== this.#checked) {
-      const onPort = all.filter(one => one.port === port);
-      const exact = onPort.filter(one => one.host === host);
-      const direct = exact.length > 0 ? exact : onPort.filter(one => WILDCARDS.includes(one.host));
+    if (key !== this.#checkedSockets) {
+      const onPort = all.filter(item => item.port === port);
+      const exact = onPort.filter(item => item.host === host);
+      const direct = exact.length > 0 ? exact : onPort.filter(item => WILDCARDS.includes(item.host));
       if (!this.#requireHook(otherProcesses(), direct)) return false;
       // Behind a proxy, any listener may be the application, so check them all until one opens a replicated database.
       const mayBeAny = !this.#evidence.hasReplicated && !this.#isServedByNode(direct);
       if (mayBeAny && !this.#requireHook(this.#processes(), all)) return false;
-      this.#loading.clear();
-      this.#checked = key;
+      this.#loadDeadlines.clear();
+      this.#checkedSockets = key;
     }
     return this.hasHook;
   }
@@ -118,7 +119,7 @@ export class InstanceCheck {
       // Check again that the process is alive, because an exiting process closes its files one by one.
       if (this.#isLoading(pid) || !isNodeProcess(pid)) continue;
       throw new Error(
-        `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${ADVICE}`,
+        `its Node.js process ${pid} listens on port ${listener.port} without dqlite-node's hook, so its writes would not be replicated. ${HOOK_ADVICE}`,
       );
     }
     return isLoaded;
@@ -128,33 +129,36 @@ export class InstanceCheck {
   #isLoading(pid: number): boolean {
     const options = environmentOf(pid).find(entry => entry.startsWith('NODE_OPTIONS='));
     if (options?.includes(hookOption()) !== true) return false;
-    if (!this.#loading.has(pid)) this.#loading.set(pid, performance.now() + LOAD_MS);
-    return performance.now() < this.#loading.get(pid)!;
+    if (!this.#loadDeadlines.has(pid)) this.#loadDeadlines.set(pid, performance.now() + HOOK_LOAD_TIMEOUT_MS);
+    return performance.now() < this.#loadDeadlines.get(pid)!;
   }
 
   get concerns(): Concern[] {
     const evidence = this.#evidence;
     if (!evidence.hasHook) {
       return [
-        { severity: 'problem', message: `no process of the application has loaded dqlite-node's hook yet. ${ADVICE}` },
+        {
+          severity: 'problem',
+          message: `no process of the application has loaded dqlite-node's hook yet. ${HOOK_ADVICE}`,
+        },
       ];
     }
     const { hasReplicated } = evidence;
-    if (!hasReplicated) this.#search();
+    if (!hasReplicated) this.#findUnlistedDatabases();
     const { unlisted } = evidence;
-    const lasting = `its last instance here used ${named(unlisted)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
+    const lasting = `its last instance here used ${formatList(unlisted)}, and no replicated database: correct the application or --replicate, and restart this machine's supervisor`;
     this.lastingConcerns = unlisted.length === 0 || hasReplicated ? [] : [{ severity: 'problem', message: lasting }];
     if (unlisted.length === 0) return [];
     const message = hasReplicated
-      ? `a failover loses the data in ${named(unlisted)}: add it to --replicate, or declare it with --local`
-      : `the application uses ${named(unlisted)}, which is not replicated, and does not use ${named(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
+      ? `a failover loses the data in ${formatList(unlisted)}: add it to --replicate, or declare it with --local`
+      : `the application uses ${formatList(unlisted)}, which is not replicated, and does not use ${formatList(String(this.#files).split(',')) || 'a replicated database'}: correct --replicate, or declare the file with --local`;
     return [{ severity: hasReplicated ? 'warning' : 'problem', message }];
   }
 
   /** Records open SQLite files that are not replicated, which finds the databases of drivers that the hook does not intercept. */
-  #search(): void {
-    if (performance.now() < this.#searchMs) return;
-    this.#searchMs = performance.now() + SEARCH_MS;
+  #findUnlistedDatabases(): void {
+    if (performance.now() < this.#nextSearchMs) return;
+    this.#nextSearchMs = performance.now() + SEARCH_MS;
     for (const file of new Set(this.#processes().flatMap(openFilesOf))) {
       if (isDatabase(file) && this.#files.isUnlisted(file)) this.#evidence.recordUnlisted(file);
     }

@@ -16,7 +16,6 @@ export interface FilesOptions {
   readonly hasCopies?: boolean;
   /** Returns a new client, which the caller closes. */
   readonly connect: (database: string) => Promise<Client>;
-  /** Prints progress or a warning. */
   report(text: string): void;
 }
 

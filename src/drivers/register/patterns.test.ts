@@ -3,7 +3,7 @@ import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { after, test } from 'node:test';
-import { fileAgeOf } from './environment.ts';
+import { maxFileAgeOf } from './environment.ts';
 import { ReplicatedFiles } from './patterns.ts';
 
 const root = fs.realpathSync(fs.mkdtempSync(path.join(os.tmpdir(), 'dqlite-patterns-')));
@@ -30,7 +30,7 @@ test('recognizes a file through a symbolic link', () => {
   fs.symlinkSync(at('real'), at('link'));
   fs.writeFileSync(at('real/a.db'), 'content');
   assert.equal(new ReplicatedFiles(['real/a.db'], root).databaseOf(at('link/a.db')), 'a.db');
-  assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).existing(), [{ database: 'a.db', file: at('real/a.db') }]);
+  assert.deepEqual(new ReplicatedFiles(['link/*.db'], root).nonEmpty(), [{ database: 'a.db', file: at('real/a.db') }]);
 });
 
 test('rejects invalid file lists, and two files that map to the same database name', () => {
@@ -38,5 +38,5 @@ test('rejects invalid file lists, and two files that map to the same database na
   for (const patterns of rejected) assert.throws(() => new ReplicatedFiles(patterns, root), TypeError, patterns.join());
   const files = new ReplicatedFiles(['a/*.db', 'b/*.db'], root);
   assert.throws(() => files.databaseOf(at('b/x.db')), /belongs to .*a.x\.db: give its entry/);
-  for (const age of ['0', '1.5', '1m', 'none']) assert.throws(() => fileAgeOf({ DQLITE_FILE_AGE: age }), TypeError);
+  for (const age of ['0', '1.5', '1m', 'none']) assert.throws(() => maxFileAgeOf({ DQLITE_FILE_AGE: age }), TypeError);
 });

@@ -4,10 +4,10 @@ import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 
 /** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
-const NEVER = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
+const NEVER_REPLICATED = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
 export const LABEL: RegExp = /^([\w.-]+)=(.+)$/s;
 /** The prefix of the helper databases. */
-const RESERVED = 'dqlite-node-';
+const RESERVED_PREFIX = 'dqlite-node-';
 /** The maximum number of symbolic links to follow, which guards against link loops. */
 const MAX_LINKS = 8;
 
@@ -33,21 +33,21 @@ interface Pattern {
 }
 
 /** Resolves symbolic links, even if their target is missing, which is the case between the import and the first copy. */
-export function canonical(file: string, links = 0): string {
+export function canonicalPath(file: string, links = 0): string {
   try {
     return realpathSync.native(file);
   } catch {
     if (path.dirname(file) === file) return file;
-    const parent = canonical(path.dirname(file), links);
+    const parent = canonicalPath(path.dirname(file), links);
     const target = links < MAX_LINKS ? linkTarget(file) : undefined;
     return target === undefined
       ? path.join(parent, path.basename(file))
-      : canonical(path.resolve(parent, target), links + 1);
+      : canonicalPath(path.resolve(parent, target), links + 1);
   }
 }
 
 /** Returns a directory's canonical path with a trailing separator, which is the prefix of every `ReplicatedFile` inside it. */
-export const prefixOf = (directory: string): string => path.join(canonical(path.resolve(directory)), path.sep);
+export const prefixOf = (directory: string): string => path.join(canonicalPath(path.resolve(directory)), path.sep);
 
 function linkTarget(file: string): string | undefined {
   try {
@@ -57,13 +57,13 @@ function linkTarget(file: string): string | undefined {
   }
 }
 
-export const escaped = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
+export const escapeRegExp = (text: string): string => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, String.raw`\$&`);
 
 /** Converts one path segment of a glob to a regular expression. As in a shell, a wildcard does not match a leading dot. */
-const segmentOf = (glob: string): string =>
-  (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escaped).join('[^/]*');
+const segmentRegExp = (glob: string): string =>
+  (glob.startsWith('*') ? '(?!\\.)' : '') + glob.split(/\*+/).map(escapeRegExp).join('[^/]*');
 
-function patternOf(given: string, cwd: string, verb = 'replicate'): Pattern {
+function parsePattern(given: string, cwd: string, verb = 'replicate'): Pattern {
   const [, label, written = given] = LABEL.exec(given) ?? [];
   const absolute = path.resolve(cwd, written);
   const segments = absolute.split(path.sep);
@@ -72,40 +72,40 @@ function patternOf(given: string, cwd: string, verb = 'replicate'): Pattern {
   if (absolute.includes(',')) throw invalid(`${absolute} contains a comma`);
   if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
   if (/[/\\]$/.test(written) || ['', '**'].includes(last)) throw invalid('name files, such as data/*.db');
-  if (NEVER.test(last) || last === ':memory:' || (label ?? last).startsWith(RESERVED))
+  if (NEVER_REPLICATED.test(last) || last === ':memory:' || (label ?? last).startsWith(RESERVED_PREFIX))
     throw invalid('that name is reserved');
   const text = label === undefined ? absolute : `${label}=${absolute}`;
   const wild = segments.findIndex(segment => segment.includes('*'));
   if (wild === -1) {
     if (statSync(absolute, { throwIfNoEntry: false })?.isDirectory() === true) throw invalid('it is a directory');
-    const baseName = new RegExp(`^(?:${escaped(last)}|${escaped(path.basename(canonical(absolute)))})$`);
+    const baseName = new RegExp(`^(?:${escapeRegExp(last)}|${escapeRegExp(path.basename(canonicalPath(absolute)))})$`);
     const name = label ?? last;
     return { text, entry: name, root: absolute, name, glob: undefined, depth: 0, baseName };
   }
   const rest = segments.slice(wild);
-  const directories = rest.slice(0, -1).map(one => (one === '**' ? '(?:(?!\\.)[^/]+/)*' : `${segmentOf(one)}/`));
+  const directories = rest.slice(0, -1).map(item => (item === '**' ? '(?:(?!\\.)[^/]+/)*' : `${segmentRegExp(item)}/`));
   const name = label === undefined ? '' : `${label}-`;
   return {
     text,
     entry: name + rest.join('/'),
     root: path.resolve(segments.slice(0, wild).join(path.sep) + path.sep),
     name,
-    glob: new RegExp(`^${directories.join('')}${segmentOf(last)}$`),
+    glob: new RegExp(`^${directories.join('')}${segmentRegExp(last)}$`),
     depth: rest.includes('**') ? Infinity : rest.length,
-    baseName: new RegExp(`^${segmentOf(last)}$`),
+    baseName: new RegExp(`^${segmentRegExp(last)}$`),
   };
 }
 
 function databaseIn({ root, name, glob }: Pattern, file: string): string | undefined {
-  if (glob === undefined) return canonical(root) === file ? name : undefined;
-  const relative = path.relative(canonical(root), file).split(path.sep).join('/');
-  if (!glob.test(relative) || NEVER.test(relative)) return undefined;
+  if (glob === undefined) return canonicalPath(root) === file ? name : undefined;
+  const relative = path.relative(canonicalPath(root), file).split(path.sep).join('/');
+  if (!glob.test(relative) || NEVER_REPLICATED.test(relative)) return undefined;
   return name + relative.replaceAll('%', '%25').replaceAll('/', '%2F');
 }
 
 function fileIn({ root, name, glob }: Pattern, database: string): string {
   const relative = database.slice(name.length).replaceAll('%2F', '/').replaceAll('%25', '%');
-  return glob === undefined ? canonical(root) : path.join(canonical(root), relative);
+  return glob === undefined ? canonicalPath(root) : path.join(canonicalPath(root), relative);
 }
 
 function* filesBelow(directory: string, depth: number): Generator<string> {
@@ -123,10 +123,10 @@ export class ReplicatedFiles {
 
   /** `local` lists files that are deliberately not replicated. It overrides globs, but not plain paths. Throws TypeError. */
   constructor(patterns: readonly string[], cwd: string = process.cwd(), local: readonly string[] = []) {
-    this.#local = local.map(pattern => patternOf(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
+    this.#local = local.map(pattern => parsePattern(pattern.replace(/\*\*$/, '**/*'), cwd, 'use --local'));
     // Plain paths take precedence, and then the globs with the longest names.
     const rank = ({ glob, name }: Pattern): number => (glob === undefined ? Number.MAX_SAFE_INTEGER : name.length);
-    this.#patterns = patterns.map(pattern => patternOf(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
+    this.#patterns = patterns.map(pattern => parsePattern(pattern, cwd)).toSorted((a, b) => rank(b) - rank(a));
     for (const { root, glob } of this.#patterns) if (glob === undefined) this.find(root);
   }
 
@@ -144,7 +144,7 @@ export class ReplicatedFiles {
   get exceptions(): string[] {
     const overlaps = (glob: Pattern, local: Pattern): boolean =>
       local.glob === undefined
-        ? databaseIn(glob, canonical(local.root)) !== undefined
+        ? databaseIn(glob, canonicalPath(local.root)) !== undefined
         : prefixOf(local.root).startsWith(prefixOf(glob.root)) ||
           (local.depth > 1 && prefixOf(glob.root).startsWith(prefixOf(local.root)));
     const exceptions = this.#patterns.flatMap(glob =>
@@ -161,7 +161,7 @@ export class ReplicatedFiles {
   }
 
   /** Whether a file is listed by its own path, and not only by a glob. */
-  isNamed(file: string): boolean {
+  isListedByPath(file: string): boolean {
     return this.#patterns.some(pattern => pattern.glob === undefined && databaseIn(pattern, file) !== undefined);
   }
 
@@ -173,7 +173,7 @@ export class ReplicatedFiles {
 
   /** Returns undefined if the file is not replicated. Throws TypeError if another file has its database name. */
   find(given: string): ReplicatedFile | undefined {
-    const file = canonical(path.resolve(given));
+    const file = canonicalPath(path.resolve(given));
     const database = this.#nameOf(file);
     if (database === undefined) return undefined;
     const owner = this.fileOf(database);
@@ -185,7 +185,7 @@ export class ReplicatedFiles {
   }
 
   #nameOf(file: string): string | undefined {
-    const pattern = this.#patterns.find(one => databaseIn(one, file) !== undefined);
+    const pattern = this.#patterns.find(item => databaseIn(item, file) !== undefined);
     return pattern === undefined || (pattern.glob !== undefined && this.#isLocal(file))
       ? undefined
       : databaseIn(pattern, file);
@@ -202,7 +202,7 @@ export class ReplicatedFiles {
 
   /** Whether a file is neither replicated nor declared as local. */
   isUnlisted(given: string): boolean {
-    const file = canonical(path.resolve(given));
+    const file = canonicalPath(path.resolve(given));
     return this.#nameOf(file) === undefined && !this.#isLocal(file);
   }
 
@@ -216,16 +216,16 @@ export class ReplicatedFiles {
   }
 
   fileOf(database: string): string | undefined {
-    if (database.startsWith(RESERVED)) return undefined;
+    if (database.startsWith(RESERVED_PREFIX)) return undefined;
     // Mapping the path back to its database name also rejects names that would escape the root directory.
     return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
   }
 
   /** Whether a directory may contain replicated files. */
-  isAbove(given: string): boolean {
+  mayContain(given: string): boolean {
     const directory = prefixOf(given);
     return this.#patterns.some(({ root, depth }) => {
-      const inner = path.join(canonical(root), path.sep);
+      const inner = path.join(canonicalPath(root), path.sep);
       const levels = directory.slice(inner.length).split(path.sep).length;
       return inner.startsWith(directory) || (directory.startsWith(inner) && levels <= depth);
     });
@@ -234,18 +234,18 @@ export class ReplicatedFiles {
   /** Returns the existing replicated files inside a directory. */
   below(given: string): ReplicatedFile[] {
     const directory = prefixOf(given);
-    return this.isAbove(given) ? this.existing().filter(({ file }) => file.startsWith(directory)) : [];
+    return this.mayContain(given) ? this.nonEmpty().filter(({ file }) => file.startsWith(directory)) : [];
   }
 
   /** Returns the replicated files that exist and are not empty. */
-  existing(): ReplicatedFile[] {
-    return this.present().filter(({ file }) => [file, `${file}-wal`].some(hasContent));
+  nonEmpty(): ReplicatedFile[] {
+    return this.candidates().filter(({ file }) => [file, `${file}-wal`].some(hasContent));
   }
 
   /** Returns the plain paths, and the files that match a glob, even if they are empty. */
-  present(): ReplicatedFile[] {
+  candidates(): ReplicatedFile[] {
     const candidates = this.#patterns.flatMap(({ root, glob, depth }) =>
-      glob === undefined ? [canonical(root)] : [...filesBelow(canonical(root), depth)],
+      glob === undefined ? [canonicalPath(root)] : [...filesBelow(canonicalPath(root), depth)],
     );
     return [...new Set(candidates)].flatMap(file => (this.mayMatch(file) && this.find(file)) || []);
   }

@@ -12,7 +12,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
 import type { Catalog } from './catalog.ts';
-import { CopyRecord, statOf, syncDirectory, TEMPORARY, WRITE_VERSION, type Copy } from './copy-record.ts';
+import { CopyRecord, statSignature, syncDirectory, TEMP_PREFIX, WRITE_VERSION, type Copy } from './copy-record.ts';
 import { fingerprintOf, headerOf } from './fingerprint.ts';
 import { targetOf, type FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
@@ -59,7 +59,7 @@ function isSameOrLater(token: string, other: string): boolean {
   return one !== undefined && two !== undefined && one.clusterId === two.clusterId && one.index >= two.index;
 }
 
-const asideOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
+const asidePathOf = (file: string, fingerprint: string): string => `${file}.imported-${fingerprint.slice(0, 8)}`;
 
 /** Whether the file is a stub: an empty placeholder for a copy. A stub has modification time 0, which any write would change. */
 function isStub(file: string): boolean {
@@ -68,7 +68,7 @@ function isStub(file: string): boolean {
 }
 
 function removeAbandoned(directory: string): void {
-  for (const name of fs.readdirSync(directory).filter(one => one.startsWith(TEMPORARY))) {
+  for (const name of fs.readdirSync(directory).filter(entry => entry.startsWith(TEMP_PREFIX))) {
     const file = path.join(directory, name);
     const writtenMs = fs.statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
     if (Date.now() - writtenMs > ABANDONED_MS) fs.rmSync(file, { force: true });
@@ -81,25 +81,25 @@ export class PublishedFile {
   readonly #file: string;
   readonly record: CopyRecord;
   /** The directory for temporary files. It is the node's directory if possible, so that `cp -r` does not see them vanish. */
-  #temporaries: string;
+  #tempDirectory: string;
 
   constructor(options: FilesOptions, replicated: ReplicatedFile) {
     this.#options = options;
     this.#database = replicated.database;
     this.#file = replicated.file;
     this.record = new CopyRecord(options.node.directory, replicated);
-    this.#temporaries = this.record.directory;
+    this.#tempDirectory = this.record.directory;
   }
 
   /**
    * Ensures that the path holds our copy or no file. Any other file is moved aside if the cluster has its content. The database
-   * must exist. Rejects with `FileChangedError` if the file has different content.
+   * must exist. Rejects with `FileChanged` if the file has different content.
    */
   async verify(catalog: Catalog, attemptsLeft: number = VERIFY_ATTEMPTS): Promise<void> {
     const { record } = this;
     if (hasContent(`${this.#file}-wal`) && !fs.existsSync(this.#file)) await this.#resumeSetAside(catalog);
     if (record.state !== 'unknown') return;
-    const stat = statOf(this.#file);
+    const stat = statSignature(this.#file);
     const fingerprint = await fingerprintOf(this.#file).catch((error: unknown) => {
       if (error instanceof DqliteError) return undefined;
       throw error;
@@ -116,13 +116,13 @@ export class PublishedFile {
       fingerprint !== undefined &&
       (isTouched ? headerOf(this.#file)[WRITE_VERSION] === 1 : await isImported(fingerprint));
     // Do not suggest importing the file if copies are off: it is then probably a template, even if it has rows.
-    const mayLoad = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
-    const mustRetry = await record.locked(() => {
+    const suggestsImport = !isKnown && this.#options.hasCopies !== false && (await hasRows(this.#file));
+    const mustRetry = await record.withLock(() => {
       // Another process has already replaced or moved the file.
       if (record.state !== 'unknown') return false;
-      const isStable = statOf(this.#file) === stat;
+      const isStable = statSignature(this.#file) === stat;
       if (!isStable && attemptsLeft > 1) return true;
-      if (!isKnown || !isStable) throw this.#changed(mayLoad);
+      if (!isKnown || !isStable) throw this.#changedError(suggestsImport);
       if (isTouched) record.write({ ...published, copies: [{ stat: stat!, fingerprint }] });
       else this.#setAside(fingerprint);
       return false;
@@ -132,8 +132,8 @@ export class PublishedFile {
 
   #setAside(fingerprint: string): void {
     const file = this.#file;
-    const target = asideOf(file, fingerprint);
-    this.record.setPlaced(false);
+    const target = asidePathOf(file, fingerprint);
+    this.record.setAppWritten(false);
     this.record.setMode(fs.statSync(file).mode);
     // Deleting the journal is safe: a file with a hot journal would have had no fingerprint.
     for (const suffix of ['-shm', '-journal']) fs.rmSync(file + suffix, { force: true });
@@ -145,15 +145,15 @@ export class PublishedFile {
   /** Finishes an interrupted `#setAside`: a crash between its two renames leaves the write-ahead log at the old path. */
   async #resumeSetAside(catalog: Catalog): Promise<void> {
     const file = this.#file;
-    const target = asideOf(file, (await catalog.importOf(this.#database))?.fingerprint ?? '');
-    await this.record.locked(() => {
+    const target = asidePathOf(file, (await catalog.importRecordOf(this.#database))?.fingerprint ?? '');
+    await this.record.withLock(() => {
       const isHalfMoved = fs.existsSync(target) && !fs.existsSync(`${target}-wal`) && fs.existsSync(`${file}-wal`);
       if (isHalfMoved && this.record.read() === undefined) fs.renameSync(`${file}-wal`, `${target}-wal`);
     });
   }
 
   /** Returns the error for a file that differs from the database. `mayLoad` adds advice on importing the file instead. */
-  #changed(mayLoad: boolean): FileChanged {
+  #changedError(suggestsImport: boolean): FileChanged {
     const file = this.#file;
     const cause =
       this.record.read() === undefined
@@ -164,7 +164,7 @@ export class PublishedFile {
       `${file} differs from the database ${this.#database}. ${cause}.\n` +
         'To keep the database, move the file and its -wal or -journal file elsewhere. Without "dqlite-node run", restart the application then.\n' +
         'If several machines share this directory, the file is an older copy from one of them: do not import it, and give each machine its own directory for the database.' +
-        (mayLoad
+        (suggestsImport
           ? `\nTo discard the database and load this file instead, first run: ${importCommandOf(this.#options.node, this.#database, file)} --replace`
           : ''),
     );
@@ -184,7 +184,7 @@ export class PublishedFile {
     const directory = path.dirname(this.#file);
     fs.mkdirSync(directory, { recursive: true });
     const requireKnown = (): void => {
-      if (record.state === 'unknown') throw this.#changed(false);
+      if (record.state === 'unknown') throw this.#changedError(false);
     };
     const replace = (temporary: string, copy: Copy): void => {
       // Another process may already have published a copy that is at least as new.
@@ -194,7 +194,7 @@ export class PublishedFile {
       const present = isStub(this.#file) ? undefined : fs.statSync(this.#file, { throwIfNoEntry: false });
       const mode = present?.mode ?? record.mode;
       if (mode !== undefined) fs.chmodSync(temporary, mode);
-      const current = previous?.copies.filter(({ stat }) => stat === statOf(this.#file)) ?? [];
+      const current = previous?.copies.filter(({ stat }) => stat === statSignature(this.#file)) ?? [];
       record.markFormerPath();
       record.write({ token: previous?.token ?? '', atMs: previous?.atMs ?? 0, copies: [...current, copy] });
       // Check again, because another program may have written the file while the record was being flushed.
@@ -208,19 +208,19 @@ export class PublishedFile {
         const hadRecord = this.#options.hasCopies !== false && record.read() !== undefined;
         // If a local process deletes the database after the `isDeleted` check, it also removes the record.
         const isDiscarded = (): boolean => hadRecord && record.read() === undefined;
-        if (!(await isDeleted())) await record.locked(() => isDiscarded() || replace(temporary, copy));
+        if (!(await isDeleted())) await record.withLock(() => isDiscarded() || replace(temporary, copy));
       });
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#temporaries === directory) throw error;
-      this.#temporaries = directory;
+      if ((error as NodeJS.ErrnoException).code !== 'EXDEV' || this.#tempDirectory === directory) throw error;
+      this.#tempDirectory = directory;
       await this.publish(token, atMs, isDeleted);
     }
   }
 
   async #withExport<T>(use: (temporary: string, copy: Copy) => Promise<T>): Promise<T> {
     fs.mkdirSync(this.record.directory, { recursive: true, mode: 0o700 });
-    removeAbandoned(this.#temporaries);
-    const temporary = path.join(this.#temporaries, TEMPORARY + randomUUID());
+    removeAbandoned(this.#tempDirectory);
+    const temporary = path.join(this.#tempDirectory, TEMP_PREFIX + randomUUID());
     try {
       await exportDatabase({
         ...targetOf(this.#options, this.#database),
@@ -229,14 +229,14 @@ export class PublishedFile {
         onProgress: () => {},
         stallMs: STALL_MS,
       });
-      return await use(temporary, { stat: statOf(temporary)!, fingerprint: await fingerprintOf(temporary) });
+      return await use(temporary, { stat: statSignature(temporary)!, fingerprint: await fingerprintOf(temporary) });
     } finally {
       fs.rmSync(temporary, { force: true });
     }
   }
 
   /** Puts a stub at the path if it has no file, so that a directory listing shows the database. */
-  reveal(): void {
+  createStub(): void {
     const file = this.#file;
     if (fs.existsSync(file)) return;
     try {
@@ -258,15 +258,15 @@ export class PublishedFile {
   }
 
   /** Removes our copy, which would otherwise silently become outdated. A file that is listed only by a glob is replaced by a stub. */
-  async withdraw(): Promise<void> {
+  async removeCopy(): Promise<void> {
     const { record } = this;
     if (record.read() !== undefined) {
-      await record.locked(() => {
+      await record.withLock(() => {
         if (record.state === 'ours') fs.rmSync(this.#file);
         record.remove();
       });
     }
-    if (!this.#options.files.isNamed(this.#file)) this.reveal();
+    if (!this.#options.files.isListedByPath(this.#file)) this.createStub();
   }
 
   /**
@@ -276,9 +276,9 @@ export class PublishedFile {
   async discard(isStarting = false): Promise<void> {
     const { record } = this;
     const file = this.#file;
-    await record.locked(() => {
+    await record.withLock(() => {
       const { state } = record;
-      const mayBeOld = record.placedMs === undefined && (isStarting || record.read() !== undefined);
+      const mayBeOld = record.appWriteTimeMs === undefined && (isStarting || record.read() !== undefined);
       this.removeStub();
       if (state === 'ours') fs.rmSync(file, { force: true });
       else if (state === 'unknown' && mayBeOld) {

@@ -5,7 +5,7 @@ import { Catalog } from './catalog.ts';
 import { CommitWatch } from './commit-watch.ts';
 import { CopyRecord } from './copy-record.ts';
 import { headerOf } from './fingerprint.ts';
-import { adopt, isTransient, requireClosed } from './first-start.ts';
+import { importOrVerify, isTransient, requireClosed } from './first-start.ts';
 import type { FilesOptions } from './options.ts';
 import { hasContent, type ReplicatedFile } from './patterns.ts';
 import { FileChanged, PublishedFile } from './published-file.ts';
@@ -14,13 +14,13 @@ const CHECK_MS = 1000;
 /** The offset of the change counter in the file header. It changes when SQLite writes, but not while the file is being copied. */
 const CHANGE_COUNTER = 24;
 /** The other nodes may be stopping too, so an exiting process waits only briefly for a leader. */
-const EXIT_MS = 2000;
+const EXIT_TIMEOUT_MS = 2000;
 /** Publishing rounds start at least this multiple of their duration apart, so that large databases do not keep the disk busy. */
-const REST_FACTOR = 10;
+const PAUSE_FACTOR = 10;
 /** How often to look for files that have appeared since the last round. */
 const SEARCH_MS = 5000;
 /** How often to look for copies to remove if publishing is off. */
-const OFF_ROUND_MS = 30_000;
+const CLEANUP_INTERVAL_MS = 30_000;
 /** The limit on `CommitWatch`es, which each hold a connection. A database without one is copied after a commit to any database. */
 const MAX_WATCHES = 256;
 
@@ -63,9 +63,9 @@ export class FilePublisher {
   readonly #entries = new Map<string, Entry>();
   /** The change counters of files that have no database, as of the previous search. */
   #counters = new Map<string, number>();
-  #searchMs = Date.now();
+  #lastSearchMs = Date.now();
   readonly #timers = new Map<unknown, NodeJS.Timeout>();
-  #following: Promise<unknown> = Promise.resolve();
+  #deletionQueue: Promise<unknown> = Promise.resolve();
   #isFailing = false;
   #isStopped = false;
 
@@ -78,13 +78,12 @@ export class FilePublisher {
     this.#catalog = catalog;
   }
 
-  /** Starts the periodic work. */
   start(): void {
     const { maxAgeMs } = this.#options;
-    const roundMs = maxAgeMs === undefined ? OFF_ROUND_MS : maxAgeMs / 2;
-    this.#repeat(roundMs, roundMs, () => this.#round());
-    this.#repeat(SEARCH_MS, SEARCH_MS, () => this.#search());
-    this.#repeat(CHECK_MS, CHECK_MS, () => this.#check());
+    const roundMs = maxAgeMs === undefined ? CLEANUP_INTERVAL_MS : maxAgeMs / 2;
+    this.#repeat(roundMs, roundMs, () => this.#publishRound());
+    this.#repeat(SEARCH_MS, SEARCH_MS, () => this.#findNewFiles());
+    this.#repeat(CHECK_MS, CHECK_MS, () => this.#checkFiles());
   }
 
   #repeat(delayMs: number, periodMs: number, work: () => Promise<void>): void {
@@ -92,15 +91,15 @@ export class FilePublisher {
       const startMs = performance.now();
       const isDone = await work().then(
         () => true,
-        (error: unknown) => this.#failed(error),
+        (error: unknown) => this.#handleFailure(error),
       );
       const tookMs = performance.now() - startMs;
-      this.#repeat(isDone ? Math.max(periodMs, REST_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
+      this.#repeat(isDone ? Math.max(periodMs, PAUSE_FACTOR * tookMs) - tookMs : periodMs, periodMs, work);
     };
     if (!this.#isStopped) this.#timers.set(work, setTimeout(() => void run(), delayMs).unref());
   }
 
-  #failed(error: unknown): false {
+  #handleFailure(error: unknown): false {
     if (this.#isStopped) return false;
     if (error instanceof FileChanged) {
       this.#stop();
@@ -114,7 +113,7 @@ export class FilePublisher {
     return false;
   }
 
-  async #round(): Promise<void> {
+  async #publishRound(): Promise<void> {
     // Skip recent copies, because another process of this machine may have just published them.
     await this.#refreshAll((this.#options.maxAgeMs ?? 0) / 4);
     if (this.#isFailing) this.#options.report('dqlite-node has updated the database files');
@@ -122,7 +121,7 @@ export class FilePublisher {
   }
 
   /** Verifies each file that is `unknown` in two consecutive checks. One is not enough: the application may be copying a template. */
-  async #check(): Promise<void> {
+  async #checkFiles(): Promise<void> {
     for (const [database, entry] of this.#entries) {
       const wasSuspect = entry.isSuspect;
       entry.isSuspect = entry.file.record.state === 'unknown';
@@ -131,7 +130,7 @@ export class FilePublisher {
   }
 
   /** Forgets the databases that any process has deleted, and removes their copies. */
-  #followDeletions(): Promise<void> {
+  #applyDeletions(): Promise<void> {
     const work = async (): Promise<void> => {
       for (const database of await this.#catalog.newDeletions()) {
         const entry = this.#entries.get(database);
@@ -141,13 +140,14 @@ export class FilePublisher {
         if (file !== undefined) await this.#discardDeleted([{ database, file }]);
       }
     };
-    const done = this.#following.then(work);
-    this.#following = done.catch(() => {});
+    const done = this.#deletionQueue.then(work);
+    this.#deletionQueue = done.catch(() => {});
     return done;
   }
 
   async #discardDeleted(files: readonly ReplicatedFile[]): Promise<void> {
-    for (const one of await this.#catalog.deletedAmong(files)) await new PublishedFile(this.#options, one).discard();
+    for (const dbFile of await this.#catalog.filterDeleted(files))
+      await new PublishedFile(this.#options, dbFile).discard();
   }
 
   /** Runs `work` on a database's file, and ignores its failure if the database was deleted meanwhile. */
@@ -156,103 +156,103 @@ export class FilePublisher {
     try {
       await work();
     } catch (error) {
-      if (!isTransient(error)) await this.#followDeletions();
+      if (!isTransient(error)) await this.#applyDeletions();
       if (this.#entries.get(database) === entry) throw error;
     }
   }
 
   /** Whether the cluster has the database now. If it was deleted, this also removes the local copy. */
-  async exists(one: ReplicatedFile): Promise<boolean> {
-    await this.#followDeletions();
-    if (await this.#catalog.exists(one.database)) return true;
-    await this.#discardDeleted([one]);
-    new PublishedFile(this.#options, one).removeStub();
+  async exists(dbFile: ReplicatedFile): Promise<boolean> {
+    await this.#applyDeletions();
+    if (await this.#catalog.exists(dbFile.database)) return true;
+    await this.#discardDeleted([dbFile]);
+    new PublishedFile(this.#options, dbFile).removeStub();
     return false;
   }
 
   /** Returns the cluster's databases whose paths start with `prefix`. */
   async below(prefix: string): Promise<ReplicatedFile[]> {
-    await this.#followDeletions();
-    return this.#catalog.replicated(prefix);
+    await this.#applyDeletions();
+    return this.#catalog.listReplicated(prefix);
   }
 
   /** Deletes a database, and this machine's copy. */
-  async delete(one: ReplicatedFile): Promise<void> {
-    const entry = this.#entries.get(one.database);
-    await this.#catalog.delete(one.database);
-    await this.#followDeletions();
+  async delete(dbFile: ReplicatedFile): Promise<void> {
+    const entry = this.#entries.get(dbFile.database);
+    await this.#catalog.delete(dbFile.database);
+    await this.#applyDeletions();
     // Wait for any copy in progress, so that it cannot overwrite a file that the application puts at the path later.
     await entry?.queue;
   }
 
   /** Imports the files that have taken the place of deleted databases. */
   async restore(files: readonly ReplicatedFile[]): Promise<void> {
-    await this.#followDeletions();
-    for (const one of await this.#catalog.deletedAmong(files)) await this.prepare(one, false);
+    await this.#applyDeletions();
+    for (const dbFile of await this.#catalog.filterDeleted(files)) await this.prepare(dbFile, false);
   }
 
   /** Creates a stub for each database that has no file yet, so that it is visible before its copy is ready. */
-  async reveal(): Promise<void> {
+  async createStubs(): Promise<void> {
     const { files, maxAgeMs } = this.#options;
-    for (const one of await this.below(''))
-      if (maxAgeMs !== undefined || !files.isNamed(one.file)) this.#entryOf(one).file.reveal();
+    for (const dbFile of await this.below(''))
+      if (maxAgeMs !== undefined || !files.isListedByPath(dbFile.file)) this.#entryOf(dbFile).file.createStub();
   }
 
   /** Checks for outside changes now, and calls `onChanged` if there is one. The application must not be running on this machine. */
   async check(): Promise<void> {
     try {
-      for (const one of this.#options.files.existing()) {
+      for (const dbFile of this.#options.files.nonEmpty()) {
         // Skip our own copies, so that only other files cost a request to the cluster.
-        const isOurs = new CopyRecord(this.#options.node.directory, one).state === 'ours';
-        if (!isOurs && (await this.exists(one))) await this.#entryOf(one).file.verify(this.#catalog);
-        else if (!isOurs && hasContent(one.file)) this.#checkStray(one, this.#counters.get(one.file));
+        const isOurs = new CopyRecord(this.#options.node.directory, dbFile).state === 'ours';
+        if (!isOurs && (await this.exists(dbFile))) await this.#entryOf(dbFile).file.verify(this.#catalog);
+        else if (!isOurs && hasContent(dbFile.file)) this.#checkStray(dbFile, this.#counters.get(dbFile.file));
       }
     } catch (error) {
       if (!(error instanceof FileChanged)) throw error;
-      this.#failed(error);
+      this.#handleFailure(error);
     }
   }
 
   /** Finds new files and adds them to the periodic check. A file without a database may belong to a driver that bypasses the hook. */
-  async #search(): Promise<void> {
+  async #findNewFiles(): Promise<void> {
     const counters = new Map<string, number>();
     const strays: ReplicatedFile[] = [];
     const startMs = Date.now();
-    await this.#followDeletions();
-    for (const one of this.#options.files.existing()) {
-      const { database, file } = one;
-      if (await this.#catalog.exists(database)) this.#entryOf(one);
+    await this.#applyDeletions();
+    for (const dbFile of this.#options.files.nonEmpty()) {
+      const { database, file } = dbFile;
+      if (await this.#catalog.exists(database)) this.#entryOf(dbFile);
       // A file that is being imported may have a write-ahead log.
-      if (this.#entries.has(database) || (await this.#catalog.importOf(database)) !== undefined) continue;
+      if (this.#entries.has(database) || (await this.#catalog.importRecordOf(database)) !== undefined) continue;
       const before = this.#counters.get(file);
-      counters.set(file, this.#checkStray(one, before));
-      strays.push(one);
+      counters.set(file, this.#checkStray(dbFile, before));
+      strays.push(dbFile);
       if (before !== undefined) continue;
       this.#options.report(
         `dqlite-node: ${file} is not replicated yet, because the application has not opened it with a supported driver`,
       );
     }
     this.#counters = counters;
-    this.#searchMs = startMs;
+    this.#lastSearchMs = startMs;
     const sorted = { foreign: [] as string[], backups: [] as string[] };
-    for (const one of strays) sorted[this.#isBackup(one) ? 'backups' : 'foreign'].push(one.file);
+    for (const dbFile of strays) sorted[this.#isBackup(dbFile) ? 'backups' : 'foreign'].push(dbFile.file);
     this.strays = sorted;
   }
 
   /** Whether a stray file looks like a backup. A write through `node:fs` is not enough, because sql.js saves its database that way. */
-  #isBackup(one: ReplicatedFile): boolean {
+  #isBackup(dbFile: ReplicatedFile): boolean {
     const { files, node } = this.#options;
-    const isPlaced = new CopyRecord(node.directory, one).placedMs !== undefined;
-    return isPlaced && this.#entries.size > 0 && !files.isNamed(one.file);
+    const isAppWritten = new CopyRecord(node.directory, dbFile).appWriteTimeMs !== undefined;
+    return isAppWritten && this.#entries.size > 0 && !files.isListedByPath(dbFile.file);
   }
 
   /** Returns the change counter of a file that has no database. Throws FileChanged if SQLite is writing to it. */
-  #checkStray(one: ReplicatedFile, before: number | undefined): number {
-    const { file } = one;
+  #checkStray(dbFile: ReplicatedFile, before: number | undefined): number {
+    const { file } = dbFile;
     const counter = headerOf(file).readUint32BE(CHANGE_COUNTER);
-    const { placedMs = 0 } = new CopyRecord(this.#options.node.directory, one);
+    const { appWriteTimeMs: placedMs = 0 } = new CopyRecord(this.#options.node.directory, dbFile);
     // Ignore a changed counter if the application just wrote the file, because each new backup has a different one.
-    const isWritten = (counter !== before && placedMs < this.#searchMs - SEARCH_MS) || hasContent(`${file}-wal`);
+    const isWritten = (counter !== before && placedMs < this.#lastSearchMs - SEARCH_MS) || hasContent(`${file}-wal`);
     if (before === undefined || !isWritten) return counter;
     throw new FileChanged(
       file,
@@ -270,7 +270,7 @@ export class FilePublisher {
   /** Like `refresh`, but rejects quickly if there is no leader. */
   async refreshAtExit(): Promise<void> {
     if (this.#options.maxAgeMs === undefined) return;
-    await this.#catalog.token({ timeoutMs: EXIT_MS });
+    await this.#catalog.token({ timeoutMs: EXIT_TIMEOUT_MS });
     await this.refresh();
   }
 
@@ -278,10 +278,10 @@ export class FilePublisher {
     let failure: { readonly error: unknown } | undefined;
     const replicated = await this.below('');
     // Also discard the files of databases deleted before this process started, which `newDeletions` does not report.
-    await this.#discardDeleted(this.#options.files.present().filter(({ database }) => !this.#entries.has(database)));
-    for (const one of replicated) {
+    await this.#discardDeleted(this.#options.files.candidates().filter(({ database }) => !this.#entries.has(database)));
+    for (const dbFile of replicated) {
       // Continue after a failure, so that one failing file does not leave the other copies outdated.
-      await this.#refresh(one, allowedMs).catch((error: unknown) => {
+      await this.#refresh(dbFile, allowedMs).catch((error: unknown) => {
         if (error instanceof FileChanged) throw error;
         failure ??= { error };
       });
@@ -290,25 +290,25 @@ export class FilePublisher {
   }
 
   /** Brings one copy up to date, if the cluster has its database. If publishing is off, the next round removes the copy. */
-  async refreshFile(one: ReplicatedFile): Promise<void> {
-    if (await this.exists(one)) await this.#refresh(one, 0, true);
+  async refreshFile(dbFile: ReplicatedFile): Promise<void> {
+    if (await this.exists(dbFile)) await this.#refresh(dbFile, 0, true);
   }
 
   /** Returns the size of a file's database in bytes, or undefined if the cluster does not have it. */
-  async sizeOf(one: ReplicatedFile): Promise<number | undefined> {
-    return (await this.exists(one)) ? this.#catalog.sizeOf(one.database) : undefined;
+  async sizeOf(dbFile: ReplicatedFile): Promise<number | undefined> {
+    return (await this.exists(dbFile)) ? this.#catalog.sizeOf(dbFile.database) : undefined;
   }
 
   /** Must be called before the application opens a file. Imports a file that the application has put there. */
-  async prepare(one: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
+  async prepare(dbFile: ReplicatedFile, mayCreate: boolean): Promise<boolean> {
     // `exists` discards the copy of a deleted database, which must not be imported below.
-    await this.exists(one);
-    if (hasContent(one.file) || hasContent(`${one.file}-wal`)) {
-      await requireClosed(this.#catalog, one);
-      await adopt(this.#options, this.#catalog, one);
-    } else if (mayCreate) await this.#catalog.create(one.database);
-    if (!(await this.#catalog.exists(one.database))) return false;
-    if (this.#entryOf(one).file.record.state === 'absent') await this.#refresh(one, 0);
+    await this.exists(dbFile);
+    if (hasContent(dbFile.file) || hasContent(`${dbFile.file}-wal`)) {
+      await requireClosed(this.#catalog, dbFile);
+      await importOrVerify(this.#options, this.#catalog, dbFile);
+    } else if (mayCreate) await this.#catalog.create(dbFile.database);
+    if (!(await this.#catalog.exists(dbFile.database))) return false;
+    if (this.#entryOf(dbFile).file.record.state === 'absent') await this.#refresh(dbFile, 0);
     return true;
   }
 
@@ -326,13 +326,13 @@ export class FilePublisher {
   }
 
   /** Updates one copy, unless it was up to date at most `allowedMs` ago. `isWanted` creates the copy even if publishing is off. */
-  #refresh(one: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
-    const entry = this.#entryOf(one);
+  #refresh(dbFile: ReplicatedFile, allowedMs: number, isWanted = false): Promise<void> {
+    const entry = this.#entryOf(dbFile);
     const done = entry.queue.then(async () => {
-      const isCurrent = (): boolean => this.#entries.get(one.database) === entry;
-      if (isCurrent()) await this.#unlessDeleted(one.database, () => this.#update(entry, allowedMs, isWanted));
+      const isCurrent = (): boolean => this.#entries.get(dbFile.database) === entry;
+      if (isCurrent()) await this.#unlessDeleted(dbFile.database, () => this.#update(entry, allowedMs, isWanted));
       // If the database was deleted during the update, the new copy is stale and must be removed or replaced.
-      if (!isCurrent() && !this.#isStopped && (await this.exists(one))) await this.#refresh(one, 0, isWanted);
+      if (!isCurrent() && !this.#isStopped && (await this.exists(dbFile))) await this.#refresh(dbFile, 0, isWanted);
     });
     entry.queue = done.catch(() => {});
     return done;
@@ -341,7 +341,7 @@ export class FilePublisher {
   async #update(entry: Entry, allowedMs: number, isWanted: boolean): Promise<void> {
     if (this.#isStopped) return;
     const { file, watch } = entry;
-    if (this.#options.maxAgeMs === undefined && !isWanted) return file.withdraw();
+    if (this.#options.maxAgeMs === undefined && !isWanted) return file.removeCopy();
     await file.verify(this.#catalog);
     const atMs = Date.now();
     const isPresent = file.record.state === 'ours';
@@ -352,7 +352,7 @@ export class FilePublisher {
     if (isPresent && version !== undefined && version === entry.version) return;
     const token = await this.#catalog.token();
     const isDeleted = async (): Promise<boolean> => {
-      await this.#followDeletions();
+      await this.#applyDeletions();
       return this.#entries.get(entry.database) !== entry;
     };
     try {

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { MAX_VARIABLES, type Concern, type MachineSetup, type MachineStatus } from '../../protocol/lease/index.ts';
 import { hashOf, unlessMissing } from './files/disk.ts';
 import { isWithin, type FileGlobs } from './files/globs.ts';
-import { canonical, LABEL, type ReplicatedFiles } from './patterns.ts';
+import { canonicalPath, LABEL, type ReplicatedFiles } from './patterns.ts';
 
 const SHELL_VARIABLES = /^(?:_|(?:OLD)?PWD|PATH)$/;
 
@@ -29,13 +29,13 @@ export interface SetupOptions {
 }
 
 /** Identifies the replicated data that a variable points to. The result is published, so it must not reveal the variable's value. */
-function pointedTo(name: string, { files, globs, env }: SetupOptions): string | undefined {
+function variableTarget(name: string, { files, globs, env }: SetupOptions): string | undefined {
   const value = env[name]?.replace(/^(?:file|sqlite3?):([^?]*).*/s, '$1');
   // Skip values that do not look like paths, because a word such as a host name may coincide with a directory name.
   if (!value || (!/[./]/.test(value) && !/DIR|FOLDER|PATH|FILE/i.test(name))) return undefined;
-  const file = canonical(path.resolve(value));
+  const file = canonicalPath(path.resolve(value));
   if (files.isReplicated(file)) return digestOf(files.entryOf(file));
-  const roots = [...files.paths.map(text => canonical(text.replace(LABEL, '$2'))), ...(globs?.roots ?? [])];
+  const roots = [...files.paths.map(text => canonicalPath(text.replace(LABEL, '$2'))), ...(globs?.roots ?? [])];
   return roots.some(root => isWithin(root, file)) || globs?.nameOf(file, false) ? OTHER_DATA : undefined;
 }
 
@@ -51,9 +51,9 @@ export class Setup {
    * Digests of the variables that differ from another machine's but were accepted because the application has run here with them.
    * Undefined until the application has run under a supervisor that compares variables.
    */
-  #accepted: string | undefined;
+  #acceptedVariables: string | undefined;
   /** Whether the application has used the replicated paths with the environment of this process. */
-  #isProven = false;
+  #hasRunVerified = false;
 
   constructor(options: SetupOptions) {
     const { files, globs, command, directory, env } = options;
@@ -61,20 +61,19 @@ export class Setup {
     const cwd = process.cwd();
     const paths = [...files.paths, ...(globs?.namedRoots ?? [])];
     const relative = (text: string): string => (text === cwd ? '.' : text.replaceAll(`${cwd}/`, './'));
-    // Include variables that mention the working directory: the application may find its data through one, such as
-    // HOME.
+    // Include variables that mention the working directory, because the application may find its data through them.
     const variables = Object.entries(env).flatMap(([name, value = '']) =>
       relative(value) === value || SHELL_VARIABLES.test(name) ? [] : `${name}=${relative(value)}`,
     );
     this.#file = path.join(directory, 'verified-setup');
     this.#digest = digestOf([cwd, paths, command]);
-    this.#accepted = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
+    this.#acceptedVariables = unlessMissing(() => fs.readFileSync(`${this.#file}-variables`, 'utf8'));
     for (const name of Object.keys(env).toSorted())
       if (/^(?!DQLITE_|npm_|INIT_CWD)[\w.-]{1,100}$/.test(name) && !SHELL_VARIABLES.test(name))
-        this.#targets.set(name, pointedTo(name, options));
+        this.#targets.set(name, variableTarget(name, options));
     // Ignore variables that name the working directory or one of its parents, because many unrelated variables do.
     const pointers = [...this.#targets].filter(
-      ([name, target]) => target && !isWithin(cwd, canonical(path.resolve(env[name]!))),
+      ([name, target]) => target && !isWithin(cwd, canonicalPath(path.resolve(env[name]!))),
     );
     this.#report = {
       variables: pointers.slice(0, MAX_VARIABLES).map(pointer => pointer.join('=')),
@@ -100,14 +99,14 @@ export class Setup {
     const names = [...new Set(pointers.map(([name]) => name!))].filter(
       name =>
         !pointers.some(([other, target]) => other === name && target === this.#targets.get(name)) &&
-        !this.#accepted?.includes(keyOf(name)),
+        !this.#acceptedVariables?.includes(keyOf(name)),
     );
-    if (this.#isProven && (names.length > 0 || this.#accepted === undefined)) {
-      this.#accepted = (this.#accepted ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
-      store(`${this.#file}-variables`, this.#accepted);
+    if (this.#hasRunVerified && (names.length > 0 || this.#acceptedVariables === undefined)) {
+      this.#acceptedVariables = (this.#acceptedVariables ?? '') + names.map(name => `${keyOf(name)}\n`).join('');
+      writeOrRemove(`${this.#file}-variables`, this.#acceptedVariables);
     }
     // Do not warn while an instance runs here, because it shows directly which files it opens.
-    if (names.length === 0 || this.#isProven || isRunning) return [];
+    if (names.length === 0 || this.#hasRunVerified || isRunning) return [];
     const message = `these variables point to replicated data on another machine, but are different or unset here, so a failover may bypass replication: ${names.join(', ')}. Correct them and restart the supervisor. If the difference is intended, verify it once: declare any local databases with --local, and run "dqlite-node move"`;
     // An unset variable is only a warning, because the application may get the same path from its own settings.
     const isLikely = pointers.some(
@@ -115,20 +114,20 @@ export class Setup {
         names.includes(name) && env[name] && (target !== OTHER_DATA || DATA_VARIABLES.test(name)),
     );
     // An older supervisor, which did not record variables, may have verified the setup with these same values.
-    const mayBeVerified = this.#report.isVerified && this.#accepted === undefined;
+    const mayBeVerified = this.#report.isVerified && this.#acceptedVariables === undefined;
     return [{ severity: isLikely && !mayBeVerified ? 'problem' : 'warning', message }];
   }
 
   /** Records whether an instance on this machine has shown that it uses the replicated paths. */
   setVerified(isVerified: boolean): void {
-    this.#isProven = isVerified;
+    this.#hasRunVerified = isVerified;
     if (isVerified === this.#report.isVerified) return;
     this.#report = { ...this.#report, isVerified };
-    store(this.#file, isVerified ? this.#digest : undefined);
+    writeOrRemove(this.#file, isVerified ? this.#digest : undefined);
   }
 }
 
-function store(file: string, text: string | undefined): void {
+function writeOrRemove(file: string, text: string | undefined): void {
   try {
     if (text === undefined) fs.rmSync(file, { force: true });
     else fs.writeFileSync(file, text, { mode: 0o600 });

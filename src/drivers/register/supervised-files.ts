@@ -9,7 +9,7 @@ import type { Concern } from '../../protocol/lease/index.ts';
 import { messageOf } from '../../base/lib/errors.ts';
 import { Catalog } from './catalog.ts';
 import { importFiles, isTransient, type ImportFilesOptions } from './first-start.ts';
-import { named } from './instance-check.ts';
+import { formatList } from './instance-check.ts';
 import { MachineTable, type MachineRow } from './machines.ts';
 import { ReplicatedFiles } from './patterns.ts';
 import { FileChanged } from './published-file.ts';
@@ -18,9 +18,9 @@ import { publishFiles, type FilePublisher } from './publisher.ts';
 const RETRY_MS = 100;
 /** How often a machine checks whether another machine has suspended the application. It also checks before each start. */
 const POLL_MS = 1000;
-const SHARING_MS = 10_000;
+const SHARING_CHECK_MS = 10_000;
 /** Attempts are spaced by this multiple of their duration, because comparing a changed file exports the whole database. */
-const REST_FACTOR = 20;
+const PAUSE_FACTOR = 20;
 
 export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait'> {
   readonly application: string;
@@ -41,17 +41,17 @@ export class SupervisedFiles {
   readonly #options: SupervisedOptions;
   readonly #closing = new AbortController();
   #table: MachineTable | undefined = undefined;
-  #others: readonly MachineRow[] = [];
-  #waitsFor = 'the check of its files';
+  #peers: readonly MachineRow[] = [];
+  #waitReason = 'the check of its files';
   #change: FileChanged | undefined = undefined;
   /** Whether the application may have written since the files were last checked. */
   #hasRun = false;
   /** The reason why this machine suspends the application, if it does. `#storedSuspension` is the value in the cluster. */
   #suspension: string | null = null;
-  #stored: string | null = null;
-  #storing: Promise<unknown> = Promise.resolve();
-  #sharing: Concern[] = [];
-  #sharingMs = 0;
+  #storedSuspension: string | null = null;
+  #syncQueue: Promise<unknown> = Promise.resolve();
+  #sharingConcerns: Concern[] = [];
+  #nextSharingCheckMs = 0;
 
   constructor(options: SupervisedOptions) {
     this.#options = options;
@@ -62,13 +62,13 @@ export class SupervisedFiles {
     if (obstacle !== undefined) return [obstacle];
     const { foreign, backups } = this.publisher!.strays;
     const concernOf = (severity: Concern['severity'], files: readonly string[]): Concern[] => {
-      const message = `${named(files)} matches --replicate, but is not replicated, because the application has not opened it with a supported driver. If it is a backup, declare it with --local`;
+      const message = `${formatList(files)} matches --replicate, but is not replicated, because the application has not opened it with a supported driver. If it is a backup, declare it with --local`;
       return files.length === 0 ? [] : [{ severity, message }];
     };
     return [
       ...concernOf(this.#hasRun ? 'problem' : 'warning', foreign),
       ...concernOf('warning', backups),
-      ...this.#sharing,
+      ...this.#sharingConcerns,
     ];
   }
 
@@ -76,27 +76,27 @@ export class SupervisedFiles {
     const obstacle = (message: string): Concern => ({ severity: 'obstacle', message });
     if (this.#suspension !== null) return obstacle(`suspended on all machines: ${this.#suspension}`);
     if (this.#change !== undefined) return obstacle(`withdrawn: ${this.#change.message}`);
-    const other = this.#others.find(row => row.application === this.#options.application && row.suspension !== null);
+    const other = this.#peers.find(row => row.application === this.#options.application && row.suspension !== null);
     if (other !== undefined) return obstacle(`suspended by ${other.address}: ${other.suspension!.split('\n', 1)[0]}`);
-    return this.publisher === undefined ? obstacle(`waiting for ${this.#waitsFor}`) : undefined;
+    return this.publisher === undefined ? obstacle(`waiting for ${this.#waitReason}`) : undefined;
   }
 
   /** Runs until `close`. Rejects if the files cannot be imported at the first start. */
   async run(): Promise<void> {
     const { signal } = this.#closing;
     try {
-      const table = (this.#table = await this.#retrying(() =>
+      const table = (this.#table = await this.#withRetries(() =>
         MachineTable.open(this.#options, this.#options.application),
       ));
-      const own = (await this.#retrying(() => table.rows())).find(row => row.address === this.#options.node.address);
-      this.#suspension = this.#stored = own?.suspension ?? null;
+      const own = (await this.#withRetries(() => table.rows())).find(row => row.address === this.#options.node.address);
+      this.#suspension = this.#storedSuspension = own?.suspension ?? null;
       await Promise.all([this.#keepPublishing(), this.#keepPolling()]);
     } catch (error) {
       if (!signal.aborted) throw error;
     }
   }
 
-  async #retrying<T>(work: () => Promise<T>): Promise<T> {
+  async #withRetries<T>(work: () => Promise<T>): Promise<T> {
     for (;;) {
       try {
         return await work();
@@ -116,13 +116,13 @@ export class SupervisedFiles {
       const startMs = performance.now();
       if (this.publisher !== undefined || (startMs < nextMs && existsSync(this.#change?.file ?? ''))) continue;
       try {
-        await this.#retrying(() => this.#open());
+        await this.#withRetries(() => this.#open());
       } catch (error) {
-        if (error instanceof FileChanged) this.#fileChanged(error);
+        if (error instanceof FileChanged) this.#onFileChanged(error);
         // Exit only during the first import. Later, the cluster may depend on this node's vote.
         else if (this.isWaiting || this.#closing.signal.aborted) throw error;
-        else this.#waitsFor = `the database files: ${messageOf(error)}`;
-        nextMs = startMs + REST_FACTOR * (performance.now() - startMs);
+        else this.#waitReason = `the database files: ${messageOf(error)}`;
+        nextMs = startMs + PAUSE_FACTOR * (performance.now() - startMs);
       }
       this.isWaiting = false;
       this.#options.changed();
@@ -138,12 +138,12 @@ export class SupervisedFiles {
       if (!(await this.#withCatalog(catalog => catalog.exists(database)))) return;
     }
     const onWait = (what: string): void => {
-      this.#waitsFor = what;
+      this.#waitReason = what;
       options.changed();
     };
     await importFiles({ ...options, signal: this.#closing.signal, onWait });
     options.onReady();
-    const publisher = await publishFiles({ ...options, onChanged: error => this.#fileChanged(error) });
+    const publisher = await publishFiles({ ...options, onChanged: error => this.#onFileChanged(error) });
     if (this.#closing.signal.aborted) return publisher.close();
     this.publisher = publisher;
     this.#change = undefined;
@@ -152,7 +152,7 @@ export class SupervisedFiles {
     await this.#synchronize().catch(() => {});
   }
 
-  #fileChanged(change: FileChanged): void {
+  #onFileChanged(change: FileChanged): void {
     void this.publisher?.close().catch(() => {});
     this.publisher = undefined;
     this.#change = change;
@@ -164,7 +164,7 @@ export class SupervisedFiles {
     for (; ; await this.#sleep(POLL_MS)) {
       // Ignore errors: without a leader, no machine can start the application anyway.
       await this.#synchronize().catch(() => {});
-      await this.#findSharing().catch(() => {});
+      await this.#findSharedDatabases().catch(() => {});
       this.#options.changed();
     }
   }
@@ -173,33 +173,33 @@ export class SupervisedFiles {
   #synchronize(): Promise<void> {
     const work = async (): Promise<void> => {
       const suspension = this.#suspension;
-      if (suspension !== this.#stored) await this.#table!.setSuspension(suspension);
+      if (suspension !== this.#storedSuspension) await this.#table!.setSuspension(suspension);
       const { node } = this.#options;
       const rows = await this.#table!.rows();
-      this.#stored = rows.find(({ address }) => address === node.address)?.suspension ?? null;
-      this.#others = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
+      this.#storedSuspension = rows.find(({ address }) => address === node.address)?.suspension ?? null;
+      this.#peers = rows.filter(({ address }) => address !== node.address && this.#options.isMember(address));
     };
-    const done = this.#storing.then(work);
-    this.#storing = done.catch(() => {});
+    const done = this.#syncQueue.then(work);
+    this.#syncQueue = done.catch(() => {});
     return done;
   }
 
-  async #findSharing(): Promise<void> {
-    const others = this.#others.filter(({ application }) => application !== this.#options.application);
-    if (others.length === 0) this.#sharing = [];
-    if (others.length === 0 || performance.now() < this.#sharingMs) return;
+  async #findSharedDatabases(): Promise<void> {
+    const others = this.#peers.filter(({ application }) => application !== this.#options.application);
+    if (others.length === 0) this.#sharingConcerns = [];
+    if (others.length === 0 || performance.now() < this.#nextSharingCheckMs) return;
     const startMs = performance.now();
-    const replicated = await this.#withCatalog(catalog => catalog.replicated());
+    const replicated = await this.#withCatalog(catalog => catalog.listReplicated());
     if (replicated.length > 0)
-      this.#sharingMs = startMs + Math.max(SHARING_MS, REST_FACTOR * (performance.now() - startMs));
+      this.#nextSharingCheckMs = startMs + Math.max(SHARING_CHECK_MS, PAUSE_FACTOR * (performance.now() - startMs));
     const messages = others.flatMap(({ application, paths }) => {
       const files = new ReplicatedFiles(paths.split(',').filter(Boolean));
       const shared = replicated.map(({ database }) => database).filter(database => files.fileOf(database));
       return shared.length === 0
         ? []
-        : `the application "${application}" uses the database ${named(shared)} too. To keep their data apart, name the entries, as in --replicate blog=data/app.db`;
+        : `the application "${application}" uses the database ${formatList(shared)} too. To keep their data apart, name the entries, as in --replicate blog=data/app.db`;
     });
-    this.#sharing = [...new Set(messages)].map(message => ({ severity: 'warning', message }));
+    this.#sharingConcerns = [...new Set(messages)].map(message => ({ severity: 'warning', message }));
   }
 
   async #withCatalog<T>(work: (catalog: Catalog) => Promise<T>): Promise<T> {
@@ -209,25 +209,25 @@ export class SupervisedFiles {
 
   /** Must be called before each start. If there is an obstacle, it is reported before this resolves. */
   async beforeStart(): Promise<void> {
-    await this.#retrying(async () => Promise.all([this.publisher?.check(), this.#synchronize()]));
+    await this.#withRetries(async () => Promise.all([this.publisher?.check(), this.#synchronize()]));
     this.#options.changed();
   }
 
   /** Must be called before each start, so that the application finds its databases in their directories. */
-  reveal(): Promise<void> {
-    return this.#retrying(async () => this.publisher?.reveal());
+  createStubs(): Promise<void> {
+    return this.#withRetries(async () => this.publisher?.createStubs());
   }
 
   /** Must be called when the command of the application is run. */
-  started(): void {
+  onStarted(): void {
     this.#hasRun = true;
   }
 
   /** Must be called after the application exits and before its lease is released, so that a suspension is stored in time. */
-  async ended(): Promise<void> {
+  async onEnded(): Promise<void> {
     await this.publisher?.check();
     this.#hasRun = false;
-    if (this.#suspension !== this.#stored) await this.#synchronize();
+    if (this.#suspension !== this.#storedSuspension) await this.#synchronize();
   }
 
   async close(): Promise<void> {

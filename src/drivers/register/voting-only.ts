@@ -14,12 +14,12 @@ export interface VotingOnly {
   readonly address: string;
 }
 
-async function using<T>(connect: Connect, work: (client: Client) => Promise<T>): Promise<T> {
+async function withCatalog<T>(connect: Connect, work: (client: Client) => Promise<T>): Promise<T> {
   const client = await connect(CATALOG);
   return work(client).finally(() => client.close({ timeoutMs: 0 }));
 }
 
-const exists = async (client: Client, table: string): Promise<boolean> =>
+const hasTable = async (client: Client, table: string): Promise<boolean> =>
   (await client.query('SELECT 1 FROM sqlite_schema WHERE name = ?', [table])).length > 0;
 
 /** Must be called only for a new cluster. In an existing one, a node that has files may be about to switch to `dqlite-node run`. */
@@ -27,7 +27,7 @@ export async function recordVotingOnly(connect: Connect, voters: readonly Voting
   if (voters.length === 0) return;
   const sql = 'INSERT OR REPLACE INTO voting_only VALUES (?, ?)';
   const inserts = voters.map(({ listed, address }) => ({ sql, parameters: [listed, address] }));
-  await using(connect, client =>
+  await withCatalog(connect, client =>
     client.batch(['CREATE TABLE IF NOT EXISTS voting_only (listed TEXT PRIMARY KEY, address TEXT)', ...inserts]),
   );
 }
@@ -41,8 +41,8 @@ export async function machinesIn(connect: Connect, join: readonly string[]): Pro
   }
   // Exclude any machine that has ever run a supervisor from the voting-only ones, because it may have files.
   const sql = 'SELECT listed FROM voting_only WHERE address NOT IN (SELECT address FROM machine)';
-  const voters = await using(connect, async client =>
-    (await exists(client, 'voting_only')) && (await exists(client, 'machine')) ? client.query<VotingOnly>(sql) : [],
+  const voters = await withCatalog(connect, async client =>
+    (await hasTable(client, 'voting_only')) && (await hasTable(client, 'machine')) ? client.query<VotingOnly>(sql) : [],
   );
   for (const { listed } of voters) machines.delete(listed);
   return [...machines];

@@ -91,7 +91,7 @@ test("a file changed on one machine and deleted on another requires an operator'
   const offers = new Offers();
   offers.add('a', [['key', 'hash', 'changed']]);
   offers.add('b', [['key', DELETED, 'changed']]);
-  assert.match(offers.choice ?? '', /key exists on a, but may have been deleted on b/);
+  assert.match(offers.conflict ?? '', /key exists on a, but may have been deleted on b/);
 });
 
 test('an import waits for a node that runs `serve`, unless that node was in the minority at bootstrap', async t => {

@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process';
 import fs from 'node:fs';
 import { test } from 'node:test';
 import { exportDatabase } from '../../../src/recovery/index.ts';
-import { CopyRecord, type Published } from '../../../src/drivers/register/copy-record.ts';
+import { CopyRecord, type PublishRecord } from '../../../src/drivers/register/copy-record.ts';
 import { ReplicatedFiles } from '../../../src/drivers/register/patterns.ts';
 import { FilePublisher } from '../../../src/drivers/register/publisher.ts';
 import { connect } from '../../../src/client/index.ts';
@@ -163,7 +163,7 @@ test('replacing or verifying the local file tolerates a concurrent touch and pre
   });
   const refreshDuring = async (interfere: () => void): Promise<void> => {
     await client.exec('INSERT INTO t VALUES (1)');
-    const write = t.mock.method(CopyRecord.prototype, 'write', function (this: CopyRecord, published: Published) {
+    const write = t.mock.method(CopyRecord.prototype, 'write', function (this: CopyRecord, published: PublishRecord) {
       write.mock.restore();
       this.write(published);
       interfere();
@@ -175,10 +175,10 @@ test('replacing or verifying the local file tolerates a concurrent touch and pre
     await refreshDuring(() => fs.utimesSync(file, 1, 1));
     assert.deepEqual(valuesIn(file), [1]);
     fs.utimesSync(file, 2, 2);
-    const locked = t.mock.method(CopyRecord.prototype, 'locked', function (this: CopyRecord, work: () => unknown) {
+    const locked = t.mock.method(CopyRecord.prototype, 'withLock', function (this: CopyRecord, work: () => unknown) {
       locked.mock.restore();
       fs.utimesSync(file, 3, 3);
-      return this.locked(work);
+      return this.withLock(work);
     } as never);
     await publisher.refresh();
     assert.equal(fs.statSync(file).mtimeMs, 3000, 'the file was touched while it was verified');

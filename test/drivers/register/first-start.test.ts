@@ -228,7 +228,7 @@ test('a database file on another machine does not bring back a deleted database'
     await cluster.run('bob.db', "CREATE TABLE t AS SELECT 'new' AS a");
     await cluster.run('eve.db', 'CREATE TABLE t (a)');
     await publisher.check();
-    await publisher.reveal();
+    await publisher.createStubs();
     assert.equal(listed()[0], 'bob.db,eve.db');
     await publisher.refresh();
     assert.deepEqual(valuesIn(cluster.at('0/running/bob.db')), ['new']);

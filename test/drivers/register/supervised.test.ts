@@ -5,7 +5,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Node } from '../../../src/node/index.ts';
-import { Evidence } from '../../../src/drivers/register/evidence.ts';
+import { HookReports } from '../../../src/drivers/register/evidence.ts';
 import { importFiles, InstanceCheck, ReplicatedFiles, SupervisedFiles } from '../../../src/drivers/register/index.ts';
 import { Child } from '../../support/child.ts';
 import { freePort, freePorts } from '../../support/ports.ts';
@@ -58,9 +58,9 @@ test('a suspended application stays suspended after a supervisor restart, and ot
   await reports(active, /^$/);
   const [standby, other] = [cluster.supervise(1), cluster.supervise(2, 'blog')];
   await reports(other, /^warning: the application "app" uses the database app\.db too/);
-  active.started();
+  active.onStarted();
   fs.writeFileSync(cluster.fileOf(0), fileWith('bypassed'));
-  await active.ended();
+  await active.onEnded();
   await reports(standby, /^obstacle: suspended by /);
   await active.close();
   const restarted = cluster.supervise(0);
@@ -109,7 +109,7 @@ test(
       const check = new InstanceCheck(new ReplicatedFiles(['app.db']), directory, () => [child.pid, proxy]);
       const peer = { host: '127.0.0.1', port };
       assert.equal(check.mayServe(peer), false);
-      new Evidence(directory).recordHook();
+      new HookReports(directory).recordHook();
       assert.equal(check.mayServe(peer), true);
       child.signal('SIGUSR2');
       await child.line(/^behind$/);
@@ -125,7 +125,7 @@ test('an unlisted database is reported as a problem until a listed one is in use
   const directory = fs.realpathSync(temporaryDirectory(t));
   const severitiesWith = (local: string[], hasReplicated: boolean): string[] => {
     const instance = temporaryDirectory(t);
-    const evidence = new Evidence(instance);
+    const evidence = new HookReports(instance);
     const files = new ReplicatedFiles(['app.db'], directory, local);
     const cache = path.join(directory, 'cache/pages.db');
     evidence.recordHook();

@@ -7,7 +7,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { syncDirectory } from '../copy-record.ts';
 import type { ReplicatedFiles } from '../patterns.ts';
-import { flawOf, identityOf, list, read, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
+import { skipReason, identityOf, listFiles, readEntry, statsOf, unlessMissing, yieldIfDue } from './disk.ts';
 import { FileGlobs, isWithin, type GlobSettings } from './globs.ts';
 
 /** What was on disk when the application first started here without replicating the paths. */
@@ -23,68 +23,72 @@ interface Baseline {
 /** A set of globs that this machine has used. */
 export interface Coverage {
   readonly database: string;
-  /** The database's id (see `readDatabaseId`). If the database was recreated since, a missing row does not mean a deleted file. */
+  /** The database's id (see `databaseIdOf`). If the database was recreated since, a missing row does not mean a deleted file. */
   readonly id: string;
   readonly globs: FileGlobs;
   baseline?: Baseline;
 }
 
-type Stored = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
+type StoredCoverage = Omit<Coverage, 'globs'> & { readonly globs: GlobSettings };
 
 /** Whether a glob root above `file` was removed, unmounted or recreated. If so, a missing file does not imply a deletion. */
 export const isRootReplaced = ({ roots }: Baseline, file: string): boolean =>
   Object.entries(roots).some(([root, identity]) => isWithin(file, root) && identityOf(statsOf(root)) !== identity);
 
-const isSame = (one: Coverage, database: string, globs: FileGlobs): boolean =>
-  one.database === database && JSON.stringify(one.globs.settings) === JSON.stringify(globs.settings);
+const hasSameGlobs = (set: Coverage, database: string, globs: FileGlobs): boolean =>
+  set.database === database && JSON.stringify(set.globs.settings) === JSON.stringify(globs.settings);
 
 export class CoverageRecord {
   readonly #file: string;
-  #all: Coverage[];
+  #coverages: Coverage[];
 
   /** `directory` is the node's data directory. */
   constructor(directory: string, databases: ReplicatedFiles) {
     this.#file = path.join(directory, 'files', 'coverage.json');
-    const stored = JSON.parse(unlessMissing(() => fs.readFileSync(this.#file, 'utf8')) ?? '[]') as Stored[];
-    this.#all = stored.map(one => ({ ...one, globs: new FileGlobs(one.globs, databases) }));
+    const stored = JSON.parse(unlessMissing(() => fs.readFileSync(this.#file, 'utf8')) ?? '[]') as StoredCoverage[];
+    this.#coverages = stored.map(set => ({ ...set, globs: new FileGlobs(set.globs, databases) }));
   }
 
   /** All glob sets that this machine has used, newest first. */
   get all(): readonly Coverage[] {
-    return this.#all;
+    return this.#coverages;
   }
 
   /** Returns the newest glob set that replicated a path, or undefined if the path was never replicated. */
-  of(file: string, isDirectory: boolean): Coverage | undefined {
-    return this.#all.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
+  coverageOf(file: string, isDirectory: boolean): Coverage | undefined {
+    return this.#coverages.find(({ globs }) => globs.nameOf(file, isDirectory) !== undefined);
   }
 
   /** Whether the most recent change to this record was a call of `adopt` with these arguments. */
   isAdopted(database: string, id: string, globs: FileGlobs): boolean {
-    const [latest] = this.#all;
-    return latest?.id === id && latest.baseline === undefined && isSame(latest, database, globs);
+    const [latest] = this.#coverages;
+    return latest?.id === id && latest.baseline === undefined && hasSameGlobs(latest, database, globs);
   }
 
   /** Makes these globs the newest set. Must be called when the cluster has this machine's files for them. */
   adopt(database: string, id: string, globs: FileGlobs): void {
-    const [latest] = this.#all;
+    const [latest] = this.#coverages;
     if (latest?.globs === globs && latest.id === id) return;
-    this.#all = [{ database, id, globs }, ...this.#all.filter(one => !isSame(one, database, globs))];
+    this.#coverages = [{ database, id, globs }, ...this.#coverages.filter(set => !hasSameGlobs(set, database, globs))];
     this.save();
   }
 
   /** Must be called before each start. Records the hashes of files that earlier globs replicated but `current` omits. */
   async recordBaselines(current: FileGlobs | undefined): Promise<void> {
-    for (const coverage of this.#all) {
+    for (const coverage of this.#coverages) {
       if (coverage.globs === current || coverage.baseline !== undefined) continue;
       const hashes: Baseline['hashes'] = {};
       const modes: Record<string, number> = {};
       // Skip unreadable paths, because the operator may have excluded a path for exactly that reason.
-      for (const found of (await list(coverage.globs, '/', true)).values()) {
+      for (const found of (await listFiles(coverage.globs, '/', true)).values()) {
         await yieldIfDue();
-        if (flawOf(found.stats) !== undefined || this.of(found.file, found.stats.isDirectory()) !== coverage) continue;
+        if (
+          skipReason(found.stats) !== undefined ||
+          this.coverageOf(found.file, found.stats.isDirectory()) !== coverage
+        )
+          continue;
         try {
-          const entry = read(found)?.entry;
+          const entry = readEntry(found)?.entry;
           if (entry !== undefined) [hashes[found.file], modes[found.file]] = [entry.hash, entry.mode];
         } catch (error) {
           if ((error as NodeJS.ErrnoException).code !== 'EACCES') throw error;
@@ -99,7 +103,7 @@ export class CoverageRecord {
   /** Must be called after a change to a `Coverage`. */
   save(): void {
     const directory = path.dirname(this.#file);
-    const stored: Stored[] = this.#all.map(one => ({ ...one, globs: one.globs.settings }));
+    const stored: StoredCoverage[] = this.#coverages.map(set => ({ ...set, globs: set.globs.settings }));
     fs.mkdirSync(directory, { recursive: true, mode: 0o700 });
     fs.writeFileSync(`${this.#file}.new`, JSON.stringify(stored), { mode: 0o600, flush: true });
     fs.renameSync(`${this.#file}.new`, this.#file);

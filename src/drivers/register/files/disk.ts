@@ -11,7 +11,7 @@ export const MAX_FILE_BYTES: number = 16 * 2 ** 20;
 /** Disk work yields to the event loop after this long, because the same thread renews the lease and forwards connections. */
 const SLICE_MS = 4;
 /** The assumed timestamp granularity: within this time, a file can change again without getting a new timestamp. */
-const TIMESTAMP_MS = 2000;
+const TIMESTAMP_GRANULARITY_MS = 2000;
 
 /** What the cluster stores about a file or directory. */
 export interface Entry {
@@ -23,7 +23,7 @@ export interface Entry {
   readonly hash: string | null;
 }
 
-export interface Found {
+export interface LocalFile {
   readonly file: string;
   readonly name: string;
   readonly stats: fs.Stats;
@@ -52,7 +52,7 @@ export const statsOf = (file: string): fs.Stats | undefined =>
   unlessMissing(() => fs.lstatSync(file, { throwIfNoEntry: false }));
 
 /** Returns the file, directory or link at a path, or undefined if it is missing or not replicated. */
-export function find(globs: FileGlobs, file: string): Found | undefined {
+export function findPath(globs: FileGlobs, file: string): LocalFile | undefined {
   const stats = statsOf(file);
   if (stats === undefined) return undefined;
   const isLinkedDirectory = stats.isSymbolicLink() && leadsToDirectory(file);
@@ -75,12 +75,12 @@ function leadsToDirectory(link: string): boolean {
 }
 
 /** Lists all replicated paths at or below `top`, parents first. Rejects at an unreadable path unless `skipsUnreadable` is set. */
-export async function list(globs: FileGlobs, top = '/', skipsUnreadable = false): Promise<Map<string, Found>> {
-  const all = new Map<string, Found>();
+export async function listFiles(globs: FileGlobs, top = '/', skipsUnreadable = false): Promise<Map<string, LocalFile>> {
+  const all = new Map<string, LocalFile>();
   const visit = (file: string): Promise<void> => (skipsUnreadable ? add(file).catch(() => {}) : add(file));
   const add = async (file: string): Promise<void> => {
     await yieldIfDue();
-    const found = all.has(file) ? undefined : find(globs, file);
+    const found = all.has(file) ? undefined : findPath(globs, file);
     if (found === undefined) return;
     all.set(file, found);
     if (!found.stats.isDirectory()) return;
@@ -95,10 +95,10 @@ export async function list(globs: FileGlobs, top = '/', skipsUnreadable = false)
   return all;
 }
 
-export type Flaw = 'link' | 'size';
+export type SkipReason = 'link' | 'size';
 
 /** Returns why a file cannot be replicated (it is a symbolic link, or too large), or undefined if it can be. */
-export function flawOf(stats: fs.Stats): Flaw | undefined {
+export function skipReason(stats: fs.Stats): SkipReason | undefined {
   if (stats.isSymbolicLink()) return 'link';
   return stats.isFile() && stats.size > MAX_FILE_BYTES ? 'size' : undefined;
 }
@@ -115,13 +115,17 @@ export const identityOf = (stats: fs.Stats | undefined): string | undefined =>
   stats && `${stats.ino} ${stats.birthtimeMs}`;
 
 /** Whether the file's timestamp is old enough that any further change is certain to alter its signature. */
-export const isSettled = (stats: fs.Stats): boolean =>
-  stats.isDirectory() || Math.abs(Date.now() - stats.ctimeMs) > TIMESTAMP_MS;
+export const hasStableTimestamp = (stats: fs.Stats): boolean =>
+  stats.isDirectory() || Math.abs(Date.now() - stats.ctimeMs) > TIMESTAMP_GRANULARITY_MS;
 
 export const hashOf = (content: Uint8Array | string): string => createHash('sha256').update(content).digest('hex');
 
 /** Reads the entry and content of a replicable file, or the entry of a directory. Returns undefined if the file was just removed. */
-export function read({ file, name, stats }: Found): { readonly entry: Entry; readonly content?: Buffer } | undefined {
+export function readEntry({
+  file,
+  name,
+  stats,
+}: LocalFile): { readonly entry: Entry; readonly content?: Buffer } | undefined {
   if (stats.isDirectory()) return { entry: { name, mode: stats.mode & 0o7777, modifiedMs: 0, size: 0, hash: null } };
   const { O_RDONLY, O_NOFOLLOW, O_NONBLOCK } = fs.constants;
   const descriptor = unlessMissing(() => fs.openSync(file, O_RDONLY | O_NOFOLLOW | O_NONBLOCK));

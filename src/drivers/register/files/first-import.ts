@@ -6,15 +6,23 @@
 import type { Client } from '../../../client/index.ts';
 import { machinesIn } from '../voting-only.ts';
 import type { CoverageRecord } from './coverage.ts';
-import { read } from './disk.ts';
-import { coverageOf, type FileGlobs } from './globs.ts';
-import { DELETED, offerOf, Offers, type Claim, type Item, type OfferOptions, type Stored } from './offer.ts';
+import { readEntry } from './disk.ts';
+import { nameMatcher, type FileGlobs } from './globs.ts';
+import {
+  DELETED,
+  buildOffer,
+  Offers,
+  type Claim,
+  type OfferItem,
+  type OfferOptions,
+  type StoredFiles,
+} from './offer.ts';
 import {
   batchesOf,
-  contentsIn,
+  readContents,
   createTables,
-  entriesIn,
-  idOf,
+  readEntries,
+  databaseIdOf,
   importDeletions,
   importEntries,
   unlessNoTables,
@@ -34,7 +42,7 @@ export interface ImportOptions {
 }
 
 /** This machine's files, and their database. */
-export interface ImportSubject {
+export interface ImportContext {
   readonly database: string;
   readonly client: Client;
   readonly globs: FileGlobs;
@@ -44,7 +52,7 @@ export interface ImportSubject {
 }
 
 /** Returns the globs whose files have been imported, each with the `--local` exceptions that applied at that time. */
-async function startedEntries(client: Client): Promise<{ entry: string; exceptions: string[] }[]> {
+async function importedGlobs(client: Client): Promise<{ entry: string; exceptions: string[] }[]> {
   const sql = 'SELECT entry, exceptions FROM started';
   const rows = (await unlessNoTables(client.query<{ entry: string; exceptions: string }>(sql))) ?? [];
   return rows.map(({ entry, exceptions }) => ({ entry, exceptions: JSON.parse(exceptions) as string[] }));
@@ -52,11 +60,11 @@ async function startedEntries(client: Client): Promise<{ entry: string; exceptio
 
 /** Whether these globs need no import. Adding a glob or removing an exception makes a new import necessary. */
 export async function isImported(client: Client, { entries, exceptions }: FileGlobs): Promise<boolean> {
-  const started = (await startedEntries(client)).filter(row => row.exceptions.every(one => exceptions.includes(one)));
+  const started = (await importedGlobs(client)).filter(row => row.exceptions.every(item => exceptions.includes(item)));
   return entries.every(entry => started.some(row => row.entry === entry));
 }
 
-/** Must be called before each start. Marks only `globs` as imported, because files outside them can now change unreplicated. */
+/** Must be called before each start. Marks only `globs` as imported: files outside them can now change unreplicated. */
 export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefined): Promise<void> {
   const { entries = [], exceptions = [] } = globs ?? {};
   const sql = 'INSERT INTO started SELECT value, ? FROM json_each(?)';
@@ -65,18 +73,18 @@ export async function retireOtherGlobs(client: Client, globs: FileGlobs | undefi
 }
 
 /** Advances the import as far as possible. Returns a description of what it is waiting for, or undefined if it is complete. */
-export async function importStep(subject: ImportSubject, options: ImportOptions): Promise<string | undefined> {
+export async function importStep(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
   const { database, client, globs, record } = subject;
   const isOver = await isImported(client, globs);
   if (isOver && !subject.wasWaiting) return undefined;
   await createTables(client);
-  const id = (await idOf(client))!;
+  const id = (await databaseIdOf(client))!;
   const waitsFor = isOver ? undefined : await withFormerDatabases(subject, options);
   if (waitsFor === undefined) record.adopt(database, id, globs);
   return waitsFor;
 }
 
-async function withFormerDatabases(subject: ImportSubject, options: ImportOptions): Promise<string | undefined> {
+async function withFormerDatabases(subject: ImportContext, options: ImportOptions): Promise<string | undefined> {
   const { database, client, record } = subject;
   const clients = new Map([[database, client]]);
   try {
@@ -84,13 +92,13 @@ async function withFormerDatabases(subject: ImportSubject, options: ImportOption
       if (!clients.has(former)) clients.set(former, await options.connect(former));
     return await offerAndImport(subject, clients, options);
   } finally {
-    for (const one of clients.values()) if (one !== client) await one.close({ timeoutMs: 0 });
+    for (const item of clients.values()) if (item !== client) await item.close({ timeoutMs: 0 });
   }
 }
 
 /** `clients` maps each database name, current or former, to a client. */
 async function offerAndImport(
-  subject: ImportSubject,
+  subject: ImportContext,
   clients: ReadonlyMap<string, Client>,
   options: ImportOptions,
 ): Promise<string | undefined> {
@@ -100,34 +108,35 @@ async function offerAndImport(
   const key = entries + exceptions;
   // Never recompute an offer that was already imported, because other machines rely on it. Check the local record too:
   // it is updated first, and this machine may have crashed before it marked the offer as imported.
-  const id = (await idOf(client))!;
+  const id = (await databaseIdOf(client))!;
   const done = 'SELECT 1 FROM offer WHERE address = ? AND globs = ? AND (is_imported OR ?)';
   const isDone = (await client.query(done, [address, key, Number(record.isAdopted(database, id, globs))])).length > 0;
-  const own = isDone ? [] : await offer(subject, clients, address, key);
+  const ownItems = isDone ? [] : await submitOffer(subject, clients, address, key);
   const sql = 'SELECT address, hashes, is_imported AS isImported FROM offer WHERE globs = ? ORDER BY address';
   const rows = (await client.query<OfferRow>(sql, [key])).filter(row => options.isMember(row.address));
   const offers = new Offers();
   for (const row of rows) offers.add(row.address, JSON.parse(row.hashes) as Claim[]);
   const machines = await machinesIn(options.connect, join);
-  const { choice } = offers;
+  const { conflict: choice } = offers;
   if (choice !== undefined) return choice;
   // Compare counts rather than addresses, because the join list may spell the addresses differently.
   if (rows.length < machines.length) {
-    const silent = machines.filter(other => !rows.some(row => row.address === other));
-    return `${silent.join(', ')} to start with --replicate-files ${globs.entries.join()} and the same --local. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
+    const missing = machines.filter(other => !rows.some(row => row.address === other));
+    return `${missing.join(', ')} to start with --replicate-files ${globs.entries.join()} and the same --local. If the directory differs between the machines, name the glob, as in state=/srv/a/*.json`;
   }
   if (rows.some(row => row.address === address && row.isImported === 0)) {
-    const accepted = own.filter(({ claim }) => offers.accepts(claim));
+    const accepted = ownItems.filter(({ claim }) => offers.accepts(claim));
     await importItems(client, accepted, offers.modes, clients, address);
     // Retire the former database's globs, so that switching back to the former application name needs an import too.
     for (const [former, other] of clients)
-      if (other !== client && own.some(({ source }) => source === former)) await retireOtherGlobs(other, undefined);
+      if (other !== client && ownItems.some(({ source }) => source === former))
+        await retireOtherGlobs(other, undefined);
     // Update the record now: this machine may stop before the import ends, and its files would then become outdated.
     record.adopt(database, id, globs);
     await client.exec('UPDATE offer SET is_imported = 1 WHERE address = ?', [address]);
   }
-  const late = rows.find(row => row.isImported === 0 && row.address !== address);
-  if (late !== undefined) return `${late.address} to import its files`;
+  const pending = rows.find(row => row.isImported === 0 && row.address !== address);
+  if (pending !== undefined) return `${pending.address} to import its files`;
   await client.batch([
     { sql: 'INSERT OR IGNORE INTO started SELECT value, ? FROM json_each(?)', parameters: [exceptions, entries] },
     'DELETE FROM offer',
@@ -135,16 +144,19 @@ async function offerAndImport(
   return undefined;
 }
 
-async function offer(
-  subject: ImportSubject,
+async function submitOffer(
+  subject: ImportContext,
   clients: ReadonlyMap<string, Client>,
   address: string,
   key: string,
-): Promise<Item[]> {
-  const stored = new Map<string, Stored>();
+): Promise<OfferItem[]> {
+  const stored = new Map<string, StoredFiles>();
   for (const [database, client] of clients)
-    stored.set(database, { id: await idOf(client), entries: (await unlessNoTables(entriesIn(client))) ?? new Map() });
-  const items = await offerOf({ ...subject, stored, isCovered: await coverageTest(subject) });
+    stored.set(database, {
+      id: await databaseIdOf(client),
+      entries: (await unlessNoTables(readEntries(client))) ?? new Map(),
+    });
+  const items = await buildOffer({ ...subject, stored, isCovered: await coveragePredicate(subject) });
   await subject.client.exec(
     `INSERT INTO offer VALUES (?, ?, ?, 0) ON CONFLICT DO UPDATE SET globs = excluded.globs, hashes = excluded.hashes, is_imported = 0
       WHERE globs <> excluded.globs OR hashes <> excluded.hashes`,
@@ -153,15 +165,14 @@ async function offer(
   return items;
 }
 
-async function coverageTest({ client, globs }: ImportSubject): Promise<OfferOptions['isCovered']> {
-  const earlier = (await startedEntries(client)).map(({ entry, exceptions }) => ({
+async function coveragePredicate({ client, globs }: ImportContext): Promise<OfferOptions['isCovered']> {
+  const earlier = (await importedGlobs(client)).map(({ entry, exceptions }) => ({
     entry,
-    matches: coverageOf([entry]),
-    excepts: coverageOf(exceptions),
+    matches: nameMatcher([entry]),
+    excepts: nameMatcher(exceptions),
   }));
   const { entries } = globs;
-  // For a current glob, test the path: the glob can match the name of a file behind a symbolic link without covering
-  // it.
+  // For a current glob, test the path: a name can match although the file is behind a symbolic link.
   return (file, name, isDirectory) =>
     earlier.some(
       ({ entry, matches, excepts }) =>
@@ -172,7 +183,7 @@ async function coverageTest({ client, globs }: ImportSubject): Promise<OfferOpti
 
 async function importItems(
   client: Client,
-  items: readonly Item[],
+  items: readonly OfferItem[],
   modes: ReadonlyMap<string, number>,
   clients: ReadonlyMap<string, Client>,
   address: string,
@@ -182,12 +193,12 @@ async function importItems(
   const present = items.flatMap(({ entry, ...item }) => (entry === undefined ? [] : { ...item, entry }));
   for (const batch of batchesOf(present)) {
     const files: Parameters<typeof importEntries>[1][number][] = batch.flatMap(({ source }) =>
-      typeof source === 'object' ? (read(source) ?? []) : [],
+      typeof source === 'object' ? (readEntry(source) ?? []) : [],
     );
     for (const [database, from] of clients) {
       const entries = batch.flatMap(({ entry, source }) => (source === database ? entry : []));
       const hashes = entries.flatMap(({ hash }) => hash ?? []);
-      const contents = from === client || hashes.length === 0 ? undefined : await contentsIn(from, hashes);
+      const contents = from === client || hashes.length === 0 ? undefined : await readContents(from, hashes);
       files.push(...entries.map(entry => ({ entry, content: contents?.get(entry.hash!) })));
     }
     const agreed = files.map(({ entry, content }) => ({

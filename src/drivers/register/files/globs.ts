@@ -2,12 +2,12 @@
 
 import { lstatSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { canonical, escaped, LABEL, type ReplicatedFiles } from '../patterns.ts';
+import { canonicalPath, escapeRegExp, LABEL, type ReplicatedFiles } from '../patterns.ts';
 
 /** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
 const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
 /** The temporary files of the publisher. */
-const OUR_FILE = /\/\.dqlite-copy-[^/]*$/;
+const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[^/]*$/;
 
 export interface Glob {
   /** The directory before the first wildcard, without symbolic links. */
@@ -16,7 +16,6 @@ export interface Glob {
   readonly links?: readonly string[];
   /** The root's name in the cluster, which is the same on every machine. */
   readonly name: string;
-  /** The segments below the root. */
   readonly rest: readonly string[];
 }
 
@@ -41,12 +40,12 @@ export const parseGlobs = (
 ): GlobSettings => ({
   globs: globs.map(glob => parseGlob(glob, process.cwd())),
   local: local.map(glob => parseGlob(glob, process.cwd())),
-  reserved: reserved.map(file => canonical(path.resolve(file))),
+  reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
 
 function linksIn(directory: string): string[] {
   if (directory === '/') return [];
-  const file = path.join(canonical(path.dirname(directory)), path.basename(directory));
+  const file = path.join(canonicalPath(path.dirname(directory)), path.basename(directory));
   const isLink = lstatSync(file, { throwIfNoEntry: false })?.isSymbolicLink() === true;
   return [...linksIn(path.dirname(directory)), ...(isLink ? [file] : [])];
 }
@@ -65,7 +64,7 @@ function parseGlob(given: string, cwd: string): Glob {
   const isPortable = !path.isAbsolute(written) || (cwd !== '/' && isWithin(directory, cwd));
   const name = isPortable ? path.relative(cwd, directory) || '.' : directory;
   return {
-    root: canonical(directory),
+    root: canonicalPath(directory),
     links: linksIn(directory),
     name: label === undefined ? name : `${label}=`,
     rest: segments.slice(wild),
@@ -73,11 +72,11 @@ function parseGlob(given: string, cwd: string): Glob {
 }
 
 /** Unlike in a shell, a wildcard matches a leading dot, because applications keep their keys in such files. */
-const sourceOf = (segment: string): string =>
-  segment === '**' ? '(?:[^/]+/)*' : `${segment.split(/\*+/).map(escaped).join('[^/]*')}/`;
+const segmentRegExp = (segment: string): string =>
+  segment === '**' ? '(?:[^/]+/)*' : `${segment.split(/\*+/).map(escapeRegExp).join('[^/]*')}/`;
 
 /** Matches paths against one glob. Its regular expressions apply to the path relative to the root, plus a trailing slash. */
-class Matcher {
+class GlobMatcher {
   readonly root: string;
   readonly name: string;
   readonly entry: string;
@@ -88,12 +87,14 @@ class Matcher {
   readonly #trees: RegExp | undefined;
 
   constructor({ root, name, rest }: Glob) {
-    const sources = rest.map(sourceOf);
+    const sources = rest.map(segmentRegExp);
     this.root = root;
     this.name = name;
     this.entry = path.join(name, ...rest);
     this.#files = new RegExp(`^${sources.join('')}$`);
-    this.#directories = new RegExp(`^${sources.slice(0, -1).reduceRight((inner, one) => `(?:${one}${inner})?`, '')}$`);
+    this.#directories = new RegExp(
+      `^${sources.slice(0, -1).reduceRight((inner, part) => `(?:${part}${inner})?`, '')}$`,
+    );
     this.#trees = rest.slice(-2).join('/') === '**/*' ? new RegExp(`^${sources.slice(0, -1).join('')}$`) : undefined;
   }
 
@@ -111,9 +112,11 @@ class Matcher {
 }
 
 /** Returns a predicate that tests whether a file's name in the cluster matches one of these glob entries. */
-export function coverageOf(entries: readonly string[]): (name: string, isDirectory: boolean) => boolean {
+export function nameMatcher(entries: readonly string[]): (name: string, isDirectory: boolean) => boolean {
   const rooted = (name: string): string => (path.isAbsolute(name) ? `/absolute${name}` : `/relative/${name}`);
-  const matchers = entries.map(entry => new Matcher({ root: '/', name: '', rest: rooted(entry).split('/').slice(1) }));
+  const matchers = entries.map(
+    entry => new GlobMatcher({ root: '/', name: '', rest: rooted(entry).split('/').slice(1) }),
+  );
   return (name, isDirectory) => matchers.some(matcher => matcher.matches(rooted(name), isDirectory));
 }
 
@@ -121,8 +124,8 @@ export function coverageOf(entries: readonly string[]): (name: string, isDirecto
 export class FileGlobs {
   readonly settings: GlobSettings;
   readonly roots: readonly string[];
-  readonly #globs: readonly Matcher[];
-  readonly #local: readonly Matcher[];
+  readonly #globs: readonly GlobMatcher[];
+  readonly #local: readonly GlobMatcher[];
   /** Paths that are never replicated: the reserved paths, and symbolic links that appear in a glob as the operator wrote it. */
   readonly #excluded: readonly string[];
   readonly #databases: ReplicatedFiles;
@@ -136,8 +139,8 @@ export class FileGlobs {
       ...[...settings.globs, ...settings.local].flatMap(({ links = [] }) => links),
     ];
     // Sort the globs, so that the order of the options does not decide the name of a file that two globs match.
-    this.#globs = settings.globs.map(glob => new Matcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
-    this.#local = settings.local.map(glob => new Matcher(glob));
+    this.#globs = settings.globs.map(glob => new GlobMatcher(glob)).toSorted((a, b) => (a.entry < b.entry ? -1 : 1));
+    this.#local = settings.local.map(glob => new GlobMatcher(glob));
     this.roots = [...new Set(this.#globs.map(({ root }) => root))];
     for (const { name, root } of this.#globs) {
       if (this.#globs.some(other => other.name === name && other.root !== root))
@@ -178,7 +181,7 @@ export class FileGlobs {
 
   /** Returns a path's name in the cluster, or undefined if it is not replicated. A directory counts if it can contain a match. */
   nameOf(file: string, isDirectory: boolean): string | undefined {
-    const glob = this.#globs.find(one => one.matches(file, isDirectory));
+    const glob = this.#globs.find(part => part.matches(file, isDirectory));
     if (glob === undefined || this.#isExcluded(file, isDirectory)) return undefined;
     return path.join(glob.name, relativeTo(glob.root, file));
   }
@@ -206,7 +209,7 @@ export class FileGlobs {
   }
 
   #isExcluded(file: string, isDirectory: boolean): boolean {
-    if (this.#excluded.some(excluded => isWithin(file, excluded)) || OUR_FILE.test(file)) return true;
+    if (this.#excluded.some(excluded => isWithin(file, excluded)) || PUBLISHER_TEMP_FILE.test(file)) return true;
     if (this.#local.some(glob => glob.matchesAllIn(file) || (!isDirectory && glob.matches(file, false)))) return true;
     return !isDirectory && (this.#isDatabase(file) || this.#isDatabase(file.replace(DATABASE_SUFFIX, '')));
   }
@@ -215,8 +218,7 @@ export class FileGlobs {
     try {
       return this.#databases.mayMatch(file) && this.#databases.find(file) !== undefined;
     } catch {
-      // `find` throws if two databases have the same name. The file is still a database, and the drivers report the
-      // error.
+      // `find` throws if two databases share a name. The drivers report that error, so just exclude the file.
       return true;
     }
   }

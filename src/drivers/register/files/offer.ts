@@ -1,8 +1,8 @@
 /** Decides what a machine contributes to an import, and whether the machines agree (design rules, "Importing files"). */
 
 import { isRootReplaced, type Coverage, type CoverageRecord } from './coverage.ts';
-import { flawOf, list, read, yieldIfDue, type Entry, type Found } from './disk.ts';
-import { coverageOf, type FileGlobs } from './globs.ts';
+import { skipReason, listFiles, readEntry, yieldIfDue, type Entry, type LocalFile } from './disk.ts';
+import { nameMatcher, type FileGlobs } from './globs.ts';
 
 /**
  * How a machine's file relates to the cluster's version.
@@ -12,23 +12,23 @@ import { coverageOf, type FileGlobs } from './globs.ts';
  * - `renamed`: the cluster has the path under another name, or in another database.
  * - `conflict`: the file does not derive from the cluster's version.
  */
-type Kind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
+type ClaimKind = 'new' | 'copy' | 'changed' | 'kept' | 'renamed' | 'conflict';
 
 /** The placeholder hash in a claim for a deleted file. */
 export const DELETED = 'deleted';
 
 /** A machine's statement about one file. Older supervisors omit `kind` or `mode`. For a conflict, `hash` holds advice instead. */
-export type Claim = readonly [name: string, hash: string | null, kind?: Kind, mode?: number];
+export type Claim = readonly [name: string, hash: string | null, kind?: ClaimKind, mode?: number];
 
-export interface Item {
+export interface OfferItem {
   readonly claim: Claim;
   /** The row to store in the cluster, if any. */
   readonly entry?: Entry | undefined;
   /** The local file, or the database that has the content. */
-  readonly source?: Found | string | undefined;
+  readonly source?: LocalFile | string | undefined;
 }
 
-export interface Stored {
+export interface StoredFiles {
   readonly id: string | undefined;
   readonly entries: ReadonlyMap<string, Entry>;
 }
@@ -38,15 +38,15 @@ export interface OfferOptions {
   readonly globs: FileGlobs;
   readonly record: CoverageRecord;
   /** The stored files by database name, for `database` and for every former database in `record`. */
-  readonly stored: ReadonlyMap<string, Stored>;
+  readonly stored: ReadonlyMap<string, StoredFiles>;
   /** Whether the latest instance has replicated the path. */
   isCovered(file: string, name: string, isDirectory: boolean): boolean;
 }
 
 /** Returns what this machine contributes to the import, in a stable order. */
-export async function offerOf(options: OfferOptions): Promise<Item[]> {
+export async function buildOffer(options: OfferOptions): Promise<OfferItem[]> {
   const { database, globs, record, stored } = options;
-  const local = await list(globs);
+  const local = await listFiles(globs);
   /** Maps each candidate path to whether it is a directory. */
   const paths = new Map<string, boolean>();
   for (const coverage of [...record.all, { database, globs }]) {
@@ -57,14 +57,14 @@ export async function offerOf(options: OfferOptions): Promise<Item[]> {
     }
   }
   for (const { file, stats } of local.values()) paths.set(file, stats.isDirectory());
-  const mayBeCopy = copyTest(options);
-  const items: Item[] = [];
+  const mayBeCopy = outdatedCopyPredicate(options);
+  const items: OfferItem[] = [];
   for (const file of [...paths.keys()].toSorted()) {
     await yieldIfDue();
     const isDirectory = paths.get(file)!;
     const name = globs.nameOf(file, isDirectory);
     if (name === undefined) continue;
-    const coverage = record.of(file, isDirectory);
+    const coverage = record.coverageOf(file, isDirectory);
     const isKnown = coverage !== undefined && coverage.id === stored.get(coverage.database)!.id;
     const formerName = isKnown ? coverage.globs.nameOf(file, isDirectory) : undefined;
     const isRenamed = formerName !== undefined && (formerName !== name || coverage!.database !== database);
@@ -72,15 +72,15 @@ export async function offerOf(options: OfferOptions): Promise<Item[]> {
     const found = local.get(file);
     const target = stored.get(database)!.entries.get(name);
     if (formerName === undefined) {
-      const entry = found && flawOf(found.stats) === undefined ? read(found)?.entry : undefined;
+      const entry = found && skipReason(found.stats) === undefined ? readEntry(found)?.entry : undefined;
       if (entry === undefined) continue;
       const kind = coverage !== undefined || mayBeCopy(name, isDirectory) ? 'copy' : 'new';
-      if (target !== undefined && target.hash !== entry.hash) items.push(conflict(name, database, target));
+      if (target !== undefined && target.hash !== entry.hash) items.push(conflictItem(name, database, target));
       else items.push({ claim: [name, entry.hash, kind, entry.mode], entry, source: found });
       continue;
     }
     const row = stored.get(coverage!.database)!.entries.get(formerName);
-    items.push(...changeOf({ file, name, found, row, record, coverage: coverage! }));
+    items.push(...localChangeClaims({ file, name, found, row, record, coverage: coverage! }));
     if (isRenamed && (row ?? target) !== undefined) {
       const claim: Claim = [name, row === undefined ? DELETED : row.hash, 'renamed'];
       items.push({ claim, entry: row && { ...row, name }, source: coverage!.database });
@@ -90,22 +90,22 @@ export async function offerOf(options: OfferOptions): Promise<Item[]> {
 }
 
 /** Returns a predicate for files that may be outdated copies. The record alone would miss copies in a directory that has moved. */
-function copyTest({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
+function outdatedCopyPredicate({ globs, record }: OfferOptions): (name: string, isDirectory: boolean) => boolean {
   const latest = record.all[0]?.globs;
   if (latest?.roots.some(root => globs.nameOf(root, true) === undefined) === true) return () => true;
-  const [matches, excepts] = [coverageOf(latest?.entries ?? []), coverageOf(latest?.exceptions ?? [])];
+  const [matches, excepts] = [nameMatcher(latest?.entries ?? []), nameMatcher(latest?.exceptions ?? [])];
   return (name, isDirectory) => matches(name, isDirectory) && !excepts(name, isDirectory);
 }
 
-function conflict(name: string, database: string, row: Entry): Item {
+function conflictItem(name: string, database: string, row: Entry): OfferItem {
   const sql = `DELETE FROM file WHERE name = '${row.name.replaceAll("'", "''")}'`;
   return { claim: [name, `run "${sql}" in the database ${database}`, 'conflict'] };
 }
 
-interface Replicated {
+interface ReplicatedPath {
   readonly file: string;
   readonly name: string;
-  readonly found: Found | undefined;
+  readonly found: LocalFile | undefined;
   /** The cluster's version. */
   readonly row: Entry | undefined;
   readonly coverage: Coverage;
@@ -113,10 +113,10 @@ interface Replicated {
 }
 
 /** Returns the claims that describe how the application changed a path on this machine since it was last replicated. */
-function changeOf({ file, name, found, row, coverage, record }: Replicated): Item[] {
+function localChangeClaims({ file, name, found, row, coverage, record }: ReplicatedPath): OfferItem[] {
   const { baseline, database } = coverage;
-  if (baseline === undefined || (found !== undefined && flawOf(found.stats) !== undefined)) return [];
-  const entry = found && read(found)?.entry;
+  if (baseline === undefined || (found !== undefined && skipReason(found.stats) !== undefined)) return [];
+  const entry = found && readEntry(found)?.entry;
   const before = baseline.hashes[file];
   if (entry === undefined)
     return before === undefined || isRootReplaced(baseline, file) ? [] : [{ claim: [name, DELETED, 'changed'] }];
@@ -133,49 +133,49 @@ function changeOf({ file, name, found, row, coverage, record }: Replicated): Ite
     Reflect.deleteProperty(baseline.hashes, file);
     record.save();
   }
-  return [conflict(name, database, row)];
+  return [conflictItem(name, database, row)];
 }
 
-interface Claimed {
+interface MachineClaim {
   readonly address: string;
   readonly hash: string | null;
-  readonly kind: Kind;
+  readonly kind: ClaimKind;
 }
 
-const isLocalContent = ({ hash, kind }: Claimed): boolean =>
+const isLocalContent = ({ hash, kind }: MachineClaim): boolean =>
   hash !== DELETED && (kind === 'new' || kind === 'copy' || kind === 'changed');
 
 /** The claims of all machines. */
 export class Offers {
-  readonly #byName = new Map<string, Claimed[]>();
+  readonly #byName = new Map<string, MachineClaim[]>();
   /** File modes by name. If machines disagree, the mode is the intersection of their permission bits. */
   readonly modes: Map<string, number> = new Map();
-  readonly #haveCopies = new Set<string>();
+  readonly #machinesWithCopies = new Set<string>();
 
   add(address: string, claims: readonly Claim[]): void {
     for (const [name, hash, kind = 'new', mode] of claims) {
       if (mode !== undefined) this.modes.set(name, mode & (this.modes.get(name) ?? mode));
       this.#byName.set(name, [...(this.#byName.get(name) ?? []), { address, hash, kind }]);
-      if (kind === 'copy') this.#haveCopies.add(address);
+      if (kind === 'copy') this.#machinesWithCopies.add(address);
     }
   }
 
   /** A description of the first conflict that the operator must resolve, or undefined if the machines agree. */
-  get choice(): string | undefined {
+  get conflict(): string | undefined {
     for (const [name, all] of this.#byName) {
-      const choice = this.#choiceFor(all);
+      const choice = this.#describeConflict(all);
       if (choice !== undefined) return `a choice: ${name} ${choice}`;
     }
     return undefined;
   }
 
-  #choiceFor(all: readonly Claimed[]): string | undefined {
-    const first = (wanted: Kind): Claimed | undefined => all.find(({ kind }) => kind === wanted);
+  #describeConflict(all: readonly MachineClaim[]): string | undefined {
+    const first = (wanted: ClaimKind): MachineClaim | undefined => all.find(({ kind }) => kind === wanted);
     const [clash, changed, copy] = [first('conflict'), first('changed'), first('copy')];
     if (clash !== undefined)
       return `differs between the cluster and ${clash.address}. To keep the cluster's version, move the file away. To import the file, ${clash.hash}`;
     const contents = all.filter(
-      one => isLocalContent(one) || (one.kind === 'renamed' && one.hash !== DELETED && changed === undefined),
+      claim => isLocalContent(claim) || (claim.kind === 'renamed' && claim.hash !== DELETED && changed === undefined),
     );
     const other = contents.find(({ hash }) => hash !== contents[0]!.hash);
     if (other !== undefined) {
@@ -190,7 +190,7 @@ export class Offers {
     const without =
       copy === undefined
         ? deletion?.address
-        : [...this.#haveCopies].find(machine => !all.some(({ address }) => address === machine));
+        : [...this.#machinesWithCopies].find(machine => !all.some(({ address }) => address === machine));
     if (holder === undefined || without === undefined) return undefined;
     return `exists on ${holder.address}, but may have been deleted on ${without}. Remove the file or copy it. If one machine has all the correct files, move the directory away on the others`;
   }
@@ -198,8 +198,8 @@ export class Offers {
   /** Whether the import applies a claim. A local file overrides a deletion, and both override a renamed row. */
   accepts([name, hash, kind, mode]: Claim): boolean {
     const all = this.#byName.get(name) ?? [];
-    if (kind === 'kept') return mode !== undefined && !all.some(one => isLocalContent(one));
+    if (kind === 'kept') return mode !== undefined && !all.some(claim => isLocalContent(claim));
     if (kind !== 'renamed' && hash !== DELETED) return true;
-    return !all.some(one => isLocalContent(one) || (kind === 'renamed' && one.kind === 'changed'));
+    return !all.some(claim => isLocalContent(claim) || (kind === 'renamed' && claim.kind === 'changed'));
   }
 }

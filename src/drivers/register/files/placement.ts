@@ -2,7 +2,7 @@
 
 import fs from 'node:fs';
 import path from 'node:path';
-import { flawOf, hashOf, list, read, statsOf, yieldIfDue, type Entry, type Found } from './disk.ts';
+import { skipReason, hashOf, listFiles, readEntry, statsOf, yieldIfDue, type Entry, type LocalFile } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
 import { batchesOf, type FileStore } from './store.ts';
 
@@ -26,35 +26,35 @@ export function placeFiles(options: PlacementOptions): Promise<string[]> {
 class Placement {
   readonly #options: PlacementOptions;
   /** The cluster's files and directories, by local path. */
-  readonly #wanted = new Map<string, Entry>();
+  readonly #clusterFiles = new Map<string, Entry>();
   readonly #moved: string[] = [];
 
   constructor(options: PlacementOptions) {
     this.#options = options;
     for (const entry of options.store.entries.values()) {
       const file = options.globs.pathOf(entry.name, entry.hash === null);
-      if (file !== undefined) this.#wanted.set(file, entry);
+      if (file !== undefined) this.#clusterFiles.set(file, entry);
     }
   }
 
   async run(): Promise<string[]> {
     const { globs, store, wasHere } = this.#options;
-    const local = [...(await list(globs)).values()];
-    await this.#pause();
+    const local = [...(await listFiles(globs)).values()];
+    await this.#yieldOrAbort();
     for (const { file, stats } of local) if (stats.isDirectory()) setMode(file, stats.mode | 0o700);
     for (const found of local.toReversed()) {
-      await this.#pause();
+      await this.#yieldOrAbort();
       // Keep a local file that grew past the size limit here, because the cluster has only an earlier version of it.
-      if (wasHere && flawOf(found.stats) === 'size') this.#wanted.delete(found.file);
-      else if (!this.#wanted.has(found.file)) this.#removeUnwanted(found);
+      if (wasHere && skipReason(found.stats) === 'size') this.#clusterFiles.delete(found.file);
+      else if (!this.#clusterFiles.has(found.file)) this.#removeUnwanted(found);
     }
-    const wanted = [...this.#wanted].map(([file, entry]) => ({ file, entry }));
+    const wanted = [...this.#clusterFiles].map(([file, entry]) => ({ file, entry }));
     const directories = wanted
       .filter(({ entry }) => entry.hash === null)
       .toSorted((a, b) => b.file.length - a.file.length);
     const missing = [];
     for (const { file, entry } of wanted) {
-      await this.#pause();
+      await this.#yieldOrAbort();
       this.#makeDirectory(entry.hash === null ? file : path.dirname(file));
       if (entry.hash === null) continue;
       if (this.#hashAt(file) === entry.hash) setAttributes(file, entry);
@@ -63,7 +63,7 @@ class Placement {
     for (const batch of batchesOf(missing)) {
       const contents = await store.contents(batch.map(({ entry }) => entry.hash!));
       for (const { file, entry } of batch) {
-        await this.#pause();
+        await this.#yieldOrAbort();
         this.#write(file, entry, contents.get(entry.hash!));
       }
     }
@@ -73,15 +73,15 @@ class Placement {
   }
 
   /** Yields to the event loop. Throws if this instance was canceled meanwhile, because the next instance may be running. */
-  async #pause(): Promise<void> {
+  async #yieldOrAbort(): Promise<void> {
     await yieldIfDue();
     this.#options.signal.throwIfAborted();
   }
 
   /** Removes a path that the cluster does not have. A file that cannot be replicated stays in place, and `status` reports it. */
-  #removeUnwanted({ file, stats }: Found): void {
+  #removeUnwanted({ file, stats }: LocalFile): void {
     if (!stats.isDirectory()) {
-      if (flawOf(stats) === undefined) this.#clear(file);
+      if (skipReason(stats) === undefined) this.#freePath(file);
     } else if (!this.#options.globs.isAboveRoot(file) && fs.readdirSync(file).length === 0) {
       fs.rmdirSync(file);
     }
@@ -89,12 +89,12 @@ class Placement {
 
   #hashAt(file: string): string | undefined {
     const stats = statsOf(file);
-    if (stats?.isFile() !== true || flawOf(stats) !== undefined) return undefined;
-    return read({ file, name: '', stats })?.entry.hash ?? undefined;
+    if (stats?.isFile() !== true || skipReason(stats) !== undefined) return undefined;
+    return readEntry({ file, name: '', stats })?.entry.hash ?? undefined;
   }
 
   /** Frees a path. Deletes an outdated copy or an empty directory, and moves anything else to `asideDirectory`. */
-  #clear(file: string): void {
+  #freePath(file: string): void {
     const { asideDirectory, committed } = this.#options;
     const stats = statsOf(file);
     if (stats === undefined) return;
@@ -122,8 +122,8 @@ class Placement {
     if (stats?.isDirectory() === true) return;
     if (stats !== undefined && !this.#options.globs.roots.some(root => isWithin(directory, root)))
       throw new Error(`${directory} is not a directory`);
-    this.#clear(directory);
-    fs.mkdirSync(directory, this.#wanted.has(directory) ? 0o700 : 0o777);
+    this.#freePath(directory);
+    fs.mkdirSync(directory, this.#clusterFiles.has(directory) ? 0o700 : 0o777);
     inheritOwner(directory);
   }
 
@@ -131,7 +131,7 @@ class Placement {
     if (content === undefined || hashOf(content) !== entry.hash)
       throw new Error(`the cluster's content of ${entry.name} does not match its hash`);
     const owner = statsOf(file);
-    this.#clear(file);
+    this.#freePath(file);
     fs.writeFileSync(file, content, { flag: 'wx', mode: 0o600 });
     inheritOwner(file, owner);
     setAttributes(file, entry);
@@ -142,21 +142,21 @@ class Placement {
 function inheritOwner(file: string, owner?: fs.Stats): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = owner ?? fs.statSync(path.dirname(file));
-  unlessForeign(() => fs.lchownSync(file, uid, gid));
+  ifPermitted(() => fs.lchownSync(file, uid, gid));
 }
 
 function setAttributes(file: string, { mode, modifiedMs }: Entry): void {
   setMode(file, mode);
   if (Math.round(fs.lstatSync(file).mtimeMs) !== modifiedMs)
-    unlessForeign(() => fs.utimesSync(file, new Date(), new Date(modifiedMs)));
+    ifPermitted(() => fs.utimesSync(file, new Date(), new Date(modifiedMs)));
 }
 
 function setMode(file: string, mode: number): void {
-  if ((fs.lstatSync(file).mode & 0o7777) !== (mode & 0o7777)) unlessForeign(() => fs.chmodSync(file, mode & 0o7777));
+  if ((fs.lstatSync(file).mode & 0o7777) !== (mode & 0o7777)) ifPermitted(() => fs.chmodSync(file, mode & 0o7777));
 }
 
 /** Runs `change` and ignores EPERM and EROFS, because a mounted volume often belongs to another user or is read-only. */
-function unlessForeign(change: () => void): void {
+function ifPermitted(change: () => void): void {
   try {
     change();
   } catch (error) {

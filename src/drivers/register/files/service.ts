@@ -14,22 +14,22 @@ import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
 import type { CoverageRecord } from './coverage.ts';
-import { flawOf, hashOf, list } from './disk.ts';
+import { skipReason, hashOf, listFiles } from './disk.ts';
 import { importStep, retireOtherGlobs, type ImportOptions } from './first-import.ts';
 import type { FileGlobs, GlobSettings } from './globs.ts';
-import { FileSession, flawConcerns } from './session.ts';
+import { FileSession, skipConcerns } from './session.ts';
 import { databaseOf } from './store.ts';
-import type { FileChange, Hold } from './uploader.ts';
+import type { FileChange, PendingChange } from './uploader.ts';
 
 /** How often a standby checks whether an import is due, and looks for files that cannot be replicated. */
-const STANDBY_MS = 5000;
+const STANDBY_POLL_MS = 5000;
 const IMPORT_POLL_MS = 200;
 /** A wait is reported to the user only after it has lasted this long. */
-const QUIET_MS = 1000;
+const REPORT_AFTER_MS = 1000;
 /** The pause between polls is at least this multiple of the time that a poll keeps the event loop busy. */
-const REST_FACTOR = 3;
+const PAUSE_FACTOR = 3;
 const RETRY_MS = 50;
-const TOKEN_MS = 10_000;
+const AUTH_TIMEOUT_MS = 10_000;
 
 /** The value of DQLITE_REPLICATE_SERVICE. A connection begins with the token. */
 export interface ServiceSettings extends GlobSettings {
@@ -54,7 +54,6 @@ export interface ServiceOptions extends ImportOptions {
   readonly node: ImportOptions['node'] & { readonly directory: string };
   readonly record: CoverageRecord;
   readonly connect: (database: string, epoch?: string) => Promise<Client>;
-  /** Prints progress. */
   report(text: string): void;
   /** Called when the concerns may have changed. */
   changed(concerns: readonly Concern[]): void;
@@ -68,7 +67,7 @@ export class FileService {
   readonly #server = net.createServer({ noDelay: true }, socket => this.#authenticate(socket));
   readonly #closing = new AbortController();
   #options: ServiceOptions | undefined = undefined;
-  #waitsFor: string | undefined = 'the import of the files';
+  #waitReason: string | undefined = 'the import of the files';
   /** Defined while the application runs on this machine. */
   #session: FileSession | undefined = undefined;
   #wake: () => void = () => {};
@@ -85,10 +84,10 @@ export class FileService {
     return hashOf(JSON.stringify([this.#globs.entries, this.#globs.exceptions])).slice(0, 16);
   }
 
-  #changed(): void {
-    const waiting: Concern = { severity: 'obstacle', message: `waiting for ${this.#waitsFor}` };
+  #reportConcerns(): void {
+    const waiting: Concern = { severity: 'obstacle', message: `waiting for ${this.#waitReason}` };
     this.#options!.changed(
-      this.#waitsFor === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting],
+      this.#waitReason === undefined ? (this.#session?.concerns ?? this.#standbyConcerns) : [waiting],
     );
   }
 
@@ -103,14 +102,14 @@ export class FileService {
   /** Takes part in imports until `close`. Polling pauses while the application runs here, because its session watches the database. */
   async run(options: ServiceOptions): Promise<void> {
     this.#options = options;
-    this.#changed();
+    this.#reportConcerns();
     const { record } = options;
     const [database, globs] = [databaseOf(options.application), this.#globs];
     const { signal } = this.#closing;
-    const reportMs = performance.now() + QUIET_MS;
+    const reportMs = performance.now() + REPORT_AFTER_MS;
     let client: Client | undefined;
     let wasWaiting = true;
-    for (let reported = this.#waitsFor; !signal.aborted;) {
+    for (let reported = this.#waitReason; !signal.aborted;) {
       const { active } = performance.eventLoopUtilization();
       const woken = new Promise<void>(resolve => (this.#wake = resolve));
       try {
@@ -118,22 +117,22 @@ export class FileService {
         const waitsFor = await importStep({ database, client, globs, record, wasWaiting }, options);
         wasWaiting = waitsFor !== undefined;
         if (waitsFor === undefined) {
-          const local = [...(await list(globs)).values()];
-          this.#standbyConcerns = flawConcerns(new Map(local.map(({ file, stats }) => [file, flawOf(stats)])));
+          const local = [...(await listFiles(globs)).values()];
+          this.#standbyConcerns = skipConcerns(new Map(local.map(({ file, stats }) => [file, skipReason(stats)])));
         }
-        this.#waitsFor = waitsFor;
+        this.#waitReason = waitsFor;
       } catch (error) {
         wasWaiting = true;
         // Report the error only during an import. At other times, the session reports its own errors.
-        if (this.#waitsFor !== undefined && !isTransient(error))
-          this.#waitsFor = `the import of the files: ${messageOf(error)}`;
+        if (this.#waitReason !== undefined && !isTransient(error))
+          this.#waitReason = `the import of the files: ${messageOf(error)}`;
       }
-      if (this.#waitsFor === undefined) this.isWaiting = false;
-      else if (this.#waitsFor !== reported && performance.now() > reportMs && !signal.aborted)
-        options.report(`dqlite-node is waiting for ${(reported = this.#waitsFor)}`);
-      this.#changed();
-      const restMs = REST_FACTOR * (performance.eventLoopUtilization().active - active);
-      const pauseMs = Math.max(this.#waitsFor === undefined ? STANDBY_MS : IMPORT_POLL_MS, restMs);
+      if (this.#waitReason === undefined) this.isWaiting = false;
+      else if (this.#waitReason !== reported && performance.now() > reportMs && !signal.aborted)
+        options.report(`dqlite-node is waiting for ${(reported = this.#waitReason)}`);
+      this.#reportConcerns();
+      const restMs = PAUSE_FACTOR * (performance.eventLoopUtilization().active - active);
+      const pauseMs = Math.max(this.#waitReason === undefined ? STANDBY_POLL_MS : IMPORT_POLL_MS, restMs);
       const timer = setInterval(() => this.#session === undefined && this.#wake(), pauseMs);
       await woken;
       clearInterval(timer);
@@ -148,7 +147,7 @@ export class FileService {
       ...{ globs: this.#globs, signal, address: options.node.address },
       directory: path.join(options.node.directory, 'files'),
       connect: () => options.connect(databaseOf(options.application), epoch),
-      changed: () => this.#changed(),
+      changed: () => this.#reportConcerns(),
     });
     // Wake the import loop when the instance ends, because it may have failed for lack of an import.
     signal.addEventListener('abort', () => this.#wake());
@@ -158,10 +157,10 @@ export class FileService {
     this.#session = session;
     signal.addEventListener('abort', () => {
       this.#session = undefined;
-      this.#standbyConcerns = flawConcerns(session.uploader.flaws);
-      this.#changed();
+      this.#standbyConcerns = skipConcerns(session.uploader.flaws);
+      this.#reportConcerns();
     });
-    this.#changed();
+    this.#reportConcerns();
     return session;
   }
 
@@ -173,7 +172,7 @@ export class FileService {
 
   #authenticate(socket: net.Socket): void {
     socket.unref().on('error', () => {});
-    socket.setTimeout(TOKEN_MS, () => socket.destroy());
+    socket.setTimeout(AUTH_TIMEOUT_MS, () => socket.destroy());
     const readToken = (): void => {
       const token = socket.read(this.#token.length) as Buffer | null;
       if (token === null) return;
@@ -186,7 +185,7 @@ export class FileService {
   }
 
   #serve(socket: net.Socket): void {
-    const holds = new Map<number, { readonly session: FileSession; readonly hold: Hold }>();
+    const holds = new Map<number, { readonly session: FileSession; readonly hold: PendingChange }>();
     const answer = async ({ id, step, begun = 0, paths, kind }: Message): Promise<Reply> => {
       const held = holds.get(begun);
       holds.delete(begun);
@@ -202,7 +201,7 @@ export class FileService {
       } catch (error) {
         return { id, error: { code: 'EIO', message: messageOf(error) } };
       } finally {
-        if (step === 'commit') this.#changed();
+        if (step === 'commit') this.#reportConcerns();
       }
     };
     const respond = async (line: string): Promise<void> =>

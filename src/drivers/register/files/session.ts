@@ -7,8 +7,8 @@ import type { Client } from '../../../client/index.ts';
 import type { Concern } from '../../../protocol/lease/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import { isTransient } from '../first-start.ts';
-import { named } from '../instance-check.ts';
-import { MAX_FILE_BYTES, unlessMissing, type Flaw } from './disk.ts';
+import { formatList } from '../instance-check.ts';
+import { MAX_FILE_BYTES, unlessMissing, type SkipReason } from './disk.ts';
 import { isImported, retireOtherGlobs } from './first-import.ts';
 import type { FileGlobs } from './globs.ts';
 import { placeFiles } from './placement.ts';
@@ -18,20 +18,20 @@ import { Uploader } from './uploader.ts';
 const RETRY_MS = 50;
 const SCAN_MS = 1000;
 /** The pause between scans is at least this multiple of the time that a scan keeps the event loop busy. */
-const REST_FACTOR = 5;
+const PAUSE_FACTOR = 5;
 
-const concern = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
-  items.length === 0 ? [] : [{ severity, message: `${text}: ${named(items)}` }];
+const concernFor = (severity: Concern['severity'], items: readonly string[], text: string): Concern[] =>
+  items.length === 0 ? [] : [{ severity, message: `${text}: ${formatList(items)}` }];
 
-const FLAW_TEXTS: Readonly<Record<Flaw, string>> = {
+const SKIP_MESSAGES: Readonly<Record<SkipReason, string>> = {
   size: `files over ${MAX_FILE_BYTES / 2 ** 20} MiB are not replicated. Move these away, or declare them with --local`,
   link: "symbolic links are not replicated. Declare these with --local. For a link to a directory, add 'LINK/**' to --replicate-files or --local",
 };
 
 /** Returns the concerns for files that cannot be replicated. `flaws` maps each path to the reason. */
-export const flawConcerns = (flaws: ReadonlyMap<string, Flaw | undefined>): Concern[] =>
-  Object.entries(FLAW_TEXTS).flatMap(([flaw, text]) =>
-    concern('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
+export const skipConcerns = (flaws: ReadonlyMap<string, SkipReason | undefined>): Concern[] =>
+  Object.entries(SKIP_MESSAGES).flatMap(([flaw, text]) =>
+    concernFor('problem', [...flaws.keys()].filter(file => flaws.get(file) === flaw).toSorted(), text),
   );
 
 export interface SessionOptions {
@@ -50,25 +50,25 @@ export interface SessionOptions {
 export class FileSession {
   readonly uploader: Uploader;
   readonly #options: SessionOptions;
-  readonly #ledger: string;
-  readonly #aside: string;
+  readonly #hashFile: string;
+  readonly #asideDir: string;
   #client: Client | undefined = undefined;
   #store: FileStore | undefined = undefined;
   /** Whether the store must be reopened, because an error left it unsure of what has been committed. */
-  #isInDoubt = true;
-  #turn: Promise<unknown> = Promise.resolve();
+  #mustReopenStore = true;
+  #storeQueue: Promise<unknown> = Promise.resolve();
   #moved: readonly string[] = [];
   #isRecordCompact = false;
   #failure: unknown = undefined;
 
   constructor(options: SessionOptions) {
     this.#options = options;
-    this.#ledger = path.join(options.directory, 'committed');
-    this.#aside = path.join(options.directory, 'aside');
+    this.#hashFile = path.join(options.directory, 'committed');
+    this.#asideDir = path.join(options.directory, 'aside');
     this.uploader = new Uploader(
       options.globs,
       work => this.#withStore(work),
-      hashes => this.#record(hashes, 'a'),
+      hashes => this.#recordHashes(hashes, 'a'),
     );
     options.signal.addEventListener('abort', () => void this.#client?.close({ timeoutMs: 0 }));
   }
@@ -76,28 +76,32 @@ export class FileSession {
   get concerns(): Concern[] {
     const { flaws, unmatched } = this.uploader;
     return [
-      ...concern(
+      ...concernFor(
         'problem',
         this.#failure === undefined ? [] : [messageOf(this.#failure)],
         'files cannot be replicated',
       ),
-      ...flawConcerns(flaws),
-      ...concern('warning', unmatched, 'no file matches these entries of --replicate-files'),
-      ...concern('warning', this.#moved, `local files that differed from the cluster's were moved to ${this.#aside}`),
+      ...skipConcerns(flaws),
+      ...concernFor('warning', unmatched, 'no file matches these entries of --replicate-files'),
+      ...concernFor(
+        'warning',
+        this.#moved,
+        `local files that differed from the cluster's were moved to ${this.#asideDir}`,
+      ),
     ];
   }
 
   /** Puts the cluster's files in place, and begins to scan. */
   async open(): Promise<void> {
     const { globs, address, signal } = this.#options;
-    const committed = new Set(unlessMissing(() => fs.readFileSync(this.#ledger, 'utf8'))?.split('\n'));
+    const committed = new Set(unlessMissing(() => fs.readFileSync(this.#hashFile, 'utf8'))?.split('\n'));
     let wasHere: boolean | undefined;
     await this.#withStore(async store => {
       // Do not place files before the import is complete: an empty database would move every local file aside.
       if (!(await isImported(this.#client!, globs))) throw new FilesDiverged();
       await retireOtherGlobs(this.#client!, globs);
-      wasHere ??= store.previous === address;
-      this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#aside });
+      wasHere ??= store.previousWriter === address;
+      this.#moved = await placeFiles({ globs, store, wasHere, committed, signal, asideDirectory: this.#asideDir });
     });
     // Scan now, because `status` must show an oversized file as soon as the application runs.
     await this.scan(true);
@@ -115,7 +119,7 @@ export class FileSession {
       await this.uploader.scan(isLast);
       this.#failure = undefined;
       const hashes = (): string[] => [...this.#store!.entries.values()].flatMap(({ hash }) => hash ?? []);
-      if (!this.#isRecordCompact) this.#record(hashes(), 'w');
+      if (!this.#isRecordCompact) this.#recordHashes(hashes(), 'w');
     } catch (error) {
       this.#failure = error;
     }
@@ -128,16 +132,16 @@ export class FileSession {
       const { active } = performance.eventLoopUtilization();
       await this.scan(false);
       // Measure event loop time, not elapsed time, so that waiting for a leader does not make scans less frequent.
-      pauseMs = Math.max(SCAN_MS, REST_FACTOR * (performance.eventLoopUtilization().active - active));
+      pauseMs = Math.max(SCAN_MS, PAUSE_FACTOR * (performance.eventLoopUtilization().active - active));
     }
   }
 
   /** Records the hashes of committed contents, so that a later start can distinguish outdated files from modified ones. */
-  #record(hashes: readonly string[], flag: 'a' | 'w'): void {
+  #recordHashes(hashes: readonly string[], flag: 'a' | 'w'): void {
     if (flag === 'a' && hashes.length === 0) return;
     try {
       fs.mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 });
-      fs.writeFileSync(this.#ledger, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
+      fs.writeFileSync(this.#hashFile, hashes.map(hash => `${hash}\n`).join(''), { flag, mode: 0o600 });
       this.#isRecordCompact = flag === 'w';
     } catch {
       // Without the record, an outdated file is moved aside instead of deleted.
@@ -145,24 +149,24 @@ export class FileSession {
   }
 
   #withStore<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
-    const done = this.#turn.then(() => this.#retrying(work));
-    this.#turn = done.catch(() => {});
+    const done = this.#storeQueue.then(() => this.#withRetries(work));
+    this.#storeQueue = done.catch(() => {});
     return done;
   }
 
   /** Runs `work`, retrying after transient errors. Without a leader, it retries until the supervisor gives up its lease. */
-  async #retrying<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
+  async #withRetries<T>(work: (store: FileStore) => Promise<T>): Promise<T> {
     const { address, signal } = this.#options;
     for (; ; await sleep(RETRY_MS, undefined, { signal })) {
       this.check();
       try {
         this.#client ??= await this.#options.connect();
         if (signal.aborted) await this.#client.close({ timeoutMs: 0 });
-        if (this.#isInDoubt) this.#store = await FileStore.open(this.#client, address, this.#store);
-        this.#isInDoubt = false;
+        if (this.#mustReopenStore) this.#store = await FileStore.open(this.#client, address, this.#store);
+        this.#mustReopenStore = false;
         return await work(this.#store!);
       } catch (error) {
-        if (error instanceof DqliteError) this.#isInDoubt = true;
+        if (error instanceof DqliteError) this.#mustReopenStore = true;
         if (error instanceof FilesDiverged) this.#failure = error;
         if (!isTransient(error)) throw error;
       }

@@ -47,18 +47,16 @@ export async function unlessNoTables<T>(request: PromiseLike<T>): Promise<T | un
 }
 
 /** Returns the random id that distinguishes this database from a deleted one of the same name, or undefined if it has no tables. */
-export async function idOf(client: Client): Promise<string | undefined> {
+export async function databaseIdOf(client: Client): Promise<string | undefined> {
   return (await unlessNoTables(client.query<{ id: string }>('SELECT id FROM identity').first()))?.id;
 }
 
-/** Returns the files and directories by name. */
-export async function entriesIn(client: Client): Promise<Map<string, Entry>> {
+export async function readEntries(client: Client): Promise<Map<string, Entry>> {
   const entries = await client.query<Entry>('SELECT name, mode, modified_ms AS modifiedMs, size, hash FROM file');
   return new Map(entries.map(entry => [entry.name, entry]));
 }
 
-/** Returns the contents by their hash. */
-export async function contentsIn(client: Client, hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
+export async function readContents(client: Client, hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
   const sql = 'SELECT hash, data FROM content WHERE hash IN (SELECT value FROM json_each(?))';
   const rows = await client.query<{ hash: string; data: Uint8Array }>(sql, [JSON.stringify(hashes)]);
   return new Map(rows.map(({ hash, data }) => [hash, data]));
@@ -114,17 +112,17 @@ export class FileStore {
   /** The files and directories in the cluster, by name. */
   readonly entries: Map<string, Entry>;
   /** The address of the machine that was the previous writer. */
-  readonly previous: string | null;
+  readonly previousWriter: string | null;
   readonly #client: Client;
   /** For each content hash, the number of entries that refer to it. */
-  readonly #uses = new Map<string, number>();
+  readonly #refCounts = new Map<string, number>();
   #version: number;
   #contents: BatchStatement[] = [];
   #contentBytes = 0;
 
   /** `after` is the store that this one replaces after an error. Rejects with DqliteError or FilesDiverged. */
   static async open(client: Client, address: string, after?: FileStore): Promise<FileStore> {
-    const row = await writerOf(client);
+    const row = await readWriterRow(client);
     const { version } = row;
     // The failed request may or may not have incremented the version. Any other value means an outside change.
     if (after !== undefined && version !== after.#version && version !== after.#version + 1) throw new FilesDiverged();
@@ -134,31 +132,31 @@ export class FileStore {
     if (after !== undefined) after.#version++;
     // Delete unreferenced contents, which an interrupted upload can leave behind.
     await client.exec('DELETE FROM content WHERE NOT EXISTS (SELECT 1 FROM file WHERE file.hash = content.hash)');
-    return new FileStore(client, version + 1, row.address, await entriesIn(client));
+    return new FileStore(client, version + 1, row.address, await readEntries(client));
   }
 
   private constructor(client: Client, version: number, previous: string | null, entries: Map<string, Entry>) {
     this.#client = client;
     this.#version = version;
-    this.previous = previous;
+    this.previousWriter = previous;
     this.entries = entries;
-    for (const entry of entries.values()) this.#count(entry, 1);
+    for (const entry of entries.values()) this.#adjustRefCount(entry, 1);
   }
 
-  #count(entry: Entry | undefined, change: number): void {
+  #adjustRefCount(entry: Entry | undefined, change: number): void {
     if (!entry?.hash) return;
-    const uses = (this.#uses.get(entry.hash) ?? 0) + change;
-    if (uses === 0) this.#uses.delete(entry.hash);
-    else this.#uses.set(entry.hash, uses);
+    const uses = (this.#refCounts.get(entry.hash) ?? 0) + change;
+    if (uses === 0) this.#refCounts.delete(entry.hash);
+    else this.#refCounts.set(entry.hash, uses);
   }
 
   contents(hashes: readonly string[]): Promise<Map<string, Uint8Array>> {
-    return contentsIn(this.#client, hashes);
+    return readContents(this.#client, hashes);
   }
 
   /** Adds file content to the next `commit`. Full batches are sent early, but no file refers to them until the commit. */
   async stage(hash: string, content: Uint8Array): Promise<void> {
-    if (this.#uses.has(hash)) return;
+    if (this.#refCounts.has(hash)) return;
     if (this.#contentBytes >= BATCH_BYTES || this.#contents.length >= BATCH_FILES) await this.#write([]);
     this.#contents.push(insertContent(hash, content));
     this.#contentBytes += content.length;
@@ -167,7 +165,7 @@ export class FileStore {
   /** Stores or deletes entries in one transaction. Without changes, it confirms that the epoch is still current. */
   async commit(changes: ReadonlyMap<string, Entry | undefined>): Promise<void> {
     if (changes.size === 0) {
-      if ((await writerOf(this.#client)).version !== this.#version) throw new FilesDiverged();
+      if ((await readWriterRow(this.#client)).version !== this.#version) throw new FilesDiverged();
       return;
     }
     const names = [...changes.keys()];
@@ -187,8 +185,8 @@ export class FileStore {
       ),
     ]);
     for (const [name, entry] of changes) {
-      this.#count(this.entries.get(name), -1);
-      this.#count(entry, 1);
+      this.#adjustRefCount(this.entries.get(name), -1);
+      this.#adjustRefCount(entry, 1);
       if (entry === undefined) this.entries.delete(name);
       else this.entries.set(name, entry);
     }
@@ -204,7 +202,7 @@ export class FileStore {
   }
 }
 
-async function writerOf(client: Client): Promise<{ readonly version: number; readonly address: string | null }> {
+async function readWriterRow(client: Client): Promise<{ readonly version: number; readonly address: string | null }> {
   const sql = 'SELECT version, address FROM writer';
   const row = await unlessNoTables(client.query<{ version: number; address: string | null }>(sql).first());
   if (row === undefined) throw new FilesDiverged();

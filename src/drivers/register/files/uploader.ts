@@ -1,32 +1,31 @@
 /**
- * Commits changes to local files while the application runs. The hook and the scan report only paths. This class reads the
- * current content of those paths, one batch at a time, so the cluster never regresses to an older version, whichever process
- * wrote it.
+ * Commits changes to local files while the application runs. The hook and the scan report only paths. This class reads their
+ * current content, one batch at a time, so the cluster never regresses to an older version.
  */
 
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
-  find,
-  flawOf,
+  findPath,
+  skipReason,
   hasLinkedParent,
   identityOf,
-  isSettled,
-  list,
-  read,
+  hasStableTimestamp,
+  listFiles,
+  readEntry,
   signatureOf,
   statsOf,
   yieldIfDue,
   type Entry,
-  type Flaw,
+  type SkipReason,
 } from './disk.ts';
 import { isWithin, type FileGlobs } from './globs.ts';
 import { FilesDiverged, type FileStore } from './store.ts';
 
 /** How long the scan ignores a truncated file that is still open. There is a limit because the application may never close it. */
-const HOLD_MS = 10_000;
+const MAX_HOLD_MS = 10_000;
 /** How long a commit waits for a concurrent call that is overwriting the same file. */
-const OVERWRITE_MS = 250;
+const OVERWRITE_WAIT_MS = 250;
 /** A file that keeps changing is uploaded anyway after this many consecutive scans. */
 const MAX_SCANS = 3;
 
@@ -44,39 +43,39 @@ export interface FileChange {
 }
 
 /** A change that has begun but has not been committed. The scan skips its paths. */
-export interface Hold extends FileChange {
+export interface PendingChange extends FileChange {
   readonly startMs: number;
 }
 
-interface Request extends Hold {
+interface Request extends PendingChange {
   readonly isScan: boolean;
   resolve(): void;
   reject(error: unknown): void;
 }
 
-interface Outcome {
+interface PathState {
   /** The file's id (see `identityOf`), or undefined if the path is missing or is a symbolic link. */
   readonly identity: string | undefined;
   /** The file's signature, or undefined if the file is too recent for an equal signature to prove that it is unchanged. */
   readonly signature: string | undefined;
-  readonly flaw: Flaw | undefined;
+  readonly flaw: SkipReason | undefined;
 }
 
 /** Runs `work` on the store, and retries it after a transient error. */
 export type WithStore = <T>(work: (store: FileStore) => Promise<T>) => Promise<T>;
 
 const covers = ({ paths, kind }: FileChange, file: string): boolean =>
-  paths.some(one => (kind === 'tree' ? isWithin(file, one) : one === file));
+  paths.some(item => (kind === 'tree' ? isWithin(file, item) : item === file));
 
 export class Uploader {
   /** The paths that cannot be replicated. */
-  readonly flaws: Map<string, Flaw> = new Map();
+  readonly flaws: Map<string, SkipReason> = new Map();
   /** The glob entries that matched no file in the last scan. */
   unmatched: readonly string[] = [];
   readonly #globs: FileGlobs;
   readonly #withStore: WithStore;
-  readonly #committed: (hashes: readonly string[]) => void;
-  readonly #holds = new Set<Hold>();
+  readonly #onCommitted: (hashes: readonly string[]) => void;
+  readonly #holds = new Set<PendingChange>();
   /** For each path, the signature of the local file when it was last committed. */
   readonly #signatures = new Map<string, string>();
   /** For each path, the identity of the local file when it was last committed. */
@@ -92,31 +91,31 @@ export class Uploader {
 
   /** `committed` is called with the content hashes of each commit, before the application's calls complete. */
   constructor(globs: FileGlobs, withStore: WithStore, committed: (hashes: readonly string[]) => void) {
-    this.#committed = committed;
+    this.#onCommitted = committed;
     this.#globs = globs;
     this.#withStore = withStore;
   }
 
   /** Must be called before a change, so that the scan does not commit half of it. */
-  hold(change: FileChange): Hold {
+  hold(change: FileChange): PendingChange {
     const hold = { ...change, startMs: performance.now() };
     if (change.kind !== 'open') this.#holds.add(hold);
     return hold;
   }
 
-  release(hold: Hold): void {
+  release(hold: PendingChange): void {
     this.#holds.delete(hold);
   }
 
   /** Must be called if a process dies during a change. The partial file stays held, so the cluster keeps the last complete version. */
-  abandon(hold: Hold): void {
+  abandon(hold: PendingChange): void {
     if (hold.kind === 'stream') return;
     this.release(hold);
     if (hold.kind === 'content') this.hold({ ...hold, kind: 'stream' });
   }
 
   /** Resolves when the cluster has the current content of the paths, or a newer version. */
-  commit(change: FileChange, hold?: Hold): Promise<void> {
+  commit(change: FileChange, hold?: PendingChange): Promise<void> {
     return this.#request(change, hold?.startMs ?? Infinity, false);
   }
 
@@ -131,8 +130,8 @@ export class Uploader {
   async scan(isLast: boolean): Promise<void> {
     const globs = this.#globs;
     for (const hold of isLast ? [] : this.#holds)
-      if (hold.kind === 'stream' && performance.now() - hold.startMs > HOLD_MS) this.release(hold);
-    const local = await list(globs);
+      if (hold.kind === 'stream' && performance.now() - hold.startMs > MAX_HOLD_MS) this.release(hold);
+    const local = await listFiles(globs);
     const signatures = new Map([...local].map(([file, { stats }]) => [file, signatureOf(stats)]));
     const stored = await this.#withStore(store => this.#storedPaths(store, '/'));
     for (const file of [...stored, ...this.flaws.keys()]) if (!local.has(file)) signatures.set(file, 'missing');
@@ -150,7 +149,9 @@ export class Uploader {
       if (isDue) paths.push(file);
       this.#changed.set(file, { signature, scans: isDue ? 1 : scans + 1 });
     }
-    const matched = new Set([...local.values()].flatMap(one => (one.stats.isFile() ? globs.entriesOf(one.file) : [])));
+    const matched = new Set(
+      [...local.values()].flatMap(item => (item.stats.isFile() ? globs.entriesOf(item.file) : [])),
+    );
     // Skip this for the scan at startup, when the application may not have created its files yet.
     if (!isLast) this.unmatched = globs.entries.filter(entry => !matched.has(entry));
     await this.#request({ paths, kind: 'entry' }, Infinity, true);
@@ -182,7 +183,7 @@ export class Uploader {
 
   async #upload(store: FileStore, requests: readonly Request[]): Promise<void> {
     const changes = new Map<string, Entry | undefined>();
-    const outcomes = new Map<string, Outcome>();
+    const outcomes = new Map<string, PathState>();
     const calls = requests.filter(({ isScan }) => !isScan);
     let reported = await this.#affectedBy(store, calls);
     const scanned = requests.flatMap(({ paths, isScan }) => (isScan ? paths : []));
@@ -192,7 +193,7 @@ export class Uploader {
       const fresh: string[] = [];
       for (const file of files) {
         await yieldIfDue();
-        const endMs = performance.now() + OVERWRITE_MS;
+        const endMs = performance.now() + OVERWRITE_WAIT_MS;
         while (reported.has(file) && this.#isBeingOverwritten(file, reported.get(file)!) && performance.now() < endMs)
           await sleep(1);
         if (!reported.has(file) && (!this.#mayScan(file) || this.#hasJustVanished(file))) continue;
@@ -201,12 +202,12 @@ export class Uploader {
         outcomes.set(file, outcome);
       }
       // A concurrent rename may have moved these files. Its source and target must be committed together.
-      const renames = this.#pending.filter(one => one.paths.length === 2 && fresh.some(file => covers(one, file)));
+      const renames = this.#pending.filter(item => item.paths.length === 2 && fresh.some(file => covers(item, file)));
       reported = await this.#affectedBy(store, renames);
     }
-    this.#followOversized(store, outcomes, changes);
+    this.#renameOversized(store, outcomes, changes);
     await store.commit(changes);
-    this.#committed([...changes.values()].flatMap(entry => entry?.hash ?? []));
+    this.#onCommitted([...changes.values()].flatMap(entry => entry?.hash ?? []));
     for (const [file, { identity, signature, flaw }] of outcomes) {
       if (identity === undefined) this.#identities.delete(file);
       else this.#identities.set(file, identity);
@@ -218,7 +219,7 @@ export class Uploader {
   }
 
   /** If an oversized file was renamed, moves its last replicated version to the new name, unless the cluster has that name. */
-  #followOversized(store: FileStore, outcomes: Map<string, Outcome>, changes: Map<string, Entry | undefined>): void {
+  #renameOversized(store: FileStore, outcomes: Map<string, PathState>, changes: Map<string, Entry | undefined>): void {
     for (const [file, { identity, flaw }] of outcomes) {
       const name = flaw === 'size' ? this.#globs.nameOf(file, false) : undefined;
       if (name === undefined || store.entries.has(name)) continue;
@@ -229,11 +230,11 @@ export class Uploader {
   }
 
   /** Returns the paths that the calls can affect, each with the time at which its first change began. */
-  async #affectedBy(store: FileStore, calls: readonly Hold[]): Promise<Map<string, number>> {
+  async #affectedBy(store: FileStore, calls: readonly PendingChange[]): Promise<Map<string, number>> {
     const all = new Map<string, number>();
     for (const { paths, kind, startMs } of calls) {
       const affected = new Set<string>();
-      for (const file of paths) await this.#expand(store, file, kind, affected);
+      for (const file of paths) await this.#addAffectedPaths(store, file, kind, affected);
       for (const file of affected) all.set(file, Math.min(startMs, all.get(file) ?? Infinity));
     }
     return all;
@@ -251,14 +252,14 @@ export class Uploader {
   }
 
   /** Adds the paths that a change at `top` can affect. */
-  async #expand(store: FileStore, top: string, kind: FileChange['kind'], paths: Set<string>): Promise<void> {
+  async #addAffectedPaths(store: FileStore, top: string, kind: FileChange['kind'], paths: Set<string>): Promise<void> {
     const globs = this.#globs;
     const isStored = (directory: string): boolean => store.entries.get(globs.nameOf(directory, true)!)?.hash === null;
     paths.add(top);
     for (let file = top; file !== '/' && globs.nameOf((file = path.dirname(file)), true) !== undefined;)
       if (!isStored(file)) paths.add(file);
     if (kind !== 'tree' || !(statsOf(top)?.isDirectory() === true || isStored(top) || globs.isAboveRoot(top))) return;
-    for (const [file, { stats }] of await list(globs, top))
+    for (const [file, { stats }] of await listFiles(globs, top))
       if (this.#signatures.get(file) !== signatureOf(stats)) paths.add(file);
     for (const file of await this.#storedPaths(store, top))
       if (this.#signatures.get(file) !== signatureOf(statsOf(file))) paths.add(file);
@@ -278,14 +279,14 @@ export class Uploader {
   }
 
   /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
-  async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<Outcome> {
-    const found = hasLinkedParent(file) ? undefined : find(this.#globs, file);
-    const signature = found !== undefined && isSettled(found.stats) ? signatureOf(found.stats) : undefined;
-    const flaw = found && flawOf(found.stats);
+  async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<PathState> {
+    const found = hasLinkedParent(file) ? undefined : findPath(this.#globs, file);
+    const signature = found !== undefined && hasStableTimestamp(found.stats) ? signatureOf(found.stats) : undefined;
+    const flaw = found && skipReason(found.stats);
     // Drop earlier results for this path, because one commit may compare it twice.
     for (const isDirectory of [false, true]) changes.delete(this.#globs.nameOf(file, isDirectory) ?? '');
     if (flaw === 'size') return { identity: identityOf(found?.stats), signature, flaw };
-    const { entry, content } = (found !== undefined && flaw === undefined ? read(found) : undefined) ?? {};
+    const { entry, content } = (found !== undefined && flaw === undefined ? readEntry(found) : undefined) ?? {};
     for (const isDirectory of [false, true]) {
       const name = this.#globs.nameOf(file, isDirectory);
       const stored = name === undefined ? undefined : store.entries.get(name);
@@ -319,7 +320,7 @@ export class Uploader {
   }
 
   /** The calls that have begun, and whose commits come after the current one. */
-  get #pending(): Hold[] {
+  get #pending(): PendingChange[] {
     return [...this.#holds, ...[...this.#retries, ...this.#queue].filter(({ isScan }) => !isScan)];
   }
 }

@@ -7,7 +7,7 @@ import { withHook } from '../environment.ts';
 type Options = { readonly env?: NodeJS.ProcessEnv | symbol } | null | undefined;
 
 /** Returns the call's arguments, with the hook added to the `env` of the options object at `position`. */
-function restored(values: unknown[], position: number): unknown[] {
+function withHookInOptions(values: unknown[], position: number): unknown[] {
   const options = values[position] as Options;
   const env = options?.env ?? process.env;
   if (typeof env !== 'object' || withHook(env) === env) return values;
@@ -28,17 +28,17 @@ export function keepHookInChildren(): void {
   for (const name of ['spawnSync', 'execFileSync', 'execSync'] as const) {
     const apply = (original: () => unknown, self: unknown, values: unknown[]): unknown => {
       const hasArguments = name !== 'execSync' && (Array.isArray(values[1]) || (values[1] ?? undefined) === undefined);
-      return Reflect.apply(original, self, restored(values, hasArguments ? 2 : 1));
+      return Reflect.apply(original, self, withHookInOptions(values, hasArguments ? 2 : 1));
     };
     Reflect.set(childProcess, name, new Proxy(childProcess[name] as () => unknown, { apply }));
   }
   const Worker: typeof threads.Worker = new Proxy(threads.Worker, {
     construct(Original, values: unknown[], target): object {
       // dqlite-node's own threads run without the hook.
-      const isOurs = String(values[0]).startsWith(OUR_FILES);
+      const isOurs = String(values[0]).startsWith(PACKAGE_URL);
       return Reflect.construct(
         Original,
-        isOurs ? values : restored(values, 1),
+        isOurs ? values : withHookInOptions(values, 1),
         target === Worker ? Original : target,
       ) as object;
     },
@@ -46,4 +46,4 @@ export function keepHookInChildren(): void {
   Reflect.set(threads, 'Worker', Worker);
 }
 
-const OUR_FILES = new URL('../../..', import.meta.url).href;
+const PACKAGE_URL = new URL('../../..', import.meta.url).href;

@@ -9,39 +9,39 @@ import type * as Host from '../../../base/host/index.ts';
 import type * as SyncOptions from '../../sync/replicated/options.ts';
 import type * as Catalog from '../catalog.ts';
 import type { Message, Reply, ServiceSettings } from '../files/service.ts';
-import { load } from './keeper.ts';
+import { load } from './file-manager.ts';
 
-const STEP_MS = 1000;
+const WAIT_SLICE_MS = 1000;
 /** How long the supervisor may be silent before the thread asks the cluster whether the instance has been replaced. */
-const SILENCE_MS = 2000;
+const FENCE_CHECK_AFTER_MS = 2000;
 const THREAD_START_MS = 60_000;
 
-interface Start extends Pick<ServiceSettings, 'port' | 'token'> {
+interface StartMessage extends Pick<ServiceSettings, 'port' | 'token'> {
   /** Carries messages and their replies. */
   readonly channel: MessagePort;
   /** A shared word: 0 until the thread has started, a new positive value after each reply, and -1 after the thread has exited. */
-  readonly signs: Int32Array;
+  readonly status: Int32Array;
 }
 
 type Request = Omit<Message, 'id'>;
 
 export class CommitLink {
   readonly #channel: MessagePort;
-  readonly #signs = new Int32Array(new SharedArrayBuffer(4));
+  readonly #status = new Int32Array(new SharedArrayBuffer(4));
   readonly #waiting = new Map<number, (reply: Reply) => void>();
   #lastId = 0;
 
   constructor({ port, token }: ServiceSettings) {
     const { NodeThreads } = load('../../../base/host/index.js') as typeof Host;
     const ended = (): void => {
-      Atomics.store(this.#signs, 0, -1);
-      for (const id of this.#waiting.keys()) this.#received(threadEnded(id));
+      Atomics.store(this.#status, 0, -1);
+      for (const id of this.#waiting.keys()) this.#onReply(threadExitedReply(id));
     };
     const thread = new NodeThreads().start({ module: import.meta.url, hasSmallHeap: true }, { received() {}, ended });
     const { port1, port2 } = new MessageChannel();
-    const start: Start = { port, token, channel: port2, signs: this.#signs };
+    const start: StartMessage = { port, token, channel: port2, status: this.#status };
     thread.post(start, [port2]);
-    this.#channel = port1.on('message', (reply: Reply) => this.#received(reply));
+    this.#channel = port1.on('message', (reply: Reply) => this.#onReply(reply));
     port1.unref();
   }
 
@@ -49,19 +49,19 @@ export class CommitLink {
   call(request: Request): Reply {
     const id = this.#post(request);
     for (let waitedMs = 0; ;) {
-      const seen = Atomics.load(this.#signs, 0);
+      const seen = Atomics.load(this.#status, 0);
       const reply = receiveMessageOnPort(this.#channel)?.message as Reply | undefined;
       if (reply?.id === id) return reply;
-      if (reply !== undefined) this.#received(reply);
-      else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS)) return threadEnded(id);
-      else if (Atomics.wait(this.#signs, 0, seen, STEP_MS) === 'timed-out') waitedMs += STEP_MS;
+      if (reply !== undefined) this.#onReply(reply);
+      else if (seen < 0 || (seen === 0 && waitedMs >= THREAD_START_MS)) return threadExitedReply(id);
+      else if (Atomics.wait(this.#status, 0, seen, WAIT_SLICE_MS) === 'timed-out') waitedMs += WAIT_SLICE_MS;
     }
   }
 
   /** Never rejects. The process stays alive until the supervisor has replied. */
   send(request: Request): Promise<Reply> {
     const id = this.#post(request);
-    if (Atomics.load(this.#signs, 0) < 0) return Promise.resolve(threadEnded(id));
+    if (Atomics.load(this.#status, 0) < 0) return Promise.resolve(threadExitedReply(id));
     this.#channel.ref();
     return new Promise(resolve => this.#waiting.set(id, resolve));
   }
@@ -71,14 +71,14 @@ export class CommitLink {
     return this.#lastId;
   }
 
-  #received(reply: Reply): void {
+  #onReply(reply: Reply): void {
     this.#waiting.get(reply.id)?.(reply);
     this.#waiting.delete(reply.id);
     if (this.#waiting.size === 0) this.#channel.unref();
   }
 }
 
-const threadEnded = (id: number): Reply => ({
+const threadExitedReply = (id: number): Reply => ({
   id,
   error: { code: 'EIO', message: "dqlite-node's file thread has exited" },
 });
@@ -102,15 +102,15 @@ async function checkFence(): Promise<void> {
   }
 }
 
-function relay({ port, token, channel, signs }: Start): void {
+function relay({ port, token, channel, status: signs }: StartMessage): void {
   const open = new Set<number>();
   const silence = setTimeout(() => {
     if (open.size > 0) void checkFence().then(() => silence.refresh());
-  }, SILENCE_MS);
-  const reply = (one: Reply): void => {
-    open.delete(one.id);
+  }, FENCE_CHECK_AFTER_MS);
+  const reply = (response: Reply): void => {
+    open.delete(response.id);
     silence.refresh();
-    channel.postMessage(one);
+    channel.postMessage(response);
     Atomics.store(signs, 0, (signs[0]! % 2 ** 30) + 1);
     Atomics.notify(signs, 0);
   };
@@ -137,9 +137,9 @@ function relay({ port, token, channel, signs }: Start): void {
 
 export function main(): (message: unknown) => void {
   return message => {
-    const start = message as Start;
-    Atomics.store(start.signs, 0, 1);
-    process.once('exit', () => Atomics.store(start.signs, 0, -1));
+    const start = message as StartMessage;
+    Atomics.store(start.status, 0, 1);
+    process.once('exit', () => Atomics.store(start.status, 0, -1));
     relay(start);
   };
 }

@@ -9,15 +9,15 @@ import type * as Cached from '../../sync/sqlite3/cached.ts';
 import * as constants from '../../sync/sqlite3/constants.ts';
 import type * as Sqlite3 from '../../sync/sqlite3/index.ts';
 import { guardSql } from './attach.ts';
-import { either, implementationOf, union, type Class } from './either.ts';
+import { combineClasses, implementationOf, unionClass, type Class } from './combine-classes.ts';
 import { afterWrite, intercept, pathOf } from './file-guard.ts';
-import { load, type Keeper } from './keeper.ts';
+import { load, type FileManager } from './file-manager.ts';
 
 type Exports = Readonly<Record<string, unknown>>;
 /** The real driver's exports, or the error from loading it. */
 export type RealModule = Exports | Error;
 
-interface Api {
+interface DriverAdapter {
   readonly Ours: Class;
   readonly Real: Class | undefined;
   readonly real: RealModule;
@@ -25,18 +25,18 @@ interface Api {
   nameOf(first: unknown): string | undefined;
   mayCreate(values: readonly unknown[]): boolean;
   /** Converts the application's constructor arguments to the arguments for our class. */
-  valuesFor(values: readonly unknown[], options: ClusterOptions): unknown[];
+  toOurArguments(values: readonly unknown[], options: ClusterOptions): unknown[];
 }
 
-function redirected(keeper: Keeper, api: Api): Class {
+function redirectClass(manager: FileManager, api: DriverAdapter): Class {
   const { Ours, Real, real } = api;
   const choose = (values: unknown[]): readonly [Class, unknown[]] => {
     const name = api.nameOf(values[0]);
     const { file, isReadOnly, mustExist } = parseLocation(name ?? '');
-    const one = file === undefined ? undefined : keeper.inside(() => keeper.files.find(file));
-    if (one !== undefined) {
-      const exists = keeper.prepare(one, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
-      return [Ours, api.valuesFor(values, { database: one.database, isPublished: true, isMissing: !exists })];
+    const dbFile = file === undefined ? undefined : manager.unguarded(() => manager.files.find(file));
+    if (dbFile !== undefined) {
+      const exists = manager.prepare(dbFile, api.mayCreate(values) && isReadOnly !== true && mustExist !== true);
+      return [Ours, api.toOurArguments(values, { database: dbFile.database, isPublished: true, isMissing: !exists })];
     }
     if (file === undefined) return [Real ?? Ours, values];
     const absolute = path.resolve(file);
@@ -45,20 +45,20 @@ function redirected(keeper: Keeper, api: Api): Class {
         cause: real,
       });
     }
-    keeper.openedLocally(file);
+    manager.onLocalOpen(file);
     return [Real, values];
   };
-  const Database = either(Ours, Real, choose, work => keeper.inside(work));
-  if (Real !== undefined) guardSql(keeper, Database, Real);
+  const Database = combineClasses(Ours, Real, choose, work => manager.unguarded(work));
+  if (Real !== undefined) guardSql(manager, Database, Real);
   return Database;
 }
 
 /** Runs a backup unless its target is a replicated path. There it would overwrite only the copy, and not restore the database. */
-async function guardedBackup<T>(keeper: Keeper, target: unknown, backup: () => T): Promise<Awaited<T>> {
+async function guardedBackup<T>(manager: FileManager, target: unknown, backup: () => T): Promise<Awaited<T>> {
   const file = parseLocation(pathOf(target)?.trim() ?? '').file;
-  if (file !== undefined) keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
+  if (file !== undefined) manager.unguarded(() => intercept(manager, 'backup', 'change', file, []));
   const result = await backup();
-  if (file !== undefined) afterWrite(keeper, file);
+  if (file !== undefined) afterWrite(manager, file);
   return result;
 }
 
@@ -67,7 +67,7 @@ const optionsIn = (values: readonly unknown[]): Exports => (values[1] ?? {}) as 
 
 /** Keeps only the options that the real driver knows. Others, such as `database` or `address`, would misconfigure our driver. */
 const withOptions =
-  (known: readonly string[]): Api['valuesFor'] =>
+  (known: readonly string[]): DriverAdapter['toOurArguments'] =>
   (values, ours) => {
     const options = Object.entries(optionsIn(values)).filter(([name]) => known.includes(name));
     return [values[0], { ...Object.fromEntries(options), ...ours }];
@@ -77,31 +77,31 @@ const withOptions =
 const syncDriver = (): typeof Sync.default & typeof Sync =>
   load('../../sync/index.js') as typeof Sync.default & typeof Sync;
 
-export function betterSqlite3(keeper: Keeper, real: RealModule): unknown {
+export function betterSqlite3(manager: FileManager, real: RealModule): unknown {
   const Ours = syncDriver();
-  const Database = redirected(keeper, {
+  const Database = redirectClass(manager, {
     ...{ Ours, Real: exportsOf(real) as Class | undefined, real },
     nameOf: first => (typeof first === 'string' ? first.trim() : undefined),
     mayCreate: values => optionsIn(values)['readonly'] !== true && optionsIn(values)['fileMustExist'] !== true,
-    valuesFor: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
+    toOurArguments: withOptions(['readonly', 'fileMustExist', 'timeout', 'verbose', 'readOnly', 'memory']),
   });
   const { backup } = Database.prototype as { backup: (...values: unknown[]) => unknown };
   Reflect.set(Database.prototype, 'backup', function (this: object, ...values: unknown[]) {
-    return guardedBackup(keeper, values[0], () => backup.apply(this, values));
+    return guardedBackup(manager, values[0], () => backup.apply(this, values));
   });
   return Object.assign(Database, {
-    SqliteError: union(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
+    SqliteError: unionClass(Ours.SqliteError, exportsOf(real)?.['SqliteError'] as Class | undefined),
   });
 }
 
-export function libsql(keeper: Keeper, real: RealModule): unknown {
+export function libsql(manager: FileManager, real: RealModule): unknown {
   if (real instanceof Error) throw real;
   const { Database: Ours } = load('../../sync/libsql/index.js') as typeof Libsql;
-  const Database = redirected(keeper, {
+  const Database = redirectClass(manager, {
     ...{ Ours, Real: real as unknown as Class, real },
     nameOf: first => (typeof first === 'string' && !/^(?:libsql|https?|wss?):/.test(first) ? first : undefined),
     mayCreate: () => true,
-    valuesFor: (values, { database }) => [
+    toOurArguments: (values, { database }) => [
       values[0],
       { ...optionsIn(values), database, SqliteError: real['SqliteError'] },
     ],
@@ -121,18 +121,18 @@ const NODE_SQLITE_OPTIONS = [
   ...['readBigInts', 'returnArrays', 'allowBareNamedParameters', 'allowUnknownNamedParameters', 'defensive', 'limits'],
 ];
 
-export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
+export function nodeSqlite(manager: FileManager, real: RealModule): unknown {
   const { DatabaseSync: Ours, StatementSync, backup } = syncDriver();
   const native = exportsOf(real);
   const Real = native?.['DatabaseSync'] as Class | undefined;
   const classes = {
-    DatabaseSync: redirected(keeper, {
+    DatabaseSync: redirectClass(manager, {
       ...{ Ours, Real, real },
       nameOf: first => (first instanceof URL ? first.href : pathOf(first)),
       mayCreate: values => optionsIn(values)['readOnly'] !== true,
-      valuesFor: withOptions(NODE_SQLITE_OPTIONS),
+      toOurArguments: withOptions(NODE_SQLITE_OPTIONS),
     }),
-    StatementSync: union(StatementSync, native?.['StatementSync'] as Class | undefined),
+    StatementSync: unionClass(StatementSync, native?.['StatementSync'] as Class | undefined),
   };
   return {
     constants: {},
@@ -142,7 +142,7 @@ export function nodeSqlite(keeper: Keeper, real: RealModule): unknown {
     ...(native?.['Database'] !== undefined && { Database: classes.DatabaseSync, Statement: classes.StatementSync }),
     backup: async (...values: Parameters<typeof backup>) => {
       if (Real === undefined || implementationOf(values[0]) !== Real) return backup(...values);
-      return guardedBackup(keeper, values[1], () => (native!['backup'] as typeof backup)(...values));
+      return guardedBackup(manager, values[1], () => (native!['backup'] as typeof backup)(...values));
     },
   };
 }
@@ -156,15 +156,15 @@ export const SQLITE3_EXPORTS: readonly string[] = [
   'verbose',
 ];
 
-export function sqlite3(keeper: Keeper, real: RealModule): unknown {
+export function sqlite3(manager: FileManager, real: RealModule): unknown {
   const ours = load('../../sync/sqlite3/index.js') as typeof Sqlite3.default;
   const native = exportsOf(real) as typeof ours | undefined;
   const modeOf = ([, mode]: readonly unknown[]): number | undefined => (typeof mode === 'number' ? mode : undefined);
-  const Database = redirected(keeper, {
+  const Database = redirectClass(manager, {
     ...{ Ours: ours.Database, Real: native?.Database, real },
     nameOf: first => (typeof first === 'string' ? first : undefined),
     mayCreate: values => ((modeOf(values) ?? constants.OPEN_CREATE) & constants.OPEN_CREATE) !== 0,
-    valuesFor: (values, ours) => [
+    toOurArguments: (values, ours) => [
       values[0],
       { mode: modeOf(values), ...ours },
       values.find(value => typeof value === 'function'),
@@ -175,15 +175,15 @@ export function sqlite3(keeper: Keeper, real: RealModule): unknown {
     const [name, , , isDestination] = values;
     const file = typeof name === 'string' && isDestination !== false ? parseLocation(name).file : undefined;
     if (file !== undefined && implementationOf(this) !== ours.Database)
-      keeper.inside(() => intercept(keeper, 'backup', 'change', file, []));
+      manager.unguarded(() => intercept(manager, 'backup', 'change', file, []));
     return backup.apply(this, values);
   });
   const standIn: Exports = {
     ...ours,
     ...native,
     Database,
-    Statement: union(ours.Statement, native?.Statement, native?.Database),
-    Backup: union(ours.Backup, native?.Backup, native?.Database),
+    Statement: unionClass(ours.Statement, native?.Statement, native?.Database),
+    Backup: unionClass(ours.Backup, native?.Backup, native?.Database),
     cached: (load('../../sync/sqlite3/cached.js') as typeof Cached).createDatabaseCache(() => Database),
     verbose: () => {
       ours.verbose();

@@ -8,18 +8,18 @@ import path from 'node:path';
 import { FileGlobs } from '../files/globs.ts';
 import type { Reply, ServiceSettings } from '../files/service.ts';
 import type { FileChange } from '../files/uploader.ts';
-import { canonical } from '../patterns.ts';
+import { canonicalPath } from '../patterns.ts';
 import { CommitLink } from './commit-link.ts';
 import { pathOf, truncates } from './file-guard.ts';
-import type { Keeper } from './keeper.ts';
+import type { FileManager } from './file-manager.ts';
 
 /** How a path argument is resolved. `target` follows a final symbolic link and may be a descriptor. `link` does not follow it. */
-type Argument = 'target' | 'link' | undefined;
-type Style = 'sync' | 'callback' | 'promise';
+type PathArgument = 'target' | 'link' | undefined;
+type CallStyle = 'sync' | 'callback' | 'promise';
 type FileFunction = (...values: unknown[]) => unknown;
 
 /** The kind of each function's change, and the arguments that it changes. */
-const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...Argument[]]>> = {
+const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgument[]]>> = {
   writeFile: ['content', 'target'],
   appendFile: ['content', 'target'],
   copyFile: ['content', undefined, 'target'],
@@ -42,13 +42,13 @@ const WRITES = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
 /** What to commit for one intercepted call. */
-interface Plan {
+interface CommitPlan {
   /** The change to commit after the call. It is committed even if the call fails, because the call may have partly succeeded. */
   readonly change?: FileChange | undefined;
   /** The id of the message that has announced the change. */
   readonly begun?: number | undefined;
   /** Called with the result of a successful call. Returns false if there is nothing to commit yet. */
-  succeeded?(result: unknown, isSync: boolean): boolean;
+  onSuccess?(result: unknown, isSync: boolean): boolean;
 }
 
 interface Descriptor {
@@ -62,7 +62,7 @@ interface Descriptor {
   readonly isFinished?: boolean;
 }
 
-interface Finishing {
+interface FinishingStream {
   readonly fd: number;
   readonly autoClose: boolean;
 }
@@ -88,8 +88,8 @@ function errorOf({ error }: Reply, name: string, { paths }: FileChange): Error |
   return error && Object.assign(new Error(message), { code: error.code, syscall: name, path: paths[0] });
 }
 
-class Commits {
-  readonly #keeper: Keeper;
+class FileCommitter {
+  readonly #manager: FileManager;
   readonly #settings: ServiceSettings;
   readonly #globs: FileGlobs;
   /** The descriptors that are open for writing. Any of them may be renamed to a replicated path. */
@@ -99,51 +99,51 @@ class Commits {
   /** Functions of `node:fs` call each other, and only the outer one commits. */
   #isNested = false;
 
-  constructor(keeper: Keeper, settings: ServiceSettings) {
-    this.#keeper = keeper;
+  constructor(manager: FileManager, settings: ServiceSettings) {
+    this.#manager = manager;
     this.#settings = settings;
-    this.#globs = new FileGlobs(settings, keeper.files);
+    this.#globs = new FileGlobs(settings, manager.files);
   }
 
   install(): void {
-    const patch = (name: string, plan: (values: unknown[]) => Plan | undefined): void => {
+    const patch = (name: string, plan: (values: unknown[]) => CommitPlan | undefined): void => {
       this.#patch(fs, name, 'callback', plan);
       this.#patch(fs, `${name}Sync`, 'sync', plan);
       this.#patch(fs.promises, name, 'promise', plan);
     };
     for (const [name, [kind, ...types]] of Object.entries(CHANGES))
       patch(name, values =>
-        this.#change(
+        this.#planChange(
           name,
           kind,
           types.map((type, i) => type && this.#resolve(values[i], type)),
         ),
       );
-    patch('mkdir', ([value]) => this.#mkdir(this.#resolve(value, 'link')));
-    patch('open', ([file, flags]) => this.#open(file, flags));
-    patch('mkstemp', () => ({ succeeded: (result, isSync) => this.#madeTemporary(result, isSync) }));
-    for (const name of WRITES) patch(name, ([descriptor]) => this.#write(descriptor));
-    patch('close', ([descriptor]) => this.#close(descriptor));
+    patch('mkdir', ([value]) => this.#planMkdir(this.#resolve(value, 'link')));
+    patch('open', ([file, flags]) => this.#planOpen(file, flags));
+    patch('mkstemp', () => ({ onSuccess: (result, isSync) => this.#trackTemporary(result, isSync) }));
+    for (const name of WRITES) patch(name, ([descriptor]) => this.#planWrite(descriptor));
+    patch('close', ([descriptor]) => this.#planClose(descriptor));
     // Commit before the "finish" event, which applications treat as the end of a write although the file is still open.
     const stream = Object.assign(fs.WriteStream.prototype, {
       _final: fs.WriteStream.prototype._final ?? ((done: () => void): void => done()),
     });
-    this.#patch(stream, '_final', 'callback', (_, self) => this.#finish(self as Finishing));
+    this.#patch(stream, '_final', 'callback', (_, self) => this.#planFinish(self as FinishingStream));
     // At exit, commit files that synchronous code left open. Skip the others, whose writes may be incomplete.
     process.once('exit', () => {
       for (const [descriptor, { isSync }] of this.#descriptors) {
-        const { change, begun } = (isSync === true && this.#close(descriptor)) || {};
-        if (change !== undefined) this.#linked.call({ ...change, step: 'commit', begun });
+        const { change, begun } = (isSync === true && this.#planClose(descriptor)) || {};
+        if (change !== undefined) this.#commitLink.call({ ...change, step: 'commit', begun });
       }
     });
   }
 
-  get #linked(): CommitLink {
-    return (this.#link ??= this.#keeper.inside(() => new CommitLink(this.#settings)));
+  get #commitLink(): CommitLink {
+    return (this.#link ??= this.#manager.unguarded(() => new CommitLink(this.#settings)));
   }
 
   /** Returns the path that an argument stands for, or undefined if the call will reject it. */
-  #resolve(value: unknown, type: Argument = 'target'): string | undefined {
+  #resolve(value: unknown, type: PathArgument = 'target'): string | undefined {
     const descriptor = descriptorOf(value);
     try {
       if (descriptor !== undefined) return this.#pathAt(descriptor);
@@ -153,7 +153,9 @@ class Commits {
       const written = path.isAbsolute(given) ? given : `${process.cwd()}/${given}`;
       // Replace lone surrogates as Node.js does when it passes the path to the OS.
       const file = Buffer.from(written).toString();
-      return type === 'target' ? canonical(file) : path.join(canonical(path.dirname(file)), path.basename(file));
+      return type === 'target'
+        ? canonicalPath(file)
+        : path.join(canonicalPath(path.dirname(file)), path.basename(file));
     } catch {
       return undefined;
     }
@@ -166,97 +168,102 @@ class Commits {
     return fs.readlinkSync(`/proc/self/fd/${descriptor}`).replace(/ \(deleted\)$/, '');
   }
 
-  #affected(kind: FileChange['kind'], files: readonly (string | undefined)[]): FileChange | undefined {
+  #replicatedChange(kind: FileChange['kind'], files: readonly (string | undefined)[]): FileChange | undefined {
     const paths = files.filter((file): file is string => file !== undefined && this.#globs.isAffectedBy(file));
     return paths.length === 0 ? undefined : { kind, paths };
   }
 
   /** Announces a change to the supervisor and returns the message id. Throws if this machine must not change the files. */
   #begin(name: string, change: FileChange): number {
-    const reply = this.#linked.call({ ...change, step: 'begin' });
+    const reply = this.#commitLink.call({ ...change, step: 'begin' });
     if (reply.error !== undefined) throw errorOf(reply, name, change)!;
     return reply.id;
   }
 
-  #change(name: string, kind: FileChange['kind'], files: readonly (string | undefined)[]): Plan | undefined {
-    const change = this.#affected(kind, files);
+  #planChange(name: string, kind: FileChange['kind'], files: readonly (string | undefined)[]): CommitPlan | undefined {
+    const change = this.#replicatedChange(kind, files);
     return change && { change, begun: this.#begin(name, change) };
   }
 
   /** Skips a directory that already exists, because tools call `mkdir` to ensure that it does, even on a standby. */
-  #mkdir(directory: string | undefined): Plan | undefined {
-    return fs.existsSync(directory ?? '') ? undefined : this.#change('mkdir', 'entry', [directory]);
+  #planMkdir(directory: string | undefined): CommitPlan | undefined {
+    return fs.existsSync(directory ?? '') ? undefined : this.#planChange('mkdir', 'entry', [directory]);
   }
 
-  #open(value: unknown, flags: unknown): Plan | undefined {
+  #planOpen(value: unknown, flags: unknown): CommitPlan | undefined {
     const file = isWriting(flags) ? this.#resolve(value) : undefined;
-    const plan = this.#change('open', truncates(flags) ? 'stream' : 'open', [file]);
+    const plan = this.#planChange('open', truncates(flags) ? 'stream' : 'open', [file]);
     return {
       ...plan,
-      succeeded: (opened, isSync) =>
-        this.#opened(
+      onSuccess: (opened, isSync) =>
+        this.#trackOpen(
           opened,
           file === undefined ? file : { file, begun: plan?.begun, isSync, isDurable: isDurable(flags) },
         ),
     };
   }
 
-  #madeTemporary(result: unknown, isSync: boolean): boolean {
+  #trackTemporary(result: unknown, isSync: boolean): boolean {
     const { path: file, fd, handle } = result as { path: unknown; fd?: number; handle?: object };
-    return this.#opened(handle ?? fd, { file: this.#resolve(file)!, begun: undefined, isSync });
+    return this.#trackOpen(handle ?? fd, { file: this.#resolve(file)!, begun: undefined, isSync });
   }
 
   /** Tracks a newly opened descriptor or FileHandle. `state` is undefined if the file is open only for reading. */
-  #opened(opened: unknown, state: Descriptor | undefined): boolean {
+  #trackOpen(opened: unknown, state: Descriptor | undefined): boolean {
     const descriptor = descriptorOf(opened)!;
     if (state === undefined) this.#descriptors.delete(descriptor);
     else this.#descriptors.set(descriptor, state);
     if (typeof opened !== 'object' || opened === null) return false;
     // Patch through the instance: each FileHandle has its own `close`, and Node.js does not export the class.
-    if (state !== undefined) this.#patch(opened, 'close', 'promise', () => this.#close(opened));
+    if (state !== undefined) this.#patch(opened, 'close', 'promise', () => this.#planClose(opened));
     const prototype = Object.getPrototypeOf(opened) as object;
     if (this.#patchedPrototypes.has(prototype)) return false;
     this.#patchedPrototypes.add(prototype);
-    for (const name of WRITES) this.#patch(prototype, name, 'promise', (_, self) => this.#write(self));
+    for (const name of WRITES) this.#patch(prototype, name, 'promise', (_, self) => this.#planWrite(self));
     for (const name of HANDLE_METHODS)
-      this.#patch(prototype, name, 'promise', (_, self) => this.#change(name, 'entry', [this.#resolve(self)]));
+      this.#patch(prototype, name, 'promise', (_, self) => this.#planChange(name, 'entry', [this.#resolve(self)]));
     return false;
   }
 
-  #write(value: unknown): Plan | undefined {
+  #planWrite(value: unknown): CommitPlan | undefined {
     const descriptor = descriptorOf(value) ?? -1;
     if (this.#descriptors.get(descriptor)?.isDurable !== true) return undefined;
-    return this.#change('write', 'entry', [this.#resolve(descriptor)]);
+    return this.#planChange('write', 'entry', [this.#resolve(descriptor)]);
   }
 
   /** Commits a write stream at "finish", but not again at close, because the application may have overwritten the file by then. */
-  #finish({ fd, autoClose }: Finishing): Plan | undefined {
+  #planFinish({ fd, autoClose }: FinishingStream): CommitPlan | undefined {
     const file = this.#descriptors.get(fd)?.file;
-    if (file === undefined || !autoClose) return this.#change('end', 'entry', [this.#resolve(fd)]);
-    const plan = this.#close(fd);
+    if (file === undefined || !autoClose) return this.#planChange('end', 'entry', [this.#resolve(fd)]);
+    const plan = this.#planClose(fd);
     this.#descriptors.set(fd, { file, begun: undefined, isFinished: true });
     return plan;
   }
 
-  #close(value: unknown): Plan | undefined {
+  #planClose(value: unknown): CommitPlan | undefined {
     const descriptor = descriptorOf(value) ?? -1;
     const { file, begun } = this.#descriptors.get(descriptor) ?? {};
     if (file === undefined) return undefined;
-    const change = this.#affected('entry', [this.#resolve(descriptor)]);
+    const change = this.#replicatedChange('entry', [this.#resolve(descriptor)]);
     this.#descriptors.delete(descriptor);
     return { change: change ?? (begun === undefined ? undefined : { kind: 'entry', paths: [file] }), begun };
   }
 
   /** Wraps a `node:fs` function so that it commits its change. A failed commit is reported like the function's own errors. */
-  #patch(api: object, key: string, style: Style, planOf: (values: unknown[], self: unknown) => Plan | undefined): void {
+  #patch(
+    api: object,
+    key: string,
+    style: CallStyle,
+    planOf: (values: unknown[], self: unknown) => CommitPlan | undefined,
+  ): void {
     const original: unknown = Reflect.get(api, key);
     if (typeof original !== 'function') return;
     const name = key.replace(/Sync$/, '');
     const apply = (target: FileFunction, self: unknown, values: unknown[]): unknown => {
       if (this.#isNested) return Reflect.apply(target, self, values);
-      let plan: Plan | undefined;
+      let plan: CommitPlan | undefined;
       try {
-        plan = this.#keeper.inside(() => planOf(values, self));
+        plan = this.#manager.unguarded(() => planOf(values, self));
       } catch (error) {
         const callback = values.at(-1);
         if (style === 'promise') return Promise.reject(error);
@@ -265,14 +272,13 @@ class Commits {
       }
       if (plan === undefined) return Reflect.apply(target, self, values);
       const call = (given: unknown[]): unknown => {
-        // Keep intercepting during a `cp` with a filter, because the filter is application code that may write files
-        // too.
+        // Keep intercepting during a `cp` with a filter, which is application code and may write files.
         this.#isNested =
           plan.change !== undefined && (name !== 'cp' || !(given[2] as fs.CopyOptions | undefined)?.filter);
         try {
           return Reflect.apply(target, self, given);
         } catch (error) {
-          if (plan.change !== undefined) this.#linked.call({ ...plan.change, step: 'commit', begun: plan.begun });
+          if (plan.change !== undefined) this.#commitLink.call({ ...plan.change, step: 'commit', begun: plan.begun });
           throw error;
         } finally {
           this.#isNested = false;
@@ -285,30 +291,30 @@ class Commits {
     Reflect.set(api, key, new Proxy(original as FileFunction, { apply }));
   }
 
-  #completeSync(name: string, plan: Plan, result: unknown): unknown {
+  #completeSync(name: string, plan: CommitPlan, result: unknown): unknown {
     const { change, begun } = plan;
-    if (plan.succeeded?.(result, true) === false || change === undefined) return result;
-    const error = errorOf(this.#linked.call({ ...change, step: 'commit', begun }), name, change);
+    if (plan.onSuccess?.(result, true) === false || change === undefined) return result;
+    const error = errorOf(this.#commitLink.call({ ...change, step: 'commit', begun }), name, change);
     if (error !== undefined) throw error;
     return result;
   }
 
   /** Resolves with the error of the commit, if it has failed. */
-  async #commit(name: string, { change, begun }: Plan): Promise<Error | undefined> {
-    return change && errorOf(await this.#linked.send({ ...change, step: 'commit', begun }), name, change);
+  async #commit(name: string, { change, begun }: CommitPlan): Promise<Error | undefined> {
+    return change && errorOf(await this.#commitLink.send({ ...change, step: 'commit', begun }), name, change);
   }
 
-  async #completePromise(name: string, plan: Plan, call: Promise<unknown>): Promise<unknown> {
+  async #completePromise(name: string, plan: CommitPlan, call: Promise<unknown>): Promise<unknown> {
     const result = await call.catch(async (error: unknown) => {
       await this.#commit(name, plan);
       throw error;
     });
-    const error = plan.succeeded?.(result, false) === false ? undefined : await this.#commit(name, plan);
+    const error = plan.onSuccess?.(result, false) === false ? undefined : await this.#commit(name, plan);
     if (error !== undefined) throw error;
     return result;
   }
 
-  #withCallback(name: string, plan: Plan, values: unknown[]): unknown[] {
+  #withCallback(name: string, plan: CommitPlan, values: unknown[]): unknown[] {
     // Only `close` may be called without a callback.
     const given = name === 'close' && values[1] === undefined ? [values[0], throwIfError] : values;
     const position = given.findLastIndex(value => typeof value === 'function');
@@ -316,7 +322,7 @@ class Commits {
     const callback = given[position] as FileFunction;
     return given.with(position, (...results: unknown[]): void => {
       const [failure, result] = results;
-      if ((!failure && plan.succeeded?.(result, false) === false) || plan.change === undefined)
+      if ((!failure && plan.onSuccess?.(result, false) === false) || plan.change === undefined)
         return void callback(...results);
       // Call the callback on the next tick, so that an exception in it is uncaught rather than an unhandled rejection.
       void this.#commit(name, plan).then(error =>
@@ -331,6 +337,6 @@ function throwIfError(error: unknown): void {
 }
 
 /** `settings` is the value of DQLITE_REPLICATE_SERVICE. */
-export function commitFiles(keeper: Keeper, settings: string): void {
-  new Commits(keeper, JSON.parse(settings) as ServiceSettings).install();
+export function commitFiles(manager: FileManager, settings: string): void {
+  new FileCommitter(manager, JSON.parse(settings) as ServiceSettings).install();
 }

@@ -11,14 +11,14 @@ import { fileURLToPath } from 'node:url';
 import { isMainThread, parentPort } from 'node:worker_threads';
 import { optionalVariable } from '../../../base/lib/environment.ts';
 import { dataDirectoryOf, DEFAULT_DIRECTORY } from '../../sync/replicated/options.ts';
-import { fileAgeOf, listOf, mayDelete, withHook } from '../environment.ts';
-import { Evidence } from '../evidence.ts';
+import { maxFileAgeOf, envList, mayDelete, withHook } from '../environment.ts';
+import { HookReports } from '../evidence.ts';
 import { ReplicatedFiles } from '../patterns.ts';
 import { onChildExit } from './child-exits.ts';
 import { keepHookInChildren } from './children.ts';
 import { commitFiles } from './file-commits.ts';
 import { guardFiles } from './file-guard.ts';
-import { Keeper } from './keeper.ts';
+import { FileManager } from './file-manager.ts';
 import { redirectDrivers } from './loader.ts';
 import { guardAddons } from './native-guard.ts';
 
@@ -41,20 +41,20 @@ function install(env: NodeJS.ProcessEnv): void {
       `dqlite-node/register needs a Node.js that can require() ES modules, and ${process.version} cannot: use 20.19, or 22.12 or newer`,
     );
   }
-  const files = new ReplicatedFiles(listOf(env, 'DQLITE_REPLICATE'), process.cwd(), listOf(env, 'DQLITE_LOCAL'));
+  const files = new ReplicatedFiles(envList(env, 'DQLITE_REPLICATE'), process.cwd(), envList(env, 'DQLITE_LOCAL'));
   const service = optionalVariable(env, 'DQLITE_REPLICATE_SERVICE');
   if (files.entries.length === 0 && service === undefined)
     throw new TypeError('no file to replicate: set DQLITE_REPLICATE, for example to data/app.db');
   if (optionalVariable(env, 'DQLITE_REPLICATE_FILES') !== undefined && service === undefined)
     throw new TypeError('DQLITE_REPLICATE_FILES works only under "dqlite-node run"');
   const instance = optionalVariable(env, 'DQLITE_INSTANCE');
-  const evidence = instance === undefined ? undefined : new Evidence(instance);
+  const evidence = instance === undefined ? undefined : new HookReports(instance);
   const directory = path.resolve(dataDirectoryOf(env) ?? DEFAULT_DIRECTORY);
-  const keeper = new Keeper({
+  const manager = new FileManager({
     files,
     directory,
     evidence,
-    maxAgeMs: fileAgeOf(env),
+    maxAgeMs: maxFileAgeOf(env),
     mayDelete: mayDelete(env),
     isSupervised: env['DQLITE_SUPERVISED'] === '1',
   });
@@ -66,11 +66,11 @@ function install(env: NodeJS.ProcessEnv): void {
   if (secretFile !== undefined) env['DQLITE_SECRET_FILE'] = path.resolve(secretFile);
   env['NODE_OPTIONS'] = withHook(env)['NODE_OPTIONS'];
   keepHookInChildren();
-  redirectDrivers(keeper, listOf(env, 'DQLITE_SQLITE3_PACKAGES'));
-  guardAddons(keeper);
-  onChildExit(() => keeper.afterChild());
-  guardFiles(keeper);
-  if (service !== undefined) commitFiles(keeper, service);
+  redirectDrivers(manager, envList(env, 'DQLITE_SQLITE3_PACKAGES'));
+  guardAddons(manager);
+  onChildExit(() => manager.onChildExit());
+  guardFiles(manager);
+  if (service !== undefined) commitFiles(manager, service);
   syncBuiltinESMExports();
   if (isMainThread && !isPackageManager()) evidence?.recordHook();
 }

@@ -4,10 +4,10 @@ import { readFileSync } from 'node:fs';
 import Module, { createRequire } from 'node:module';
 import path from 'node:path';
 import { betterSqlite3, libsql, nodeSqlite, sqlite3, SQLITE3_EXPORTS, type RealModule } from './drivers.ts';
-import type { Keeper } from './keeper.ts';
+import type { FileManager } from './file-manager.ts';
 
 const SQLITE3_PACKAGES = ['sqlite3', '@louislam/sqlite3', '@vscode/sqlite3'];
-const GLOBAL = 'dqlite-node/register';
+const GLOBAL_KEY = 'dqlite-node/register';
 
 interface Loader {
   _load: (
@@ -54,7 +54,7 @@ function packageOf(file: string): string | undefined {
   }
 }
 
-function attempt<T>(work: () => T): T | Error {
+function resultOrError<T>(work: () => T): T | Error {
   try {
     return work();
   } catch (error) {
@@ -62,7 +62,7 @@ function attempt<T>(work: () => T): T | Error {
   }
 }
 
-export function redirectDrivers(keeper: Keeper, morePackages: readonly string[]): void {
+export function redirectDrivers(manager: FileManager, morePackages: readonly string[]): void {
   const exported: Readonly<Record<string, readonly string[]>> = {
     ...Object.fromEntries([...SQLITE3_PACKAGES, ...morePackages].map(name => [name, SQLITE3_EXPORTS])),
     'better-sqlite3': ['SqliteError'],
@@ -71,47 +71,47 @@ export function redirectDrivers(keeper: Keeper, morePackages: readonly string[])
   const loader = Module as unknown as Loader;
   const { _load: load } = loader;
   /** The replacement modules, keyed by the real driver's file, because an application can have several versions of a package. */
-  const standIns = new Map<string, unknown>();
+  const replacements = new Map<string, unknown>();
 
-  function standIn(name: string, parent: string | null | undefined): unknown {
+  function driverFor(name: string, parent: string | null | undefined): unknown {
     const from =
       typeof parent === 'string' && /^file:|^[/\\]|^\w:/.test(parent) ? parent : path.resolve('application.js');
-    const file = name === 'node:sqlite' ? name : attempt(() => createRequire(from).resolve(name));
+    const file = name === 'node:sqlite' ? name : resultOrError(() => createRequire(from).resolve(name));
     const key = file instanceof Error ? name : file;
-    if (!standIns.has(key)) {
+    if (!replacements.has(key)) {
       const real = (
-        file instanceof Error ? file : attempt(() => load.call(Module, file, undefined, false))
+        file instanceof Error ? file : resultOrError(() => load.call(Module, file, undefined, false))
       ) as RealModule;
-      return standInFor(name, key, real);
+      return createReplacement(name, key, real);
     }
-    return standIns.get(key);
+    return replacements.get(key);
   }
 
-  function standInFor(name: string, key: string, real: RealModule): unknown {
+  function createReplacement(name: string, key: string, real: RealModule): unknown {
     const make = { 'better-sqlite3': betterSqlite3, 'node:sqlite': nodeSqlite, libsql }[name] ?? sqlite3;
-    if (!standIns.has(key)) standIns.set(key, make(keeper, real));
-    return standIns.get(key);
+    if (!replacements.has(key)) replacements.set(key, make(manager, real));
+    return replacements.get(key);
   }
 
   // Also detect drivers by file, because the specifier may be an alias, a path, or a hashed link that Next.js creates.
   const evaluate = loader._extensions['.js']!;
   loader._extensions['.js'] = function (this: unknown, module, file, ...rest) {
-    const name = keeper.inside(() => packageOf(file));
+    const name = manager.unguarded(() => packageOf(file));
     if (name !== 'libsql' && (name === undefined || !Object.hasOwn(exported, name)))
       return evaluate.call(this, module, file, ...rest);
-    const failure = attempt(() => evaluate.call(this, module, file, ...rest));
-    module.exports = standInFor(name, file, failure instanceof Error ? failure : (module.exports as RealModule));
+    const failure = resultOrError(() => evaluate.call(this, module, file, ...rest));
+    module.exports = createReplacement(name, file, failure instanceof Error ? failure : (module.exports as RealModule));
   };
 
-  Reflect.set(globalThis, Symbol.for(GLOBAL), standIn);
+  Reflect.set(globalThis, Symbol.for(GLOBAL_KEY), driverFor);
   loader._load = function (this: unknown, name, parent, ...rest) {
-    return Object.hasOwn(exported, name) ? standIn(name, parent?.filename) : load.call(this, name, parent, ...rest);
+    return Object.hasOwn(exported, name) ? driverFor(name, parent?.filename) : load.call(this, name, parent, ...rest);
   };
   const builtin = process.getBuiltinModule.bind(process);
   Reflect.set(process, 'getBuiltinModule', (name: string) =>
-    name === 'node:sqlite' ? standIn(name, undefined) : builtin(name),
+    name === 'node:sqlite' ? driverFor(name, undefined) : builtin(name),
   );
-  if (loader.registerHooks !== undefined) return loader.registerHooks({ resolve: resolverFor(exported, GLOBAL) });
-  const source = `export const resolve = (${String(resolverFor)})(...${JSON.stringify([exported, GLOBAL])});`;
+  if (loader.registerHooks !== undefined) return loader.registerHooks({ resolve: resolverFor(exported, GLOBAL_KEY) });
+  const source = `export const resolve = (${String(resolverFor)})(...${JSON.stringify([exported, GLOBAL_KEY])});`;
   Module.register(`data:text/javascript,${encodeURIComponent(source)}`);
 }

@@ -5,7 +5,7 @@
 
 import path from 'node:path';
 import { parseLocation } from '../../sync/location.ts';
-import type { Keeper } from './keeper.ts';
+import type { FileManager } from './file-manager.ts';
 import { print } from './print.ts';
 
 type Constructor = new (...values: unknown[]) => object;
@@ -15,11 +15,11 @@ const DRIVER_ADVICE =
   'mark it as external. If it is a fork of sqlite3, add its package name to DQLITE_SQLITE3_PACKAGES';
 const PRISMA_ADVICE = "Prisma's native engine. Use a driver adapter, such as @prisma/adapter-better-sqlite3";
 
-function refuse(keeper: Keeper, name: unknown, advice = DRIVER_ADVICE): void {
+function rejectIfReplicated(manager: FileManager, name: unknown, advice = DRIVER_ADVICE): void {
   if (typeof name !== 'string') return;
   const { file } = parseLocation(name);
   if (file === undefined) return;
-  if (keeper.inside(() => keeper.files.find(file)) === undefined) return keeper.openedLocally(file);
+  if (manager.unguarded(() => manager.files.find(file)) === undefined) return manager.onLocalOpen(file);
   const message = `${file} would not be replicated, because the application opens it with ${advice}`;
   // Print the message too, because the application may swallow the exception.
   print(`dqlite-node: ${message}`);
@@ -51,7 +51,7 @@ function guardClass(exports: Record<string, unknown>, name: string, check: (valu
   Reflect.set(exports, name, guarded);
 }
 
-export function guardAddons(keeper: Keeper): void {
+export function guardAddons(manager: FileManager): void {
   process.dlopen = new Proxy(process.dlopen.bind(process), {
     apply(dlopen, _self, values: [{ exports?: Record<string, unknown> }, ...unknown[]]) {
       Reflect.apply(dlopen, process, values);
@@ -62,17 +62,17 @@ export function guardAddons(keeper: Keeper): void {
         const open = exports?.[name];
         if (typeof open !== 'function') continue;
         const apply = (_open: unknown, self: unknown, given: unknown[]): unknown => {
-          if (!/^(?:libsql|https?|wss?):/.test(String(given[0]))) refuse(keeper, given[0]);
+          if (!/^(?:libsql|https?|wss?):/.test(String(given[0]))) rejectIfReplicated(manager, given[0]);
           return Reflect.apply(open, self, given);
         };
         Reflect.set(exports!, name, new Proxy(open, { apply }));
       }
       if (typeof exports?.['Database'] === 'function' && typeof exports['Statement'] === 'function')
-        guardClass(exports, 'Database', ([name]) => refuse(keeper, name));
+        guardClass(exports, 'Database', ([name]) => rejectIfReplicated(manager, name));
       if (typeof exports?.['QueryEngine'] !== 'function') return;
       // With a driver adapter, Prisma's engine does not open the file itself.
       guardClass(exports, 'QueryEngine', ([options, , adapter]) => {
-        if (!adapter) refuse(keeper, prismaFileOf(options ?? {}), PRISMA_ADVICE);
+        if (!adapter) rejectIfReplicated(manager, prismaFileOf(options ?? {}), PRISMA_ADVICE);
       });
     },
   });

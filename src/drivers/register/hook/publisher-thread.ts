@@ -11,7 +11,7 @@ import { FileChanged } from '../published-file.ts';
 import { FilePublisher, publishFiles, type PublishOptions } from '../publisher.ts';
 import { print } from './print.ts';
 
-export interface Start {
+export interface StartOptions {
   readonly patterns: readonly string[];
   readonly local: readonly string[];
   readonly node: FilesOptions['node'];
@@ -24,26 +24,26 @@ export type Operations = Pick<
   'prepare' | 'exists' | 'sizeOf' | 'below' | 'delete' | 'restore' | 'refresh' | 'refreshFile' | 'refreshAtExit'
 >;
 
-export interface KeeperMethods {
-  start(start: Start): void;
+export interface ThreadMethods {
+  start(start: StartOptions): void;
   /** Rejects with an error whose field `mustStop` is true if the application must not continue. */
   run(operation: keyof Operations, args: readonly unknown[]): Promise<unknown>;
 }
 
-export interface KeeperCallbacks {
+export interface ThreadCallbacks {
   stop(reason: string): void;
 }
 
-async function open(options: PublishOptions, isSupervised: boolean): Promise<FilePublisher> {
+async function openPublisher(options: PublishOptions, isSupervised: boolean): Promise<FilePublisher> {
   if (isSupervised) return FilePublisher.open(options);
   await importFiles(options);
   return publishFiles(options);
 }
 
-function runnerOf(
-  { patterns, local, node, maxAgeMs, isSupervised }: Start,
-  parent: Rpc<KeeperCallbacks>,
-): KeeperMethods['run'] {
+function createRunner(
+  { patterns, local, node, maxAgeMs, isSupervised }: StartOptions,
+  parent: Rpc<ThreadCallbacks>,
+): ThreadMethods['run'] {
   const { address, join = [], secret, secretFile, tls } = node;
   const fencing = fencingOptions(process.env);
   const options: PublishOptions = {
@@ -61,7 +61,7 @@ function runnerOf(
   let publisher: FilePublisher | undefined;
   return async (operation, args) => {
     try {
-      publisher ??= await open(options, isSupervised);
+      publisher ??= await openPublisher(options, isSupervised);
       return await Reflect.apply(publisher[operation], publisher, args);
     } catch (error) {
       const hint = error instanceof DqliteError && error.hint !== undefined ? `: ${error.hint}` : '';
@@ -74,10 +74,10 @@ function runnerOf(
 }
 
 export function main(port: ThreadPort): (message: unknown) => void {
-  const parent = new Rpc<KeeperCallbacks>(port);
-  let run: KeeperMethods['run'];
-  return parent.serve<KeeperMethods>({
-    start: start => void (run = runnerOf(start, parent)),
+  const parent = new Rpc<ThreadCallbacks>(port);
+  let run: ThreadMethods['run'];
+  return parent.serve<ThreadMethods>({
+    start: start => void (run = createRunner(start, parent)),
     run: (...call) => run(...call),
   });
 }

@@ -8,9 +8,9 @@ import type * as Host from '../../../base/host/index.ts';
 import type * as SyncNode from '../../sync/replicated/node.ts';
 import type * as SyncOptions from '../../sync/replicated/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
-import type { Evidence } from '../evidence.ts';
+import type { HookReports } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
-import type { KeeperMethods, KeeperCallbacks, Operations } from './keeper-thread.ts';
+import type { ThreadMethods, ThreadCallbacks, Operations } from './publisher-thread.ts';
 import { print } from './print.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
@@ -23,93 +23,94 @@ const MAX_UNLISTED = 100;
 /** How many recently used files are checked when a child process exits. The publisher's periodic check covers the rest. */
 const MAX_RECENT = 100;
 
-export interface KeeperOptions {
+export interface FileManagerOptions {
   readonly files: ReplicatedFiles;
   readonly directory: string;
   readonly maxAgeMs: number | undefined;
   /** Whether deleting a file deletes its database. */
   readonly mayDelete: boolean;
   /** Where the hook reports to its supervisor, or undefined if there is no supervisor. */
-  readonly evidence: Evidence | undefined;
+  readonly evidence: HookReports | undefined;
   /** Whether a supervisor runs the node, the first import and the periodic publishing. */
   readonly isSupervised: boolean;
 }
 
 /** Returns a `callSync` callback that aborts the blocking call when the thread has exited, or after `limitMs`. */
-const untilExit =
+const exitCheck =
   (limitMs = Infinity) =>
   (waitedMs: number, hasExited: boolean): void => {
     if (hasExited || waitedMs >= limitMs) throw new Error("dqlite-node's file thread has exited");
   };
 
-export class Keeper {
+export class FileManager {
   readonly files: ReplicatedFiles;
   readonly mayDelete: boolean;
-  readonly #options: KeeperOptions;
-  #rpc: Host.Rpc<KeeperMethods> | undefined = undefined;
-  readonly #prepared = new Set<string>();
-  readonly #recent = new Map<string, ReplicatedFile>();
+  readonly #options: FileManagerOptions;
+  #rpc: Host.Rpc<ThreadMethods> | undefined = undefined;
+  readonly #preparedDatabases = new Set<string>();
+  readonly #recentFiles = new Map<string, ReplicatedFile>();
   readonly #reported = new Set<string>();
   readonly #unlisted = new Set<string>();
   /** Whether our own code is running. Its file accesses are not intercepted. */
-  isInside = false;
+  isUnguarded = false;
   #isStopping = false;
 
-  constructor(options: KeeperOptions) {
+  constructor(options: FileManagerOptions) {
     this.files = options.files;
     this.mayDelete = options.mayDelete;
     this.#options = options;
     if (!isMainThread || options.isSupervised) return;
     const timer = setInterval(
-      () => (this.#rpc === undefined ? this.#reportBypass() : clearInterval(timer)),
+      () => (this.#rpc === undefined ? this.#warnOfBypass() : clearInterval(timer)),
       IDLE_CHECK_MS,
     ).unref();
-    process.once('exit', () => this.#rpc === undefined && this.#reportBypass());
+    process.once('exit', () => this.#rpc === undefined && this.#warnOfBypass());
   }
 
-  inside<T>(work: () => T): T {
-    const { isInside } = this;
-    this.isInside = true;
+  unguarded<T>(work: () => T): T {
+    const { isUnguarded: isInside } = this;
+    this.isUnguarded = true;
     try {
       return work();
     } finally {
-      this.isInside = isInside;
+      this.isUnguarded = isInside;
     }
   }
 
   /** Classifies the file at a replicated path. `ours` means that it is the copy that this machine published. */
-  stateOf(one: ReplicatedFile): CopyRecord['state'] {
-    return this.inside(() => new CopyRecord(this.#options.directory, one).state);
+  stateOf(dbFile: ReplicatedFile): CopyRecord['state'] {
+    return this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).state);
   }
 
   /** Like `stateOf`, but first compares the content of a file that may be our copy with a new modification time. */
-  verifiedStateOf(one: ReplicatedFile): CopyRecord['state'] {
-    if (this.inside(() => new CopyRecord(this.#options.directory, one).mayBeTouched)) this.#call('prepare', one, false);
-    return this.stateOf(one);
+  verifiedStateOf(dbFile: ReplicatedFile): CopyRecord['state'] {
+    if (this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).mayBeTouched))
+      this.#call('prepare', dbFile, false);
+    return this.stateOf(dbFile);
   }
 
   /** Whether the database is known to exist without asking the cluster. Never true if any process is allowed to delete it. */
-  #isPrepared(one: ReplicatedFile): boolean {
-    return !this.mayDelete && this.#prepared.has(one.database);
+  #isPrepared(dbFile: ReplicatedFile): boolean {
+    return !this.mayDelete && this.#preparedDatabases.has(dbFile.database);
   }
 
   /** Imports or creates the database, unless it exists. Returns whether it exists now. */
-  prepare(one: ReplicatedFile, mayCreate: boolean): boolean {
-    if (this.#isPrepared(one)) return true;
-    const exists = this.#call('prepare', one, mayCreate);
+  prepare(dbFile: ReplicatedFile, mayCreate: boolean): boolean {
+    if (this.#isPrepared(dbFile)) return true;
+    const exists = this.#call('prepare', dbFile, mayCreate);
     // `exists` is undefined while the process is exiting. Treat that as true.
     if (exists !== true) return exists === undefined;
-    if (this.#prepared.size === 0) this.inside(() => this.#options.evidence?.recordReplicated());
-    this.#prepared.add(one.database);
-    this.#remember(one);
+    if (this.#preparedDatabases.size === 0) this.unguarded(() => this.#options.evidence?.recordReplicated());
+    this.#preparedDatabases.add(dbFile.database);
+    this.#markRecent(dbFile);
     return true;
   }
 
   /** Must be called when a native driver opens a file that is not replicated. Throws if it is an outdated copy. */
-  openedLocally(given: string): void {
+  onLocalOpen(given: string): void {
     const file = path.resolve(given);
     if (this.#unlisted.has(file) || this.#unlisted.size >= MAX_UNLISTED) return;
-    this.inside(() => {
+    this.unguarded(() => {
       if (!this.files.isUnlisted(file)) return;
       this.#options.evidence?.recordUnlisted(file);
       const database = existsSync(file) ? formerDatabaseAt(this.#options.directory, realpathSync(file)) : undefined;
@@ -130,8 +131,8 @@ export class Keeper {
   }
 
   /** Whether the cluster has the database, even if there is no file at its path. */
-  hasDatabase(one: ReplicatedFile): boolean {
-    return this.#isPrepared(one) || this.#call('exists', one) === true;
+  hasDatabase(dbFile: ReplicatedFile): boolean {
+    return this.#isPrepared(dbFile) || this.#call('exists', dbFile) === true;
   }
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
@@ -139,72 +140,72 @@ export class Keeper {
     return this.#call('below', prefixOf(directory)) ?? [];
   }
 
-  /** Deletes the database and its copy. */
-  delete(one: ReplicatedFile): void {
-    this.#call('delete', one);
-    this.#prepared.delete(one.database);
-    this.#remember(one);
+  delete(dbFile: ReplicatedFile): void {
+    this.#call('delete', dbFile);
+    this.#preparedDatabases.delete(dbFile.database);
+    this.#markRecent(dbFile);
   }
 
   /** Imports any of these files that the application has written in place of a deleted database. */
   restore(files: readonly ReplicatedFile[]): void {
-    const placed = files.filter(one => this.stateOf(one) === 'unknown');
+    const placed = files.filter(dbFile => this.stateOf(dbFile) === 'unknown');
     if (placed.length > 0) this.#call('restore', placed);
   }
 
   /** Returns the path of a sparse file with the database's size, or undefined if the cluster does not have the database. */
-  placeholderOf(one: ReplicatedFile): string | undefined {
-    const bytes = this.#call('sizeOf', one);
-    return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, one).placeholder(bytes);
+  placeholderOf(dbFile: ReplicatedFile): string | undefined {
+    const bytes = this.#call('sizeOf', dbFile);
+    return bytes === undefined ? undefined : new CopyRecord(this.#options.directory, dbFile).createPlaceholder(bytes);
   }
 
   /** Returns the path of a read-only duplicate of the published copy, or undefined if there is no database. */
-  readOnlyCopyOf(one: ReplicatedFile): string | undefined {
-    if (this.verifiedStateOf(one) === 'absent') this.refresh(one);
-    else if (this.mayDelete) this.hasDatabase(one);
-    return this.stateOf(one) === 'ours' ? new CopyRecord(this.#options.directory, one).readOnlyCopy() : undefined;
+  readOnlyCopyOf(dbFile: ReplicatedFile): string | undefined {
+    if (this.verifiedStateOf(dbFile) === 'absent') this.refresh(dbFile);
+    else if (this.mayDelete) this.hasDatabase(dbFile);
+    return this.stateOf(dbFile) === 'ours' ? new CopyRecord(this.#options.directory, dbFile).readOnlyCopy() : undefined;
   }
 
   /**
    * Must be called when a child process has exited, before the application is notified. If the child restored a backup over a
    * replicated path, this stops the application, or imports the file if its database was deleted.
    */
-  afterChild(): void {
-    for (const one of this.#recent.values()) {
+  onChildExit(): void {
+    for (const dbFile of this.#recentFiles.values()) {
       try {
-        if (this.stateOf(one) === 'unknown') this.#call('prepare', one, false);
+        if (this.stateOf(dbFile) === 'unknown') this.#call('prepare', dbFile, false);
       } catch (error) {
-        print(`dqlite-node cannot check ${one.file}: ${(error as Error).message}`);
+        print(`dqlite-node cannot check ${dbFile.file}: ${(error as Error).message}`);
       }
     }
   }
 
-  #remember(one: ReplicatedFile): void {
-    this.#recent.delete(one.database);
-    this.#recent.set(one.database, one);
-    if (this.#recent.size > MAX_RECENT) this.#recent.delete(this.#recent.keys().next().value!);
+  #markRecent(dbFile: ReplicatedFile): void {
+    this.#recentFiles.delete(dbFile.database);
+    this.#recentFiles.set(dbFile.database, dbFile);
+    if (this.#recentFiles.size > MAX_RECENT) this.#recentFiles.delete(this.#recentFiles.keys().next().value!);
   }
 
   /** Records that the application itself is writing a file at a path that has no database. Must be called before the write. */
-  placed(one: ReplicatedFile): void {
-    new CopyRecord(this.#options.directory, one).setPlaced(true);
+  markAppWritten(dbFile: ReplicatedFile): void {
+    new CopyRecord(this.#options.directory, dbFile).setAppWritten(true);
   }
 
   /** Brings the copy of one database up to date, or all copies if no file is given. */
-  refresh(one: ReplicatedFile | undefined): void {
-    if (one === undefined) this.#call('refresh');
-    else this.#call('refreshFile', one);
+  refresh(dbFile: ReplicatedFile | undefined): void {
+    if (dbFile === undefined) this.#call('refresh');
+    else this.#call('refreshFile', dbFile);
   }
 
   /** Warns about files that a driver has written without the hook noticing, such as libSQL or Prisma's engine. */
-  #reportBypass(): void {
+  #warnOfBypass(): void {
     try {
-      this.inside(() => {
-        for (const one of this.files.existing()) {
-          const { file } = one;
+      this.unguarded(() => {
+        for (const dbFile of this.files.nonEmpty()) {
+          const { file } = dbFile;
           const isNew = (name: string): boolean =>
             (statSync(name, { throwIfNoEntry: false })?.mtimeMs ?? 0) > performance.timeOrigin;
-          if (this.#reported.has(file) || this.stateOf(one) === 'ours' || ![file, `${file}-wal`].some(isNew)) continue;
+          if (this.#reported.has(file) || this.stateOf(dbFile) === 'ours' || ![file, `${file}-wal`].some(isNew))
+            continue;
           this.#reported.add(file);
           print(`dqlite-node: ${file} was written without a supported driver, so these changes are NOT replicated`);
         }
@@ -220,9 +221,9 @@ export class Keeper {
     ...args: Parameters<Operations[Name]>
   ): Awaited<ReturnType<Operations[Name]>> | undefined {
     if (this.#isStopping) return undefined;
-    this.#rpc ??= this.inside(() => this.#start());
+    this.#rpc ??= this.unguarded(() => this.#start());
     try {
-      return this.#rpc.callSync(untilExit(), 'run', name, args) as never;
+      return this.#rpc.callSync(exitCheck(), 'run', name, args) as never;
     } catch (error) {
       const { message, mustStop } = error as Error & { readonly mustStop?: boolean };
       if (mustStop === true) this.#stop(message);
@@ -230,7 +231,7 @@ export class Keeper {
     }
   }
 
-  #start(): Host.Rpc<KeeperMethods> {
+  #start(): Host.Rpc<ThreadMethods> {
     const { files, maxAgeMs, isSupervised } = this.#options;
     const node = (load('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
       {},
@@ -238,13 +239,13 @@ export class Keeper {
     );
     if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
     const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
-    const rpc = new Rpc<KeeperMethods>({ post: (...message) => thread.post(...message) });
+    const rpc = new Rpc<ThreadMethods>({ post: (...message) => thread.post(...message) });
     const thread: Host.Thread = new NodeThreads().start(
-      { module: new URL('./keeper-thread.js', import.meta.url).href },
-      { received: rpc.serve<KeeperCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
+      { module: new URL('./publisher-thread.js', import.meta.url).href },
+      { received: rpc.serve<ThreadCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
-    rpc.callSync(untilExit(THREAD_START_MS), 'start', start);
+    rpc.callSync(exitCheck(THREAD_START_MS), 'start', start);
     // Update the copies at exit, because no supervisor will. The node is still running during the exit handlers.
     if (!isSupervised && isMainThread) process.once('exit', () => this.#refreshAtExit());
     return rpc;
@@ -252,7 +253,7 @@ export class Keeper {
 
   #refreshAtExit(): void {
     try {
-      if (this.#prepared.size > 0) this.#call('refreshAtExit');
+      if (this.#preparedDatabases.size > 0) this.#call('refreshAtExit');
     } catch (error) {
       print(`dqlite-node could not update the database files before exiting: ${(error as Error).message}`);
     }

@@ -11,13 +11,13 @@ export const implementationOf = (instance: unknown): Class | undefined =>
   implementations.get(instance as object) ?? constructing;
 
 function* membersOf({ prototype }: Class): Generator<[PropertyKey, PropertyDescriptor]> {
-  for (let one = prototype; one !== Object.prototype; one = Object.getPrototypeOf(one) as object) {
-    for (const key of Reflect.ownKeys(one)) yield [key, Reflect.getOwnPropertyDescriptor(one, key)!];
+  for (let current = prototype; current !== Object.prototype; current = Object.getPrototypeOf(current) as object) {
+    for (const key of Reflect.ownKeys(current)) yield [key, Reflect.getOwnPropertyDescriptor(current, key)!];
   }
 }
 
 /** `choose` returns the class and the arguments for a new instance. `construct` wraps the constructor call, and must run `work`. */
-export function either(
+export function combineClasses(
   Ours: Class,
   Real: Class | undefined,
   choose: (values: unknown[]) => readonly [Class, unknown[]],
@@ -65,7 +65,7 @@ export function either(
  * Returns a class whose `instanceof` accepts instances of both `Ours` and `Real`. If the constructor takes a database,
  * `RealDatabase` is used to decide which of the two classes to instantiate.
  */
-export function union(Ours: Class, Real: Class | undefined, RealDatabase?: Class): Class {
+export function unionClass(Ours: Class, Real: Class | undefined, RealDatabase?: Class): Class {
   if (Real === undefined) return Ours;
   const isInstance = (value: unknown): boolean => value instanceof Ours || value instanceof Real;
   const isOurs = (database: unknown): boolean =>
