@@ -68,7 +68,6 @@ export class InstanceCheck {
   /** The concerns that still apply to this machine after the instance has ended, as of the last read of `concerns`. */
   lastingConcerns: Concern[] = [];
 
-  /** `processes` returns the processes of the instance. */
   constructor(files: ReplicatedFiles, directory: string, processes: () => readonly number[]) {
     this.#files = files;
     this.#evidence = new HookReports(fs.realpathSync(directory));

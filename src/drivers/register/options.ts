@@ -8,7 +8,6 @@ import type { ReplicatedFiles } from './patterns.ts';
 
 export interface FilesOptions {
   readonly files: ReplicatedFiles;
-  /** The options of this machine's node. */
   readonly node: Pick<ThreadNodeOptions, 'address' | 'directory' | 'join' | 'secret' | 'secretFile' | 'tls'>;
   /** The epoch of a supervised application. It fences the application's imports. */
   readonly epoch?: string | undefined;

@@ -221,7 +221,6 @@ export class ReplicatedFiles {
     return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
   }
 
-  /** Whether a directory may contain replicated files. */
   mayContain(given: string): boolean {
     const directory = prefixOf(given);
     return this.#patterns.some(({ root, depth }) => {

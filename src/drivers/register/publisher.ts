@@ -35,7 +35,7 @@ interface Entry {
   readonly database: string;
   readonly file: PublishedFile;
   readonly watch: CommitWatch | undefined;
-  /** The watch's version before the latest copy. */
+  /** The result of `watch.version()` just before the latest copy was made. */
   version?: string | undefined;
   /** Whether the previous check found an unknown file. */
   isSuspect?: boolean;
@@ -176,7 +176,6 @@ export class FilePublisher {
     return this.#catalog.listReplicated(prefix);
   }
 
-  /** Deletes a database, and this machine's copy. */
   async delete(dbFile: ReplicatedFile): Promise<void> {
     const entry = this.#entries.get(dbFile.database);
     await this.#catalog.delete(dbFile.database);

@@ -218,7 +218,7 @@ export class SupervisedFiles {
     return this.#withRetries(async () => this.publisher?.createStubs());
   }
 
-  /** Must be called when the command of the application is run. */
+  /** Must be called when the application's process starts. */
   onStarted(): void {
     this.#hasRun = true;
   }

@@ -100,7 +100,7 @@ export class CoverageRecord {
     }
   }
 
-  /** Must be called after a change to a `Coverage`. */
+  /** Writes the record to disk. Must be called after a change to a `Coverage`. */
   save(): void {
     const directory = path.dirname(this.#file);
     const stored: StoredCoverage[] = this.#coverages.map(set => ({ ...set, globs: set.globs.settings }));

@@ -6,13 +6,12 @@ import { canonicalPath, escapeRegExp, LABEL, type ReplicatedFiles } from '../pat
 
 /** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
 const DATABASE_SUFFIX = /(?:\.[a-z]+-[\da-f]{8})?(?:-wal|-shm|-journal)?$/;
-/** The temporary files of the publisher. */
 const PUBLISHER_TEMP_FILE = /\/\.dqlite-copy-[^/]*$/;
 
 export interface Glob {
   /** The directory before the first wildcard, without symbolic links. */
   readonly root: string;
-  /** The symbolic links in the root as it was written. */
+  /** The symbolic links in the root's path, as the operator wrote that path. */
   readonly links?: readonly string[];
   /** The root's name in the cluster, which is the same on every machine. */
   readonly name: string;

@@ -145,7 +145,6 @@ interface MachineClaim {
 const isLocalContent = ({ hash, kind }: MachineClaim): boolean =>
   hash !== DELETED && (kind === 'new' || kind === 'copy' || kind === 'changed');
 
-/** The claims of all machines. */
 export class Offers {
   readonly #byName = new Map<string, MachineClaim[]>();
   /** File modes by name. If machines disagree, the mode is the intersection of their permission bits. */

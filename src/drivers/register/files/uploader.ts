@@ -251,7 +251,6 @@ export class Uploader {
     else this.#devices.set(root, stats.dev);
   }
 
-  /** Adds the paths that a change at `top` can affect. */
   async #addAffectedPaths(store: FileStore, top: string, kind: FileChange['kind'], paths: Set<string>): Promise<void> {
     const globs = this.#globs;
     const isStored = (directory: string): boolean => store.entries.get(globs.nameOf(directory, true)!)?.hash === null;

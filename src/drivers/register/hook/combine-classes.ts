@@ -2,7 +2,6 @@
 
 export type Class = (new (...values: never[]) => object) & { readonly prototype: object };
 
-/** The class that implements each instance. */
 const implementations = new WeakMap<object, Class>();
 /** The class whose constructor is running. Constructors may call methods. */
 let constructing: Class | undefined;

@@ -41,7 +41,6 @@ const CHANGES: Readonly<Record<string, readonly [FileChange['kind'], ...PathArgu
 const WRITES = ['write', 'writev'];
 const HANDLE_METHODS = ['writeFile', 'appendFile', 'truncate', 'chmod', 'utimes', 'sync', 'datasync'];
 
-/** What to commit for one intercepted call. */
 interface CommitPlan {
   /** The change to commit after the call. It is committed even if the call fails, because the call may have partly succeeded. */
   readonly change?: FileChange | undefined;
@@ -52,13 +51,12 @@ interface CommitPlan {
 }
 
 interface Descriptor {
-  /** The path that was opened. */
   readonly file: string;
   readonly begun: number | undefined;
-  /** Whether it was opened by a synchronous call. */
+  /** Whether the descriptor was opened by a synchronous call. */
   readonly isSync?: boolean;
   readonly isDurable?: boolean;
-  /** Whether its stream has committed everything, and is about to close it. */
+  /** Whether the descriptor's write stream has committed everything, and is about to close the descriptor. */
   readonly isFinished?: boolean;
 }
 

@@ -39,10 +39,7 @@ class FilePathRegistry {
       ]);
   }
 
-  /**
-   * Throws SqlFailure if the database belongs to another file. With `isNamed`, the application chose the database
-   * explicitly, so any file is accepted.
-   */
+  /** Throws SqlFailure if the database belongs to another file, unless the application named it explicitly (`isNamed`). */
   check(database: string, file: string, isNamed: boolean): void {
     const absolute = path.resolve(file);
     const key = `${database}\0${absolute}`;
@@ -71,10 +68,7 @@ class FilePathRegistry {
     return this.#metadata.rows(SELECT_PATHS, database).map(([found]) => found as string);
   }
 
-  /**
-   * Returns both the absolute path and the path relative to the data directory, because the absolute path may differ
-   * between machines.
-   */
+  /** Returns the absolute path, which may differ between machines, and the path relative to the data directory. */
   #pathsOf(absolute: string): string[] {
     const fromNode = path.relative(this.#directory, absolute).split(path.sep).join('/');
     return [absolute, `${DATA_DIRECTORY}/${fromNode}`];
@@ -104,10 +98,7 @@ const pathConflictError = (database: string, file: string, other: string): SqlFa
 let files: FilePathRegistry | undefined;
 const getRegistry = (options: OpenSettings): FilePathRegistry => (files ??= new FilePathRegistry(options));
 
-/**
- * Must be called before the application uses a file's database. Throws SqlFailure if the database belongs to another
- * file.
- */
+/** Throws SqlFailure if a file's database belongs to another file. Must be called before the application uses it. */
 export function checkDatabasePath(file: string, options: OpenSettings): void {
   getRegistry(options).check(options.database ?? path.basename(file), file, options.database !== undefined);
 }

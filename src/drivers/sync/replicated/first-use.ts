@@ -37,10 +37,7 @@ export function importRequiredError(database: string, file: string): SqlFailure 
   );
 }
 
-/**
- * Warns once that the application uses the cluster's database instead of the local file, unless the user was already
- * asked to import that file.
- */
+/** Warns once that the cluster's database is used instead of the local file, unless the user was already asked to import it. */
 export function reportUnusedFile(file: string, options: OpenSettings): void {
   if (!hasData(file)) return;
   const { database = path.basename(file) } = options;

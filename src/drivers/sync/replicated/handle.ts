@@ -54,10 +54,7 @@ export class DatabaseHandle {
     return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
   }
 
-  /**
-   * Acquires a distributed lock. The previous owner may have written to any database, so the local replicas of all
-   * other databases are treated as stale.
-   */
+  /** Acquires a distributed lock. Marks the replicas of other databases as stale: the previous owner may have written to them. */
   lock(...values: Arguments<'lock'>): void {
     this.call('lock', ...values);
     const { isBehindByDatabase: behind } = this.#thread;

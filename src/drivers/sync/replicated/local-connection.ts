@@ -97,10 +97,7 @@ export class LocalConnection {
     return this.#replica.isOpen;
   }
 
-  /**
-   * Reconnects after this process gets a new replica. The connection can read from that replica only after the next
-   * response from the node's thread.
-   */
+  /** Connects to this process's new replica, which becomes readable after the next response from the node's thread. */
   reopen(): void {
     this.#replica.reopen();
   }
@@ -162,10 +159,7 @@ export class LocalConnection {
     return result;
   }
 
-  /**
-   * Whether a read is running, which means that the caller is a user function. A nested read sees the same database
-   * version as the outer read.
-   */
+  /** Whether the caller is a user function inside a read. A nested read sees the same database version as the outer read. */
   get isReading(): boolean {
     return this.#readConnection !== undefined;
   }

@@ -1,7 +1,4 @@
-/**
- * Runs reads outside transactions on the local replica. The replica may be missing or behind, and concurrent commits
- * can invalidate a read.
- */
+/** Runs reads outside transactions on the local replica, which may be missing or behind. Concurrent commits can invalidate a read. */
 
 import { INVALIDATED, type LocalConnection } from './local-connection.ts';
 import type { DatabaseHandle } from './handle.ts';
@@ -21,10 +18,7 @@ export class LocalReads {
     this.#local = local;
   }
 
-  /**
-   * Runs a read in this thread. Returns undefined if the leader must run it instead. `mustBeLocal` means that the read
-   * cannot run on the leader.
-   */
+  /** Runs a read in this thread. Returns undefined if the leader must run it. `mustBeLocal` means that the leader cannot. */
   read<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());
@@ -52,10 +46,7 @@ export class LocalReads {
     this.#handle.call('ensureReplica');
   }
 
-  /**
-   * Runs a read with writers blocked. This keeps concurrent commits from invalidating a read that cannot run on the
-   * leader.
-   */
+  /** Blocks writers during a read that cannot run on the leader, so that concurrent commits cannot invalidate it. */
   readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
     if (this.#handle.transaction !== 'none') return undefined;
     if (this.#local.isReading) return unlessInvalidated(read());

@@ -43,10 +43,7 @@ function readRow({ statement, connection }: LocalStatement, length: number, bigi
   return row;
 }
 
-/**
- * Returns up to `limit` rows. After an error, returns the rows so far if `mayStop()` is true, and throws SqlError
- * otherwise.
- */
+/** Returns up to `limit` rows. On an error, returns the rows so far if `ignoresError()` is true, and otherwise throws SqlError. */
 export function readRows(
   compiled: LocalStatement,
   values: readonly RawValue[],
@@ -110,10 +107,7 @@ export class LocalCursor implements Cursor {
   /** The rows that were read ahead because the transaction ended. */
   #bufferedRows: Cursor | undefined = undefined;
   #isDone = false;
-  /**
-   * Whether `sqlite3_step` is running. If a user function stepped or finalized the statement now, it would corrupt
-   * memory.
-   */
+  /** Whether `sqlite3_step` is running. A user function that stepped or finalized the statement now would corrupt memory. */
   #isStepping = false;
 
   constructor(

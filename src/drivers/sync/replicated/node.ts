@@ -8,10 +8,7 @@ import { withEnvironmentDefaults, directoryOf, type ThreadNodeOptions } from './
 
 let running: { readonly options: ThreadNodeOptions; readonly thread: NodeThread } | undefined;
 
-/**
- * Runs `work` after all 'exit' handlers, including those added later, because they may still write. Node.js has no
- * event for this.
- */
+/** Runs `work` after all 'exit' handlers, even those added later, because they may still write. Node.js has no event for this. */
 function afterExitHandlers(work: () => void): void {
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean;
   const emitAndEnd = (...event: unknown[]): boolean => {

@@ -46,10 +46,7 @@ interface Deps {
 
 export class PragmaRunner {
   readonly #deps: Deps;
-  /**
-   * Settings that were changed during a local transaction and have not been sent to the leader yet. They stay in effect
-   * even if the transaction fails.
-   */
+  /** Settings changed in a local transaction and not yet sent to the leader. They stay in effect even if the transaction fails. */
   #unsentSettings: string[] = [];
   #hasSchemaChanged = false;
 

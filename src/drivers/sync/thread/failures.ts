@@ -28,10 +28,7 @@ export function toCallError(error: unknown, outcome: 'rolled back' | undefined):
   };
 }
 
-/**
- * Applications retry after SQLITE_BUSY, so a write fails with that code only if it definitely had no effect and did not
- * abort a transaction.
- */
+/** Chooses the result code. Applications retry SQLITE_BUSY, so it is used only if nothing was written or rolled back. */
 function sqliteCodeOf(
   { code, sqliteCode, committed }: DqliteError,
   outcome: 'rolled back' | undefined,

@@ -284,10 +284,7 @@ export class DriverSession {
     }
   }
 
-  /**
-   * Ships the pages. If the leader is lost, resends them to the next leader, which accepts them if no other write has
-   * committed in the meantime.
-   */
+  /** Ships the pages. After a failover, resends them to the new leader, which accepts them if nothing else has committed since. */
   async #ship(shipped: ShippedPages, base: number): Promise<void> {
     const link = this.#link;
     const send = (commit: typeof commitShipped): Promise<void> =>
@@ -483,10 +480,7 @@ export class DriverSession {
     }
   }
 
-  /**
-   * Makes the client buffer unread rows by running a trivial statement. Otherwise, requests that carry no SQL would
-   * wait forever behind those rows.
-   */
+  /** Runs a trivial statement to make the client buffer unread rows. Requests without SQL would otherwise hang behind them. */
   async #bufferCursors(): Promise<void> {
     if (this.#cursors.size > 0) await this.#link.call(connection => connection.query('SELECT 1').result());
     this.#isStreaming = false;

@@ -103,10 +103,7 @@ export async function abortShipped(
   await awaitAll([sent, session.execute(ROLLBACK, STORED_FORMAT)]);
 }
 
-/**
- * Commits pages that are based on the state at log index `baseIndex`. Rejects with an error that reports whether the
- * transaction was committed.
- */
+/** Commits pages based on the state at log index `baseIndex`. On failure, the error's `committed` field reports the outcome. */
 export async function commitShipped(session: LeaderSession, shipped: ShippedPages, baseIndex: number): Promise<void> {
   const { pages, totalChanges } = shipped;
   const base = session.supports(feature.changesBase) ? baseIndex : undefined;
