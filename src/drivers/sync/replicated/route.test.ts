@@ -8,20 +8,20 @@ const TABLE = `
   *     | *            | local  | *      | transaction
   *     | local        | leader | *      |
   *     | any          | leader | *      | leader
-  *     | rather local | leader | *      | leader
+  *     | prefer local | leader | *      | leader
   *     | leader       | leader | *      | leader
   *     | leader       | none   | *      | leader
   query | any          | none   | local  | replica, leader, autocommit
-  query | rather local | none   | local  | replica only, autocommit, leader
+  query | prefer local | none   | local  | replica only, autocommit, leader
   query | local        | none   | local  | replica only, autocommit
   query | any          | none   | leader | leader, autocommit
-  query | rather local | none   | leader | locked replica, autocommit, leader
+  query | prefer local | none   | leader | locked replica, autocommit, leader
   query | local        | none   | leader | locked replica, autocommit
   write | any          | none   | *      | leader, autocommit
-  write | rather local | none   | *      | autocommit, leader
+  write | prefer local | none   | *      | autocommit, leader
   write | local        | none   | *      | autocommit
   drop  | any          | none   | *      | autocommit, leader
-  drop  | rather local | none   | *      | autocommit, leader
+  drop  | prefer local | none   | *      | autocommit, leader
   drop  | local        | none   | *      | autocommit`;
 
 const ROWS = TABLE.trim()
