@@ -20,7 +20,7 @@ export interface ColumnOrigin {
   readonly type: string | null;
 }
 
-export interface CompiledStatement {
+export interface DriverStatement {
   readonly sql: string;
   /** Whether the statement is read-only. As in SQLite, this includes BEGIN and COMMIT. */
   readonly isReadOnly: boolean;
@@ -113,10 +113,10 @@ export type Definition = UserFunction | UserAggregate | UserModule;
 export interface SyncConnection {
   readonly inTransaction: boolean;
   /** Throws RangeError unless `sql` is exactly one statement. */
-  compile(sql: string): CompiledStatement;
-  run(statement: CompiledStatement, values: readonly RawValue[]): Changes;
-  rows(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
-  cursor(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor;
+  compile(sql: string): DriverStatement;
+  run(statement: DriverStatement, values: readonly RawValue[]): Changes;
+  rows(statement: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet;
+  cursor(statement: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor;
   /** Runs all statements in `sql`. Calls `log` before each one. */
   exec(sql: string, log?: (sql: string) => void): void;
   define(definition: Definition): void;

@@ -128,7 +128,7 @@ export interface TransactionStep {
 }
 
 /** Properties of a compiled statement. The runner reports them because the main thread has not compiled it. */
-export interface StatementTraits {
+export interface RunnerStatementFlags {
   readonly sqlFlags: number;
   readonly isReadOnly: boolean;
   /** The statement only returns rows, so it can be stopped without any effect on its transaction. */
@@ -141,7 +141,7 @@ export interface StatementTraits {
  */
 export interface StepResult extends WriteResult {
   /** Undefined if no statement was compiled. */
-  readonly traits?: StatementTraits | undefined;
+  readonly traits?: RunnerStatementFlags | undefined;
   /** Whether a statement other than a query was executed. */
   readonly hasRun?: boolean;
   /** The digest of a query's rows so far. Undefined if a replay cannot verify them. */

@@ -10,7 +10,7 @@ import { MAX_RECORD_BYTES, MAX_RECORDED_BYTES } from '../options.ts';
 import { readJobOf, type ExecutionRequest } from '../request.ts';
 import type { ReadJob } from '../runners/read-messages.ts';
 import { isRepeatable } from '../runners/replay.ts';
-import type { ReadDigest, RecordedStatement, StatementTraits } from '../runners/write-messages.ts';
+import type { ReadDigest, RecordedStatement, RunnerStatementFlags } from '../runners/write-messages.ts';
 
 /** The memory for one recorded statement, in addition to its text and parameters. */
 const STATEMENT_BYTES = 600;
@@ -89,7 +89,7 @@ export class TransactionRecord {
 
 /** Whether a statement that has left its transaction open may have changed it. Under OR FAIL, a failed write does. */
 export function hasEffect(
-  { sqlFlags, isReadOnly }: Omit<StatementTraits, 'isQuery'>,
+  { sqlFlags, isReadOnly }: Omit<RunnerStatementFlags, 'isQuery'>,
   kind: StatementKind,
   error: Pick<SqlError, 'code'> | undefined,
 ): boolean {

@@ -1,7 +1,7 @@
 /** A statement with better-sqlite3's interface. */
 
 import { quoteText } from '../../../base/sql/quote.ts';
-import type { ColumnOrigin, CompiledStatement, Cursor, RawValue } from '../connection.ts';
+import type { ColumnOrigin, DriverStatement, Cursor, RawValue } from '../connection.ts';
 import { expandParameters } from '../parameter-text.ts';
 import { withApiErrors } from './error.ts';
 import { orderParameters } from './parameters.ts';
@@ -39,7 +39,7 @@ export class Statement<Parameters extends unknown[] = unknown[], Result = unknow
   /** Whether the statement is read-only. */
   declare readonly readonly: boolean;
   readonly #state: DatabaseState;
-  readonly #compiled: CompiledStatement;
+  readonly #compiled: DriverStatement;
   #mode: RowMode = 'flat';
   #bigints: boolean;
   #boundValues: readonly RawValue[] | undefined = undefined;

@@ -7,7 +7,7 @@ import {
   sqliteFailure,
   runTranslatingErrors,
   type ColumnOrigin,
-  type CompiledStatement,
+  type DriverStatement,
   type RawValue,
   type SyncConnection,
 } from '../connection.ts';
@@ -69,7 +69,7 @@ function toSqliteValue(value: unknown): RawValue {
 
 class Statement {
   readonly #state: DatabaseState;
-  readonly #compiled: CompiledStatement;
+  readonly #compiled: DriverStatement;
   readonly #beginsReadOnly: boolean;
   #bigints: boolean;
   #isRaw = false;

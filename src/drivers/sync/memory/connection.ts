@@ -10,7 +10,7 @@ import {
   sqliteFailure,
   type Changes,
   type ColumnOrigin,
-  type CompiledStatement,
+  type DriverStatement,
   type Cursor,
   type Definition,
   type RowSet,
@@ -56,7 +56,7 @@ export interface MemoryOptions {
   readonly limits?: Readonly<Record<string, number | undefined>> | undefined;
 }
 
-class MemoryStatement implements CompiledStatement {
+class MemoryStatement implements DriverStatement {
   readonly sql: string;
   readonly pointer: Pointer;
   readonly isReadOnly: boolean;
@@ -188,7 +188,7 @@ export class MemoryConnection implements SyncConnection {
     return { pointer, tail: heap.uint32(out + 4) };
   }
 
-  run(statement: CompiledStatement, values: readonly RawValue[]): Changes {
+  run(statement: DriverStatement, values: readonly RawValue[]): Changes {
     const { exports: c } = this.#sqlite;
     const { pointer } = this.#resetAndBind(statement, values);
     const before = c.sqlite3_total_changes(this.#db);
@@ -199,7 +199,7 @@ export class MemoryConnection implements SyncConnection {
     return { changes, latestChanges, lastInsertRowid: c.sqlite3_last_insert_rowid(this.#db) };
   }
 
-  rows(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+  rows(statement: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const cursor = this.cursor(statement, values, bigints);
     const rows: RawValue[][] = [];
     try {
@@ -214,7 +214,7 @@ export class MemoryConnection implements SyncConnection {
     return { names: cursor.names, rows };
   }
 
-  cursor(statement: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor {
+  cursor(statement: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor {
     const memoryStatement = this.#resetAndBind(statement, values);
     const { exports: c } = this.#sqlite;
     const { pointer } = memoryStatement;
@@ -323,7 +323,7 @@ export class MemoryConnection implements SyncConnection {
     if (this.#isOpen && this.#statements.delete(pointer)) this.#sqlite.exports.sqlite3_finalize(pointer);
   }
 
-  #resetAndBind(statement: CompiledStatement, values: readonly RawValue[]): MemoryStatement {
+  #resetAndBind(statement: DriverStatement, values: readonly RawValue[]): MemoryStatement {
     const memoryStatement = statement as MemoryStatement;
     this.#sqlite.exports.sqlite3_reset(memoryStatement.pointer);
     memoryStatement.bind(values);

@@ -1,6 +1,6 @@
 /** A statement with node:sqlite's interface. */
 
-import type { ColumnOrigin, CompiledStatement, Cursor, RawValue, SyncConnection } from '../connection.ts';
+import type { ColumnOrigin, DriverStatement, Cursor, RawValue, SyncConnection } from '../connection.ts';
 import { codedError, withApiErrors, invalidStateError, invalidTypeError } from './errors.ts';
 import { orderParameters } from './parameters.ts';
 
@@ -36,7 +36,7 @@ const unsafeIntegerError = (value: bigint): Error =>
 export class StatementSync {
   /** Returns the database's connection, or throws if the database was closed. */
   readonly #connection: () => SyncConnection;
-  readonly #compiled: CompiledStatement;
+  readonly #compiled: DriverStatement;
   #options: StatementOptions;
   #lastValues: readonly RawValue[];
   #isClosed = false;
@@ -46,7 +46,7 @@ export class StatementSync {
   #cursor: Cursor | undefined = undefined;
 
   /** @internal */
-  constructor(key: unknown, connection: () => SyncConnection, compiled: CompiledStatement, options: StatementOptions) {
+  constructor(key: unknown, connection: () => SyncConnection, compiled: DriverStatement, options: StatementOptions) {
     if (key !== INTERNAL)
       throw codedError(Error, 'ERR_ILLEGAL_CONSTRUCTOR', 'statements can be created only with prepare()');
     this.#connection = connection;

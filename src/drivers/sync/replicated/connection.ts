@@ -14,7 +14,7 @@ import {
   SqlFailure,
   sqliteFailure,
   type Changes,
-  type CompiledStatement,
+  type DriverStatement,
   type Cursor,
   type Definition,
   type PartialRows,
@@ -142,7 +142,7 @@ export class ReplicatedConnection implements SyncConnection {
     }
   }
 
-  run(compiled: CompiledStatement, values: readonly RawValue[]): Changes {
+  run(compiled: DriverStatement, values: readonly RawValue[]): Changes {
     const statement = compiled as ReplicatedStatement;
     const { sql, text, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, text, values);
@@ -313,7 +313,7 @@ export class ReplicatedConnection implements SyncConnection {
     throw readOnlyError();
   }
 
-  rows(compiled: CompiledStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
+  rows(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean, limit: number): RowSet {
     const statement = compiled as ReplicatedStatement;
     const { sql, text } = statement;
     if (text.isRead) {
@@ -357,7 +357,7 @@ export class ReplicatedConnection implements SyncConnection {
       : this.#reads.read(read, readKind === 'replica only');
   }
 
-  cursor(compiled: CompiledStatement, values: readonly RawValue[], bigints: boolean): Cursor {
+  cursor(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor {
     const statement = compiled as ReplicatedStatement;
     if (!statement.text.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;

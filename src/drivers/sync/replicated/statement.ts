@@ -6,14 +6,14 @@ import {
   NO_STATEMENT,
   SEVERAL_STATEMENTS,
   type ColumnOrigin,
-  type CompiledStatement,
+  type DriverStatement,
   type RawValue,
 } from '../connection.ts';
 import { parametersOf, expandParameters } from '../parameter-text.ts';
 import type { SchemaCopy } from './schema-copy.ts';
 import { emulatedColumnsOf, changesConnection } from './settings.ts';
 
-export class ReplicatedStatement implements CompiledStatement {
+export class ReplicatedStatement implements DriverStatement {
   readonly sql: string;
   readonly text: StatementText;
   readonly pragma: Pragma | undefined;
@@ -41,7 +41,7 @@ export class ReplicatedStatement implements CompiledStatement {
     this.parameters = compiled?.parameters ?? parametersOf(sql);
   }
 
-  #compile(): CompiledStatement | undefined {
+  #compile(): DriverStatement | undefined {
     if (this.emulatedColumns !== undefined) return undefined;
     // ROLLBACK must work without a leader, when the schema may be unknown. PRAGMAs that change a setting bypass the
     // schema copy too, because SQLite applies them at compile time.

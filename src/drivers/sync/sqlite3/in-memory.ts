@@ -2,7 +2,7 @@
 
 import { nextTurn } from '../../../base/host/index.ts';
 import type { SqlPart } from '../replicated/script.ts';
-import type { Changes, CompiledStatement, RowSet, RawValue } from '../connection.ts';
+import type { Changes, DriverStatement, RowSet, RawValue } from '../connection.ts';
 import type { MemoryConnection } from '../memory/connection.ts';
 import type { AsyncConnection, AsyncCursor } from './connection.ts';
 
@@ -16,7 +16,7 @@ export class AsyncMemoryConnection implements AsyncConnection {
     this.#connection = connection;
   }
 
-  #withStatement<T>({ text }: SqlPart, work: (statement: CompiledStatement) => T): Promise<T> {
+  #withStatement<T>({ text }: SqlPart, work: (statement: DriverStatement) => T): Promise<T> {
     return nextTurn().then(() => {
       const statement = this.#connection.compile(text);
       try {
