@@ -39,7 +39,7 @@ const MUTANTS: Readonly<Record<string, Patch & { readonly route: string; readonl
   'the replay ignores the settings of the connection': {
     route: 'optimistic',
     file: OPTIMISTIC,
-    find: 'isSticky || this.#needsConnection',
+    find: 'hasConnectionState || this.#needsConnection',
     replace: 'this.#needsConnection',
   },
   'a rowid that the application has read is not the one that commits': {
