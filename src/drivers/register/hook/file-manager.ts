@@ -10,7 +10,7 @@ import type * as SyncOptions from '../../sync/replicated/options.ts';
 import { CopyRecord, formerDatabaseAt } from '../copy-record.ts';
 import type { HookReports } from '../evidence.ts';
 import { prefixOf, type ReplicatedFile, type ReplicatedFiles } from '../patterns.ts';
-import type { ThreadMethods, ThreadCallbacks, Operations } from './publisher-thread.ts';
+import type { PublisherMethods, PublisherCallbacks, Operations } from './publisher-thread.ts';
 import { print } from './print.ts';
 
 /** Loads one of our modules on demand. The path is relative to this directory. */
@@ -46,7 +46,7 @@ export class FileManager {
   readonly files: ReplicatedFiles;
   readonly mayDelete: boolean;
   readonly #options: FileManagerOptions;
-  #rpc: Host.Rpc<ThreadMethods> | undefined = undefined;
+  #rpc: Host.Rpc<PublisherMethods> | undefined = undefined;
   readonly #preparedDatabases = new Set<string>();
   readonly #recentFiles = new Map<string, ReplicatedFile>();
   readonly #reported = new Set<string>();
@@ -231,7 +231,7 @@ export class FileManager {
     }
   }
 
-  #start(): Host.Rpc<ThreadMethods> {
+  #start(): Host.Rpc<PublisherMethods> {
     const { files, maxAgeMs, isSupervised } = this.#options;
     const node = (load('../../sync/replicated/options.js') as typeof SyncOptions).withEnvironmentDefaults(
       {},
@@ -239,10 +239,10 @@ export class FileManager {
     );
     if (!isSupervised) (load('../../sync/replicated/node.js') as typeof SyncNode).ensureNodeThread({});
     const { NodeThreads, Rpc } = load('../../../base/host/index.js') as typeof Host;
-    const rpc = new Rpc<ThreadMethods>({ post: (...message) => thread.post(...message) });
+    const rpc = new Rpc<PublisherMethods>({ post: (...message) => thread.post(...message) });
     const thread: Host.Thread = new NodeThreads().start(
       { module: new URL('./publisher-thread.js', import.meta.url).href },
-      { received: rpc.serve<ThreadCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
+      { received: rpc.serve<PublisherCallbacks>({ stop: reason => this.#stop(reason) }), ended: () => {} },
     );
     const start = { patterns: String(files).split(','), local: files.local, node, maxAgeMs, isSupervised };
     rpc.callSync(exitCheck(THREAD_START_MS), 'start', start);

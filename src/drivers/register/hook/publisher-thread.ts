@@ -24,13 +24,13 @@ export type Operations = Pick<
   'prepare' | 'exists' | 'sizeOf' | 'below' | 'delete' | 'restore' | 'refresh' | 'refreshFile' | 'refreshAtExit'
 >;
 
-export interface ThreadMethods {
+export interface PublisherMethods {
   start(start: StartOptions): void;
   /** Rejects with an error whose field `mustStop` is true if the application must not continue. */
   run(operation: keyof Operations, args: readonly unknown[]): Promise<unknown>;
 }
 
-export interface ThreadCallbacks {
+export interface PublisherCallbacks {
   stop(reason: string): void;
 }
 
@@ -42,8 +42,8 @@ async function openPublisher(options: PublishOptions, isSupervised: boolean): Pr
 
 function createRunner(
   { patterns, local, node, maxAgeMs, isSupervised }: StartOptions,
-  parent: Rpc<ThreadCallbacks>,
-): ThreadMethods['run'] {
+  parent: Rpc<PublisherCallbacks>,
+): PublisherMethods['run'] {
   const { address, join = [], secret, secretFile, tls } = node;
   const fencing = fencingOptions(process.env);
   const options: PublishOptions = {
@@ -74,9 +74,9 @@ function createRunner(
 }
 
 export function main(port: ThreadPort): (message: unknown) => void {
-  const parent = new Rpc<ThreadCallbacks>(port);
-  let run: ThreadMethods['run'];
-  return parent.serve<ThreadMethods>({
+  const parent = new Rpc<PublisherCallbacks>(port);
+  let run: PublisherMethods['run'];
+  return parent.serve<PublisherMethods>({
     start: start => void (run = createRunner(start, parent)),
     run: (...call) => run(...call),
   });
