@@ -379,7 +379,7 @@ export class PageStore implements SqlitePages {
     assert(this.#newest === this.committed, 'a copy cannot follow uncommitted versions');
     const { pool } = this;
     const shrinks = size < this.size;
-    // Give the base its own version number: it lacks the in-memory pages, so it is not a complete copy of the new
+    // Give the base its own version number: it omits the in-memory pages, so it is not a complete copy of the new
     // version.
     this.#bases.add(++this.#lastIssuedVersion, stored);
     const version = this.#issueVersion(size);

@@ -285,7 +285,7 @@ export class PageMaintenance {
     logger.error({ error: reason, hint }, 'the page file is damaged');
   }
 
-  /** Whether the other voters lack a majority without this node. They could not remove it, so it must remain able to start. */
+  /** Whether the other voters have no majority without this node. They could not remove it, so it must remain able to start. */
   get #isIndispensable(): boolean {
     const { raft } = this.#loop;
     const voters = raft.configuration.servers.filter(({ role }) => role === 'voter');

@@ -68,6 +68,6 @@ function parseValue({ groups = {} }: RegExpExecArray): string | undefined {
   try {
     return String(JSON.parse(double));
   } catch {
-    return undefined; // A YAML escape that JSON lacks. No address needs one.
+    return undefined; // A YAML escape that JSON does not support. No address needs one.
   }
 }

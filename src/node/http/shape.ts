@@ -32,7 +32,7 @@ export function text(fields: Fields, name: string): string {
 
 /** Returns the string unchanged. Throws Failure if it has an unpaired surrogate, which SQLite would store as U+FFFD. */
 export function wellFormed(value: string): string {
-  // The type definitions for Node.js 20 lack `isWellFormed`.
+  // The type definitions for Node.js 20 omit `isWellFormed`.
   if ((value as unknown as { isWellFormed(): boolean }).isWellFormed()) return value;
   throw new Failure('REQUEST_INVALID', 'a string in the request contains an unpaired surrogate, such as "\\ud83d"');
 }

@@ -75,7 +75,7 @@ export class RestorePointServer {
     try {
       return new QueryThread(this.host, this.#cache, this.#setup, this.#directory, forget).ready;
     } catch (error) {
-      // Fall back to this thread if the process is not allowed to start threads, or its bundle lacks the thread's file.
+      // Fall back to this thread if the process is not allowed to start threads, or its bundle omits the thread's file.
       if (!(error instanceof DqliteError)) throw error;
       const started = this.#startInThisThread();
       started.catch(forget);

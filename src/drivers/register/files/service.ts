@@ -149,7 +149,7 @@ export class FileService {
       connect: () => options.connect(databaseOf(options.application), epoch),
       changed: () => this.#reportConcerns(),
     });
-    // Wake the import loop when the instance ends, because it may have failed for lack of an import.
+    // Wake the import loop when the instance ends: a missing import may have made it fail.
     signal.addEventListener('abort', () => this.#wake());
     await session.open();
     await options.record.recordBaselines(this.#globs);
