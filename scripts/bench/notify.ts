@@ -8,7 +8,7 @@ import pg from 'pg';
 import { connect } from '../../src/client/index.ts';
 import { ROOT } from '../../test/support/paths.ts';
 import { startCluster } from './cluster.ts';
-import { interleave, repeat, type Benchmark, type Limit } from './plan.ts';
+import { interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { newFolder } from './servers.ts';
 import { describeRounds, medianCell, percentile } from './tables.ts';
@@ -113,12 +113,12 @@ export const notify: Benchmark = {
       systems.push(await startOurs('baseline', newFolder(directory, 'baseline'), plan.baseline));
     const programs = postgresPrograms();
     if (programs !== undefined) systems.push(await startTheirs(programs, newFolder(directory, 'postgres')));
-    for (const { workloads } of systems) {
+    await warmUpInTurns(systems, plan['warm-up'], async ({ workloads }, calls) => {
       const sends = Object.values(workloads);
       // Code that runs once per commit gets warm only with one sender, because concurrent senders share commits.
-      await measureTurn(sends[0]!, 1, { calls: plan['warm-up'] });
-      for (const send of sends) await measureTurn(send, Math.max(...SENDERS), { calls: plan['warm-up'] });
-    }
+      await measureTurn(sends[0]!, 1, { calls });
+      for (const send of sends) await measureTurn(send, Math.max(...SENDERS), { calls });
+    });
     const table = [['transaction', 'senders', ...systems.flatMap(({ name }) => [`${name}/s`, `${name}, ms`])]];
     for (const workload of Object.keys(systems[0]!.workloads)) {
       for (const senders of SENDERS) {

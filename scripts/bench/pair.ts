@@ -3,7 +3,7 @@
 import path from 'node:path';
 import { connect } from '../../src/client/index.ts';
 import { startCluster } from './cluster.ts';
-import { interleave, repeat, type Benchmark, type Limit } from './plan.ts';
+import { interleave, repeat, warmUpInTurns, type Benchmark, type Limit } from './plan.ts';
 import { describeRounds, medianCell, ratioCell } from './tables.ts';
 
 const ROW = 'x'.repeat(100);
@@ -21,8 +21,10 @@ export const pair: Benchmark = {
       await db.exec('CREATE TABLE t (v TEXT)');
       const insert = async (callers: number, limit: Limit): Promise<number> =>
         (await repeat(callers, limit, () => db.exec('INSERT INTO t VALUES (?)', [ROW]))).rate;
-      for (const callers of [1, Math.max(...plan.callers)]) await insert(callers, { calls: plan['warm-up'] });
       sides.push(insert);
+    }
+    for (const callers of [1, Math.max(...plan.callers)]) {
+      await warmUpInTurns(sides, plan['warm-up'], (insert, calls) => insert(callers, { calls }));
     }
     const table = [['callers', 'two nodes/s', 'three nodes/s', 'two : three']];
     for (const callers of plan.callers) {

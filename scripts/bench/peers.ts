@@ -9,7 +9,7 @@ import type { ApplicationRequest, Turn } from './application-load.ts';
 import { APPLICATION_WORKLOADS, type ApplicationWorkload } from './applications.ts';
 import type { Route } from './cluster.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, type Benchmark, type Limit, type Plan } from './plan.ts';
+import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Limit, type Plan } from './plan.ts';
 import { postgresPrograms, startPostgres } from './postgres.ts';
 import { scriptPath, startCpuClocks } from './processes.ts';
 import type { RelayRequest } from './relay.ts';
@@ -143,16 +143,15 @@ async function measureStage(directory: string, stage: Stage, plan: Plan): Promis
       const own = workloads.filter(workload => runs(setup.name, workload, stage));
       const isMeasuredCold = cold.length > 0 && runs(setup.name, 'cold', stage);
       if (own.length === 0 && !isMeasuredCold) continue;
-      console.error(`${stage.name}: starting and warming up ${setup.name}`);
+      console.error(`${stage.name}: starting ${setup.name}`);
       const server = await setup.start(newFolder(directory, setup.name), route);
       const port = Number(server.address.split(':')[1]);
       const side = new Side(setup, server, `127.0.0.1:${delay === 'delay-all' ? await route!(port) : port}`);
       sides.push(side);
       await side.run('read', 1, { calls: 0 }); // waits until the tables exist
-      const first = isMeasuredCold ? await side.measure('insert', 1, COLD_SECONDS) : undefined;
-      if (first !== undefined) cold[0]!.turns[side.name] = [first];
-      await warmUp(side, own, stage, plan, first?.calls ?? 0);
+      if (isMeasuredCold) cold[0]!.turns[side.name] = [await side.measure('insert', 1, COLD_SECONDS)];
     }
+    await warmUpInTurns(sides, plan['warm-up'], (side, calls) => warmUp(side, stage, plan, calls));
     await relay?.ask({ roundTripMs: ROUND_TRIP_MS });
     for (let round = 0; round < plan.rounds; round++) {
       console.error(`round ${round + 1}/${plan.rounds}: ${stage.name}`);
@@ -177,15 +176,9 @@ async function measureStage(directory: string, stage: Stage, plan: Plan): Promis
  * share commits, so a cluster first gets the calls as one caller's INSERTs. Each workload then gets as many calls,
  * from the most callers. That also opens and prepares every connection.
  */
-async function warmUp(
-  side: Side,
-  workloads: ApplicationWorkload[],
-  stage: Stage,
-  plan: Plan,
-  inserted: number,
-): Promise<void> {
-  const warmUpCalls = plan['warm-up'];
-  if (workloads.some(workload => workload !== 'read')) await side.run('insert', 1, { calls: warmUpCalls - inserted });
+async function warmUp(side: Side, stage: Stage, plan: Plan, warmUpCalls: number): Promise<void> {
+  const workloads = stage.workloads.filter(workload => runs(side.name, workload, stage));
+  if (workloads.some(workload => workload !== 'read')) await side.run('insert', 1, { calls: warmUpCalls });
   // The same holds for the round trips that confirm leadership.
   if (workloads.includes('read') || workloads.includes('beside')) await side.run('read', 1, { calls: warmUpCalls });
   for (const workload of workloads) {

@@ -57,6 +57,7 @@ export interface Limit {
 }
 
 export const MAX_CALLERS = 64;
+const WARM_UP_CALLS_PER_TURN = 500;
 
 export function selected<Name extends string>(all: readonly Name[], wanted: readonly string[]): Name[] {
   return all.filter(name => wanted.includes(name));
@@ -80,6 +81,19 @@ export async function interleave<Side, Turn>(
     for (const side of inTurnOrder(sides, round)) turns[sides.indexOf(side)]!.push(await measure(side));
   }
   return turns;
+}
+
+/**
+ * Splits `calls` into turns, so that no side is idle while the others warm up. V8 shrinks the heap of an idle process and
+ * discards some optimized code, which would favor the side that warms up last.
+ */
+export async function warmUpInTurns<Side>(
+  sides: readonly Side[],
+  calls: number,
+  run: (side: Side, calls: number) => Promise<unknown>,
+): Promise<void> {
+  const rounds = Math.ceil(calls / WARM_UP_CALLS_PER_TURN);
+  await interleave(sides, rounds, side => run(side, Math.ceil(calls / rounds)));
 }
 
 /** Each caller makes one call after another. `rate` is in calls per second. */

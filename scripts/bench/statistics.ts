@@ -25,6 +25,7 @@ const SKIPPED: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     measure: 'work()',
     untilSendable: 'callback',
   },
+  'core/sqlite/sqlite.js': { elapsedMs: '0' },
   'core/sqlite/statement.js': { '#collectCounts': '' },
 };
 

@@ -9,7 +9,7 @@ import { pathToFileURL } from 'node:url';
 import { ROOT } from '../../test/support/paths.ts';
 import { freePort } from '../../test/support/ports.ts';
 import { LoadProcess } from './load-process.ts';
-import { inTurnOrder, selected, type Benchmark, type Plan } from './plan.ts';
+import { inTurnOrder, selected, warmUpInTurns, type Benchmark, type Plan } from './plan.ts';
 import { scriptPath } from './processes.ts';
 import { newFolder } from './servers.ts';
 import type { SyncRequest } from './sync-load.ts';
@@ -92,15 +92,17 @@ async function measureSync(directory: string, plan: Plan): Promise<Tables> {
     for (const side of selected(SYNC_SIDES, ['ours', ...plan.sides])) {
       const library = libraryOf(side, plan.baseline);
       if (library === undefined) continue;
-      console.error(`sync: starting and warming up ${side}`);
+      console.error(`sync: starting ${side}`);
       const applications = await start(directory, side, library);
       started.push(...applications);
       await Promise.all(applications.map(application => application.ask({ workload: 'read', calls: 0 })));
       sides.push([side, applications[0]!]);
-      for (const workload of workloads) {
-        await applications[0]!.ask({ workload, calls: plan['warm-up'] / SYNC_WORKLOADS[workload].weight });
-      }
     }
+    await warmUpInTurns(sides, plan['warm-up'], async ([, application], calls) => {
+      for (const workload of workloads) {
+        await application.ask({ workload, calls: calls / SYNC_WORKLOADS[workload].weight });
+      }
+    });
     for (let round = 0; round < plan.rounds; round++) {
       console.error(`round ${round + 1}/${plan.rounds}: sync`);
       for (const { workload, turns } of cases) {
