@@ -4,6 +4,7 @@
  * time on any node, so a deposed leader may finish its cycle.
  */
 
+import { delayOf } from '../../../base/lib/backoff.ts';
 import type { ArchiveReport } from '../../../client/cluster/index.ts';
 import { DqliteError, messageOf } from '../../../base/lib/errors.ts';
 import type { Finding } from '../../../base/lib/finding.ts';
@@ -76,7 +77,7 @@ export class ArchiveMaintenance {
   #nextHourlyMs = 0;
   #retryUnreadableMs = 0;
   #busyUntilMs = 0;
-  #failure: { readonly message: string; readonly sinceMs: number; readonly pauseMs: number } | undefined = undefined;
+  #failure: { readonly message: string; readonly sinceMs: number; readonly count: number } | undefined = undefined;
   /** Why the archive cannot use format 2 yet. */
   #formatUpgradeBlocker: string | undefined = undefined;
 
@@ -179,15 +180,15 @@ export class ArchiveMaintenance {
       this.#failure = undefined;
     } catch (error) {
       const [message, nowMs] = [messageOf(error), clock.monotonicMs()];
-      const { sinceMs = nowMs, pauseMs = MIN_PAUSE_MS / 2 } = this.#failure ?? {};
+      const { sinceMs = nowMs, count = 0 } = this.#failure ?? {};
       if (!this.#isStopped && message !== this.#failure?.message) {
         const hint = error instanceof DqliteError ? error.hint : undefined;
         logger.warn({ error: message, hint }, 'archive maintenance failed: retrying');
       }
       // A missing base snapshot is urgent, because nothing after a gap can be restored without it.
       const maxMs = this.#wantedSnapshotIndex === undefined ? MAX_PAUSE_MS : MINUTE_MS;
-      this.#failure = { message, sinceMs, pauseMs: Math.min(maxMs, 2 * pauseMs) };
-      this.#nextMs = nowMs + this.#failure.pauseMs;
+      this.#failure = { message, sinceMs, count: count + 1 };
+      this.#nextMs = nowMs + delayOf({ firstMs: MIN_PAUSE_MS, maxMs }, count);
     } finally {
       packer.close();
     }
