@@ -1,8 +1,8 @@
 /** Patterns of database names: `*` matches any number of characters, and `?` matches one. */
 
+import { INTERNAL_PREFIX } from './internal-databases.ts';
+
 const MAX_PATTERN_LENGTH = 511;
-/** The name prefix of the internal databases that hold permissions, epochs and replicated files. */
-const INTERNAL_PREFIX = 'dqlite-node-';
 
 /** Returns what is wrong with a pattern, or undefined. */
 export function patternError(pattern: unknown): string | undefined {

@@ -6,6 +6,7 @@
  * guarantees that no client sees a change before it is committed, and that no committed change is undone.
  */
 
+import { EPOCHS_DATABASE, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import type { Clock, Logger, Threads } from '../../base/host/types.ts';
 import type { Epoch } from '../../protocol/lease/index.ts';
 import { assert } from '../../base/lib/assert.ts';
@@ -46,9 +47,8 @@ import { isLast, SplitTransactions } from './database/batch-slice.ts';
 import type { SharedReaders } from './database/shared-readers.ts';
 import { Proposer } from './database/proposer.ts';
 import { CommittedReceipts } from './database/receipts.ts';
-import { isSystemDatabase, Permissions, PERMISSIONS_DATABASE } from './permissions.ts';
+import { isSystemDatabase, Permissions } from './permissions.ts';
 import { Epochs } from './epochs.ts';
-import { EPOCHS_DATABASE } from './system-database.ts';
 import { ReadRunners } from './runners/read-runners.ts';
 import { WriteRunners } from './runners/write-runners.ts';
 import { Session, type Dialect } from './session/session.ts';

@@ -3,12 +3,13 @@
  * which it reloads after each commit to that database.
  */
 
+import { EPOCHS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { epochText, type Assignment, type Epoch } from '../../protocol/lease/index.ts';
 import { SQLITE_PERM_FENCED } from '../../base/lib/sqlite-codes.ts';
 import { SqlError } from '../sqlite/index.ts';
 import { notLeader } from './failure.ts';
 import type { PermissionEngine } from './permissions.ts';
-import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
+import { readTexts } from './system-database.ts';
 
 const UNASSIGNED: Assignment = { epoch: 0, address: '', supervisor: '' };
 

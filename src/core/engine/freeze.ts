@@ -1,5 +1,6 @@
 /** Freezes and unfreezes databases, and deletes frozen databases (design rules, "Frozen databases"). */
 
+import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import { SQLITE_CANTOPEN, SQLITE_ERROR } from '../../base/lib/sqlite-codes.ts';
@@ -7,7 +8,7 @@ import { SqlError } from '../sqlite/index.ts';
 import type { Engine } from './engine.ts';
 import type { DoneCallback } from './interfaces.ts';
 import { PERMISSION_TABLES } from './permission-change.ts';
-import { isSystemDatabase, PERMISSIONS_DATABASE } from './permissions.ts';
+import { isSystemDatabase } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
 import { bytesKey } from './text/sql-text.ts';
 

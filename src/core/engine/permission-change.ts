@@ -1,9 +1,10 @@
 /** Changes the grants, in one transaction of their database (`permissions.ts`). */
 
+import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { quoteText } from '../../base/sql/quote.ts';
 import type { Engine } from './engine.ts';
 import type { DoneCallback } from './interfaces.ts';
-import { PERMISSIONS_DATABASE, type PermissionGrant } from './permissions.ts';
+import { type PermissionGrant } from './permissions.ts';
 import { writeAsNode } from './system-write.ts';
 
 export type PermissionChange =

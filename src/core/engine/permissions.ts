@@ -7,23 +7,18 @@
  * Sessions cache their level, so requests need no lookup (`Session.permissionsChanged`).
  */
 
+import { EPOCHS_DATABASE, FILES_PREFIX, PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { decodeUtf8, encodeUtf8 } from '../../base/lib/bytes.ts';
 import { SQLITE_PERM, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import { SqlError, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 import { noDatabase } from './failure.ts';
-import { EPOCHS_DATABASE, readTexts } from './system-database.ts';
+import { readTexts } from './system-database.ts';
 import { bytesKey, keyBytes } from './text/sql-text.ts';
 import type { EngineBase } from './interfaces.ts';
 
-/** The name of the database with the grants. Administrators can read it. Only `changePermissions` writes to it. */
-export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
-
 /** Whether only the node writes to a database. Administrators can read it. */
 export const isSystemDatabase = (key: string): boolean => key === PERMISSIONS_DATABASE || key === EPOCHS_DATABASE;
-
-/** The name prefix of the databases of `run --replicate-files`. They contain an application's keys, so only owners have access. */
-const FILES_PREFIX = 'dqlite-node-files-';
 
 /** The identity of anyone who authenticates as a member. It has all permissions. */
 export const MEMBER = 'member';

@@ -4,9 +4,6 @@ import { SQLITE_DONE, SQLITE_ROW } from '../../base/lib/sqlite-codes.ts';
 import { SqlConnection, type Sqlite } from '../sqlite/index.ts';
 import type { ReplicatedDatabase } from './database/database.ts';
 
-/** The database with the epoch of each supervised application. Only `advanceEpoch` writes to it. */
-export const EPOCHS_DATABASE = 'dqlite-node-run';
-
 /** Runs a query on the committed version, and returns its values as text. Throws SqlError. */
 export function readTexts(sqlite: Sqlite, { store }: ReplicatedDatabase, sql: string, columns: number): string[][] {
   const connection = new SqlConnection(sqlite, store, 'shared');

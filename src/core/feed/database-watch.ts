@@ -3,7 +3,8 @@
  * It opens no database and retains no version.
  */
 
-import { keyBytes, notLeader, PERMISSIONS_DATABASE, SqlError } from '../engine/index.ts';
+import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
+import { keyBytes, notLeader, SqlError } from '../engine/index.ts';
 import { decodeUtf8 } from '../../base/lib/bytes.ts';
 import { parsePosition, type DatabaseChanges, type DatabaseWatchOptions } from '../../protocol/feed-position.ts';
 import type { FeedPosition } from '../../protocol/feed-position.ts';

@@ -3,8 +3,9 @@
  * "Permissions" and "Frozen databases").
  */
 
+import { PERMISSIONS_DATABASE } from '../../base/lib/internal-databases.ts';
 import { changeFreeze, changePermissions, EVERYBODY, FREEZE_KINDS, MEMBER, nameError } from '../engine/index.ts';
-import { PERMISSIONS, PERMISSIONS_DATABASE } from '../engine/index.ts';
+import { PERMISSIONS } from '../engine/index.ts';
 import type { FreezeChange, PermissionGrant, PermissionChange, PermissionState } from '../engine/index.ts';
 import { encodeUtf8 } from '../../base/lib/bytes.ts';
 import { messageOf } from '../../base/lib/errors.ts';

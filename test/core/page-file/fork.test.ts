@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { mock, test } from 'node:test';
+import { PERMISSIONS_DATABASE } from '../../../src/base/lib/internal-databases.ts';
 import { forkInstantly } from '../../../src/recovery/index.ts';
-import { PERMISSIONS_DATABASE } from '../../../src/core/engine/index.ts';
 import { SQLITE_CANTOPEN, SQLITE_FULL, SQLITE_PERM } from '../../../src/base/lib/sqlite-codes.ts';
 import { PageStorage } from '../../../src/core/log/page-storage.ts';
 import { PAGE_SIZE } from '../../../src/core/pages/index.ts';

@@ -1,0 +1,9 @@
+/** The names of the databases that the package itself uses. Clusters store them, so they must not change. */
+
+export const INTERNAL_PREFIX = 'dqlite-node-';
+/** Holds the grants. Administrators can read it. Only `changePermissions` writes to it. */
+export const PERMISSIONS_DATABASE = 'dqlite-node-rights';
+/** The database with the epoch of each supervised application. Only `advanceEpoch` writes to it. */
+export const EPOCHS_DATABASE = 'dqlite-node-run';
+/** Precedes an application's name in the database of `run --replicate-files`. It contains keys, so only owners have access. */
+export const FILES_PREFIX = 'dqlite-node-files-';
