@@ -338,7 +338,7 @@ export class Engine implements DatabaseEngine<ReplicatedDatabase>, SessionEngine
   whenSendable(callback: DoneCallback): void {
     if (this.#state !== 'leading') callback(notLeader());
     else if (this.#replicator!.hasLease()) callback(undefined);
-    else this.#replicator!.confirmLeadership(leads => callback(leads ? undefined : notLeader()));
+    else this.#replicator!.confirmLeadership((isLeader, nowMs) => callback(isLeader ? undefined : notLeader(), nowMs));
   }
 
   /** Runs a read of the committed version, possibly in parallel with a leadership check (design rules, "When a response may leave"). */

@@ -4,7 +4,7 @@ export { ReplicatedDatabase } from './database/database.ts';
 export { nameError } from './database/catalog.ts';
 export { advanceEpoch } from './epoch-change.ts';
 export { Engine } from './engine.ts';
-export type { ProposedCommand, ObstacleKind, Replicator } from './interfaces.ts';
+export type { LeadershipCallback, ProposedCommand, ObstacleKind, Replicator } from './interfaces.ts';
 export { executionRequest, type ResponseSink, type ExecutionMode, type RowSource } from './request.ts';
 export type { Parameters, BoundValue } from './rows/json/parameters.ts';
 export type { StatementDescription } from './rows/form.ts';

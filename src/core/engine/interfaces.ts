@@ -20,8 +20,9 @@ import type { StatisticsStore } from './statistics/store.ts';
 import type { UnreadResponses } from './unread.ts';
 import type { LockOwner, WriteLock } from './database/write-lock.ts';
 
-/** Called with an error, or with undefined on success. */
-export type DoneCallback = (error: SqlError | undefined) => void;
+/** Called with an error, or with undefined on success. Callbacks that run together can share one clock read, `nowMs`. */
+export type DoneCallback = (error: SqlError | undefined, nowMs?: number) => void;
+export type LeadershipCallback = (isLeader: boolean, nowMs?: number) => void;
 
 // --- Outside the engine -----------------------------------------------------------------------------------------
 
@@ -47,7 +48,7 @@ export interface Replicator {
   /** Whether a lease proves that this node is the leader. */
   hasLease(): boolean;
   /** Reports, possibly synchronously, whether this node was the leader at some point after the call. */
-  confirmLeadership(confirmed: (leads: boolean) => void): void;
+  confirmLeadership(confirmed: LeadershipCallback): void;
   /**
    * Runs a read of committed data, possibly while contacting other members. Their replies count toward the first
    * `confirmLeadership` call during the read.
@@ -157,8 +158,8 @@ export interface StreamEngine {
 /** The part of a response that its row stream uses. */
 export interface StreamResponse {
   readonly meter: { fail(): void };
-  /** Calls back, possibly synchronously, when the first rows may be sent. */
-  whenSendable(callback: DoneCallback): void;
+  /** Calls back, possibly synchronously, when the first rows may be sent. Passing `nowMs` saves a clock read. */
+  whenSendable(callback: DoneCallback, nowMs?: number): void;
   /** Ends the request, because the client has all rows or wants no more. */
   end(): void;
 }

@@ -1,5 +1,6 @@
 /** Requests that the consensus core finishes later: confirmations of leadership, membership changes and handovers. */
 
+import { type LeadershipCallback } from '../engine/index.ts';
 import {
   READ_PATIENCE_MS,
   type MembershipChange,
@@ -16,7 +17,7 @@ export type FinishCallback = (error: RaftErrorCode | undefined) => void;
 
 /** Reads that wait for the same confirmation. */
 interface Round {
-  readonly reads: ((leads: boolean) => void)[];
+  readonly reads: LeadershipCallback[];
   isOver: boolean;
 }
 
@@ -26,7 +27,7 @@ export class CoreRequests {
   readonly #callbacks = new Map<RequestId, FinishCallback>();
   #lastId: RequestId = 0;
   /** Reads from this event loop turn that are waiting for a leadership confirmation. */
-  #reads: ((leads: boolean) => void)[] = [];
+  #reads: LeadershipCallback[] = [];
   /** The number of read requests that the core has not answered yet. */
   #unconfirmedCount = 0;
   #hasProbeTimer = false;
@@ -54,7 +55,7 @@ export class CoreRequests {
   }
 
   /** Combines the reads of one turn of the event loop into one request, which costs one round of probes. */
-  confirmLeadership(confirmed: (leads: boolean) => void): void {
+  confirmLeadership(confirmed: LeadershipCallback): void {
     const early = this.#earlyRound;
     this.#earlyRound = undefined;
     if (early?.isOver === false) {
@@ -94,7 +95,8 @@ export class CoreRequests {
     const request = this.#register(error => {
       this.#unconfirmedCount--;
       round.isOver = true;
-      for (const confirmed of round.reads) confirmed(error === undefined);
+      const nowMs = this.#loop.clock.monotonicMs();
+      for (const confirmed of round.reads) confirmed(error === undefined, nowMs);
     });
     this.#loop.step({ kind: 'read', request });
     this.#scheduleProbeTimeout();

@@ -10,7 +10,13 @@
 
 import type { Clock, Connection, Host, Logger, Random, Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
-import { leadershipLost, type ProposedCommand, type Engine, type Replicator } from '../engine/index.ts';
+import {
+  leadershipLost,
+  type Engine,
+  type LeadershipCallback,
+  type ProposedCommand,
+  type Replicator,
+} from '../engine/index.ts';
 import type { Log, ReceivedSnapshot } from '../log/index.ts';
 import { PeerWarnings, type PeerInbound, type Peers, type SnapshotReceiver } from '../peers/index.ts';
 import {
@@ -281,7 +287,7 @@ export class Replica implements Replicator, CoreLoop {
     return this.raft.hasLease(this.clock.monotonicMs());
   }
 
-  confirmLeadership(confirmed: (leads: boolean) => void): void {
+  confirmLeadership(confirmed: LeadershipCallback): void {
     this.#requests.confirmLeadership(confirmed);
   }
 

@@ -53,6 +53,20 @@ test('pipelined reads wait for leadership confirmation and fail if it fails', as
   world.close();
 });
 
+test('a read that fails before it runs does not count the idle time before it as a wait', async () => {
+  const world = await EngineWorld.create();
+  const reader = world.connect('x');
+  world.lease = false;
+  for (const values of [[1], [1, 2], [1]]) {
+    world.clock.pass(500);
+    reader.send(requests.querySql('SELECT ?', ...values));
+    world.clock.pass(10);
+    world.confirm(true);
+  }
+  assert.deepEqual(await timesOf(world, 'SELECT ?'), [3, 1, 0, 0, 30]);
+  world.close();
+});
+
 test('a read that is canceled on a runner counts as an error, with the time that it has run', async () => {
   const world = await EngineWorld.withRunners();
   const reader = world.connect('x');

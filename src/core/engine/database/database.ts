@@ -349,6 +349,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     const { committed } = this.store;
     this.acknowledgedVersion = committed;
     const responses = this.#waitingResponses;
+    const nowMs = this.#engine.clock.monotonicMs();
     for (
       let response = responses.peek();
       response !== undefined && response.version <= committed;
@@ -356,7 +357,7 @@ export class ReplicatedDatabase implements GroupDatabase, ClosableDatabase {
     ) {
       responses.shift();
       this.#engine.proposer.responseWaitedForCommit();
-      if (response.isCreator) response.callback(undefined);
+      if (response.isCreator) response.callback(undefined, nowMs);
       else this.#engine.whenSendable(response.callback);
     }
     this.barrier.afterCommit();

@@ -139,7 +139,7 @@ export class ClientState implements ClientCounters {
    * (`ReplicatedDatabase.whenSendable`). Local reads see only committed data and need no confirmation of leadership. An
    * optimistic transaction is confirmed by its COMMIT.
    */
-  whenSendable(version: number, isCreator: boolean, sendable: DoneCallback): void {
+  whenSendable(version: number, isCreator: boolean, sendable: DoneCallback, nowMs?: number): void {
     const { meter } = this;
     const callback = meter?.untilSendable(sendable) ?? sendable;
     const isPrivate = this.optimistic !== undefined && version === 0;
@@ -149,7 +149,7 @@ export class ClientState implements ClientCounters {
       if (version > this.database.store.committed) this.database.respondsEarly = false;
       this.#confirmation().whenSendable(version, callback);
     }
-    meter?.waitUnlessSendable();
+    meter?.waitUnlessSendable(nowMs);
   }
 
   requestStarts(): void {

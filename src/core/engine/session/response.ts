@@ -246,7 +246,7 @@ export class PendingResponse implements StreamResponse {
     return this.#undoCount !== database.undoCount && this.#version > database.store.committed;
   }
 
-  whenSendable(callback: DoneCallback): void {
+  whenSendable(callback: DoneCallback, nowMs?: number): void {
     const { database, engine } = this.#client;
     if (this.#isUndone) {
       // Rows from a runner can arrive after their version was undone.
@@ -256,7 +256,7 @@ export class PendingResponse implements StreamResponse {
     }
     const stream = this.#stream!;
     if (this.#version <= database.store.committed) {
-      this.#client.whenSendable(this.#version, false, callback);
+      this.#client.whenSendable(this.#version, false, callback, nowMs);
       return;
     }
     stream.isHeldBack = true;

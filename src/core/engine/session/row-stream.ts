@@ -82,10 +82,12 @@ export class RowProducer implements RowSource, VersionHolder {
   }
 
   whenSendable(callback: DoneCallback): void {
+    // If this thread has just produced the rows, the wait starts where the statement's timing ended.
+    const nowMs = this.#hasRows ? this.#cursor?.statement.connection.sqlite.timedUntilMs : undefined;
     this.#rows.whenFilled(() => {
       // Send the time limit error without waiting for a commit. If leadership were lost during the wait, the client
       // would get "not leader" instead and retry the statement.
-      if (this.#revealsData && !this.#rows.isInterrupted) this.#response.whenSendable(callback);
+      if (this.#revealsData && !this.#rows.isInterrupted) this.#response.whenSendable(callback, nowMs);
       else callback(undefined);
     });
   }

@@ -18,7 +18,7 @@ export interface ScriptWork {
   readonly samples: number[];
 }
 
-type Callback = (error: SqlError | undefined) => void;
+type Callback = (error: SqlError | undefined, nowMs?: number) => void;
 
 const SAMPLE_SIZE = 8;
 /** The maximum number of a script's statements for which a meter caches the statistics entry. */
@@ -132,11 +132,12 @@ export class StatementMeter {
     this.#waitsSinceMs = nowMs ?? this.#store.clock.monotonicMs();
   }
 
-  resume(): void {
+  resume(nowMs?: number): void {
     const reason = this.#waitsFor;
     if (reason === undefined) return;
     this.#waitsFor = undefined;
-    const ms = this.#store.clock.monotonicMs() - this.#waitsSinceMs;
+    // A wait can start after the shared clock read, in an earlier callback of the same commit.
+    const ms = Math.max(0, (nowMs ?? this.#store.clock.monotonicMs()) - this.#waitsSinceMs);
     if (reason === 'lock') this.#lockWaitMs += ms;
     else if (reason === 'runner') this.#executionMs += ms;
     else if (this.#entry === undefined) this.#commitWaitMs += ms;
@@ -146,17 +147,17 @@ export class StatementMeter {
   /** Wraps the callback of a `whenSendable` call. `waitUnlessSendable` must follow that call. */
   untilSendable(callback: Callback): Callback {
     this.#isSendable = false;
-    return error => {
+    return (error, nowMs) => {
       this.#isSendable = true;
-      if (this.#waitsFor === 'commit') this.resume();
+      if (this.#waitsFor === 'commit') this.resume(nowMs);
       if (error !== undefined) this.fail();
       callback(error);
     };
   }
 
   /** Starts timing a commit wait, unless the response was already sent (which saves clock reads) or a runner is still working. */
-  waitUnlessSendable(): void {
-    if (!this.#isSendable && this.#waitsFor !== 'runner') this.wait('commit');
+  waitUnlessSendable(nowMs?: number): void {
+    if (!this.#isSendable && this.#waitsFor !== 'runner') this.wait('commit', nowMs);
   }
 
   // --- Outcome --------------------------------------------------------------------------------------------------
