@@ -14,7 +14,7 @@ const QUICK = [
   'test/client/types',
   'test/node/cluster/membership',
   'test/docs/docs.',
-  'test/core/engine/answers',
+  'test/core/engine/responses',
   'test/core/engine/locking',
   'test/docs/headline-figures.',
   'test/node/http/tls',

@@ -11,7 +11,7 @@ import { run } from '../support/child.ts';
 type Mutant = readonly [what: string, file: string, find: string, replace: string, test: string];
 
 const TESTS = [
-  'test/simulation/archive-upkeep',
+  'test/simulation/archive-maintenance',
   'test/simulation/archive-clocks',
   'test/simulation/archive-reading',
   'test/simulation/archive-pages',

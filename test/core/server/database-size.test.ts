@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { fails } from '../support/client/connection.ts';
-import { ask } from '../support/http/http.ts';
-import { TestNode } from '../support/cluster/node.ts';
+import { fails } from '../../support/client/connection.ts';
+import { ask } from '../../support/http/http.ts';
+import { TestNode } from '../../support/cluster/node.ts';
 
 const MIB = 1024 * 1024;
 const FULL = /would exceed 4194304 bytes \(maxDatabaseBytes\)/;

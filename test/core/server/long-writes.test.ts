@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { connect, DqliteError, type Client } from '../../src/client/index.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { within } from '../support/wait.ts';
+import { connect, DqliteError, type Client } from '../../../src/client/index.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { within } from '../../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s)';
 /** Each never ends by itself. The first one changes pages all the time, the second one never gives a row. */

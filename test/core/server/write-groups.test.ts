@@ -5,10 +5,10 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import { FileError } from '../../src/base/host/types.ts';
-import { Failure, fails, requests, type Connection, type Plain } from '../support/client/connection.ts';
-import { breakSqlite, smallLimits, TestNode } from '../support/cluster/node.ts';
-import { turns, until } from '../support/wait.ts';
+import { FileError } from '../../../src/base/host/types.ts';
+import { Failure, fails, requests, type Connection, type Plain } from '../../support/client/connection.ts';
+import { breakSqlite, smallLimits, TestNode } from '../../support/cluster/node.ts';
+import { turns, until } from '../../support/wait.ts';
 
 let server: TestNode;
 before(async () => {

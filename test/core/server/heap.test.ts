@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { defaultEngineOptions } from '../../src/core/engine/index.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { until } from '../support/wait.ts';
+import { defaultEngineOptions } from '../../../src/core/engine/index.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
 const HEAP = 32 * MIB;

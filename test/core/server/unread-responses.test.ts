@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { begin } from '../support/http/http.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { until } from '../support/wait.ts';
+import { begin } from '../../support/http/http.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
 /** More than the operating system takes for a client that does not read. */

@@ -5,9 +5,9 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { NODE_ID, TestNode } from '../support/cluster/node.ts';
-import { turns, until } from '../support/wait.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { NODE_ID, TestNode } from '../../support/cluster/node.ts';
+import { turns, until } from '../../support/wait.ts';
 
 let server: TestNode;
 before(async () => {

@@ -5,9 +5,9 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { EXTENSION_ID, feature } from '../../src/protocol/wire/index.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
+import { EXTENSION_ID, feature } from '../../../src/protocol/wire/index.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
 
 let server: TestNode;
 before(async () => {

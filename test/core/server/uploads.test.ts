@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
-import { UPLOAD_CHUNK_BYTES } from '../../src/core/engine/index.ts';
-import { encodeUtf8 } from '../../src/base/lib/bytes.ts';
-import { EXTENSION_ID, feature, uploadOption } from '../../src/protocol/wire/index.ts';
-import { ask } from '../support/http/http.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { until } from '../support/wait.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
+import { UPLOAD_CHUNK_BYTES } from '../../../src/core/engine/index.ts';
+import { encodeUtf8 } from '../../../src/base/lib/bytes.ts';
+import { EXTENSION_ID, feature, uploadOption } from '../../../src/protocol/wire/index.ts';
+import { ask } from '../../support/http/http.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { until } from '../../support/wait.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
 
 const MIB = 1024 * 1024;
 const ROWS =

@@ -5,10 +5,10 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import type { Session } from '../../src/core/engine/index.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { breakSqlite, smallLimits, TestNode } from '../support/cluster/node.ts';
-import { turns, until } from '../support/wait.ts';
+import type { Session } from '../../../src/core/engine/index.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { breakSqlite, smallLimits, TestNode } from '../../support/cluster/node.ts';
+import { turns, until } from '../../support/wait.ts';
 
 const IDLE_MS = 30_000;
 /** Longer than the pause between two looks at idle transactions. */

@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqlError, type Session } from '../../src/core/engine/index.ts';
-import { EXTENSION_ID, feature, type WireRequest } from '../../src/protocol/wire/index.ts';
-import { ask } from '../support/http/http.ts';
-import { NODE_ID, TestNode } from '../support/cluster/node.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { until } from '../support/wait.ts';
+import { SqlError, type Session } from '../../../src/core/engine/index.ts';
+import { EXTENSION_ID, feature, type WireRequest } from '../../../src/protocol/wire/index.ts';
+import { ask } from '../../support/http/http.ts';
+import { NODE_ID, TestNode } from '../../support/cluster/node.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { until } from '../../support/wait.ts';
 
 let node: TestNode;
 /** The pages of a database with a table. */

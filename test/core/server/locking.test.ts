@@ -3,13 +3,13 @@
  * rules, "Aborted transactions" and "Explicit transactions").
  */
 
-import { SqlError } from '../../src/core/sqlite/index.ts';
+import { SqlError } from '../../../src/core/sqlite/index.ts';
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import type { Session } from '../../src/core/engine/index.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { turns } from '../support/wait.ts';
+import type { Session } from '../../../src/core/engine/index.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { turns } from '../../support/wait.ts';
 
 const BUSY_TIMEOUT_MS = 5000;
 const LOCKED = 'database is locked';

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { TestNode } from '../support/cluster/node.ts';
-import { until } from '../support/wait.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
 const LARGE = 'SELECT length(hex(zeroblob(30000000)))';

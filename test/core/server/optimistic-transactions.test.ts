@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { SqlError } from '../../src/core/engine/index.ts';
-import { fails, type Connection } from '../support/client/connection.ts';
-import { smallLimits, TestNode } from '../support/cluster/node.ts';
+import { SqlError } from '../../../src/core/engine/index.ts';
+import { fails, type Connection } from '../../support/client/connection.ts';
+import { smallLimits, TestNode } from '../../support/cluster/node.ts';
 
 const CONFLICT = /rolled back because a concurrent transaction changed data that it had read/;
 const BUSY_SNAPSHOT = 517;

@@ -5,8 +5,8 @@
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
-import { Failure, type Connection } from '../support/client/connection.ts';
-import { smallLimits, TestNode } from '../support/cluster/node.ts';
+import { Failure, type Connection } from '../../support/client/connection.ts';
+import { smallLimits, TestNode } from '../../support/cluster/node.ts';
 
 /** What a statement may take beyond its limit on a machine that has other things to do. */
 const SLACK_MS = 1700;

@@ -6,10 +6,10 @@
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
-import { FileError } from '../../src/base/host/types.ts';
-import { fails, requests, type Connection } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
-import { turns, until } from '../support/wait.ts';
+import { FileError } from '../../../src/base/host/types.ts';
+import { fails, requests, type Connection } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
+import { turns, until } from '../../support/wait.ts';
 
 let server: TestNode;
 before(async () => {

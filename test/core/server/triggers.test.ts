@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { defaultEngineOptions } from '../../src/core/engine/index.ts';
-import { fails } from '../support/client/connection.ts';
-import { TestNode } from '../support/cluster/node.ts';
+import { defaultEngineOptions } from '../../../src/core/engine/index.ts';
+import { fails } from '../../support/client/connection.ts';
+import { TestNode } from '../../support/cluster/node.ts';
 
 const REFUSAL = /cause more than 50 changes to tables \(maxTriggers\)/;
 
