@@ -294,7 +294,7 @@ test('revert does not mistake incremented values for shifted keys, and matches r
   assert.deepEqual(await mixed.rows('SELECT * FROM t'), ['1|a|1', '2|b|2', '3|n|0']);
 });
 
-test('revert keeps rows that were moved to another table until they are restored to the original table', async () => {
+test('revert deletes the copy of a moved row only after restoring the original', async () => {
   const setup = `${PEOPLE}; CREATE TABLE old (json)`;
   const copy = 'INSERT INTO old SELECT json_array(name, v) FROM t WHERE id = 3';
   const move = `${copy}; DELETE FROM t WHERE id = 3`;

@@ -445,7 +445,7 @@ async function runTwice(cluster: TestCluster, seed: number): Promise<boolean> {
   }
 }
 
-test('a second undo changes nothing, although later writes have reused keys', async t => {
+test('repeating an undo changes nothing, even if later writes reused primary keys', async t => {
   const cluster = await TestCluster.start(t, 1);
   let partial = 0;
   const first = freshSeed();

@@ -328,7 +328,7 @@ test('undo does not attach rows to a different parent that now has the same key'
   assert.deepEqual(await scene.rows(OWNERS), ['Grace|7']);
 });
 
-test('undo recognizes an edited parent row by its AUTOINCREMENT key, by a unique value, or on request', async () => {
+test('undo recognizes an edited parent row by its AUTOINCREMENT key, by a unique value, or with trustKeys', async () => {
   const edit = "DELETE FROM invoice; UPDATE customer SET name = 'G.' WHERE id = 2";
   for (const [setup, trustKeys, expected] of [
     [shop(), false, []],

@@ -388,7 +388,7 @@ export interface ThreadProgram {
   readonly module: string;
   /** The module's `main` function, which the single-threaded simulator calls directly. */
   readonly main?: ThreadMain;
-  /** Whether the thread gets the lowest priority. Linux only. */
+  /** Whether the thread gets a low priority. Linux only. */
   readonly isBackground?: boolean;
   /** Whether the thread gets a small young generation. That saves memory if its objects are short-lived. */
   readonly hasSmallHeap?: boolean;

@@ -22,7 +22,7 @@ export interface SharedPart extends FeedPart {
 }
 
 export interface ComparisonKey {
-  /** The older version; undefined for a step that returns the initial rows. */
+  /** The older version; undefined when sending a subscription's initial rows. */
   readonly from: RetainedVersion | undefined;
   readonly to: RetainedVersion;
   readonly filter: TableFilter;

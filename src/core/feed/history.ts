@@ -152,7 +152,7 @@ export class VersionHistory implements ChangeListener {
     this.#append(index, this.#owner.indexBeforeSnapshot + 1);
   }
 
-  /** Appends the committed version at `index`. The previous version is known to be current only for entries before `until`. */
+  /** Appends the committed version at `index`. `until` is the first log index at which the previous version may be outdated. */
   #append(index: number, until: number): void {
     const { newest: previous, database } = this;
     const { store } = database;

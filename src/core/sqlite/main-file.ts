@@ -24,7 +24,7 @@ export const CANNOT_SHRINK: string =
 
 export class MainFile {
   readonly store: SqlitePages;
-  /** If set, SQLite reads this instead of the store, which holds only a placeholder (`Environment.sourceOf`). */
+  /** If set, SQLite reads this instead of the store, which holds only a placeholder (`SqliteEnvironment.sourceOf`). */
   source: PageSource | undefined = undefined;
   view: View = 'committed';
   /** Whether the engine owns the database's write lock for this connection. */

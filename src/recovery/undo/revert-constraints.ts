@@ -41,7 +41,7 @@ interface ConstraintOptions {
 }
 
 export class RevertConstraints {
-  /** For each foreign key, the note about its unproven parents. */
+  /** For each foreign key, the warning about parent rows whose identity could not be verified. */
   readonly #notes = new Map<ForeignKey, string>();
   readonly #comparison: Comparison;
   readonly #reversals: ReadonlyMap<string, Reversal>;

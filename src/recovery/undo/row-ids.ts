@@ -1,6 +1,6 @@
 /** Sets of row keys. A mistaken statement tends to affect consecutive rowids, so these are stored as ranges. */
 
-/** The values of a row's `Table.key`, as SQL literals. */
+/** The values of a row's `UndoTable.key`, as SQL literals. */
 export type RowId = string;
 
 /** Rowids are grouped into blocks of this size, which limits the cost of inserting a range. */

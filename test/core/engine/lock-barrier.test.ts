@@ -128,7 +128,7 @@ test('a read that waits for an uncommitted write is rejected if leadership is lo
   assert.equal(answer.kind === 'failure' && answer.code, SQLITE_IOERR_NOT_LEADER);
 });
 
-test('after a large write, the next transaction waits for its commit so that readers do not have to', async t => {
+test('a transaction waits for a preceding large write to commit, so that reads are not blocked', async t => {
   const large = `${INCREMENT}; INSERT INTO t VALUES (3, zeroblob(5e6))`;
   const { world, holder, reader } = await afterUncommitted(t, `BEGIN; ${large}; COMMIT`);
   assert.deepEqual(holder.answers, []);

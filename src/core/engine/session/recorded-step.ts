@@ -142,8 +142,7 @@ export function readRecorded(
   if (sqlite.timedOut) return 'long';
   if (statement.connection.autocommit) return outcome;
   statement.reset();
-  // These rows are too large to verify. A replay stays safe unless ANALYZE statistics could change the earlier writes'
-  // results.
+  // A replay cannot compare a result this large. Forbid it if ANALYZE statistics could make earlier writes behave differently.
   if (outcome.error === undefined && record.statements?.length !== 0 && hasStatistics(statement.connection))
     record.drop();
   position.goTo(position.offset, position.usedParameters);

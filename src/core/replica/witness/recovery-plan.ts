@@ -46,7 +46,7 @@ export async function describeWitness(
     if (hasLost || newest.index > lastIndex || !newest.voters.includes(String(self.id))) {
       return `WARNING: the witness ${location} shows that another node has continued without this one. Its later writes will be lost. Start that node instead, if it still has its data.`;
     }
-    // The leader of a configuration that is not armed continues alone without the store.
+    // Until the witness is armed, a leader can continue alone without recording that, so the witness proves nothing.
     if (decision === 'closed' && newest.voters.length > 1) return `${unknown}: the witness ${location} was not armed.`;
     return `The witness ${location} shows no node that has continued without this one.`;
   } catch (error) {

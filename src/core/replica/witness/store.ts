@@ -124,7 +124,7 @@ export class WitnessStore {
     return { kind: 'armed', decision: BigInt(winner), committed: Number(index) };
   }
 
-  /** Checks in one request that the configuration is the newest, is armed, and has no decision. */
+  /** Checks in one request that this is the newest configuration, that it can fail over, and that no voter has claimed it. */
   async isUndecided({ version, index }: Binding): Promise<boolean> {
     const records = (await this.#listRecords(version, KEPT_CONFIGURATIONS)).filter(record => record.index >= index);
     const isArmed = records.some(({ kind }) => kind === 'armed');

@@ -121,7 +121,7 @@ export class PageOverlay {
     return part === undefined || part.pagesBefore === 0 || this.#staged.size > 0;
   }
 
-  /** Stages a command, following the rules of `Database.apply`. Returns whether it completes its transaction. */
+  /** Stages a command, following the rules of `ReplicatedDatabase.apply`. Returns whether it completes its transaction. */
   add(command: FramesCommand): boolean {
     const { part, count, lastPage, firstPageIndex } = command;
     assert(command.source === undefined, 'a fork does not contain its pages');
