@@ -26,6 +26,7 @@ const COLUMNS = [
   'pageFileBytes',
   'cacheHits',
   'cacheMisses',
+  'isLeader',
 ] as const;
 
 export class MetricHistory {
@@ -64,6 +65,7 @@ export class MetricHistory {
         ...[quantile(changes!, 0.5), quantile(changes!, 0.99), quantile(logWrites!, 0.99)],
         ...[memory?.residentBytes() ?? 0, this.#parts.engine.databaseBytes, diskBytes, diskFreeBytes, pageFileBytes],
         ...[rate([cacheHits - this.#previousReads.cacheHits]), rate([cacheMisses - this.#previousReads.cacheMisses])],
+        Number(this.#parts.engine.isLeading),
       ];
       this.#previousReads = { cacheHits, cacheMisses };
       this.#values.set(row, (this.#count++ % ROWS) * COLUMNS.length);

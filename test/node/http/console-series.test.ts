@@ -6,11 +6,12 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { ROOT } from '../../support/paths.ts';
 
-const { alignToAxis, hitRate, timeAxis } = (await import(
+const { alignToAxis, hitRate, timeAxis, totalSeries } = (await import(
   pathToFileURL(path.join(ROOT, 'src/node/console/page/series.js')).href
 )) as {
   readonly alignToAxis: (points: number[][], times: number[]) => unknown[];
   readonly timeAxis: (nowMs: number, spanMs: number) => number[];
+  readonly totalSeries: (histories: object[], name: string) => number[][];
   readonly hitRate: (history: { columns: string[]; rows: number[][] }) => number[][];
 };
 
@@ -25,6 +26,12 @@ test('the cache hit rate excludes periods without reads and members without a pa
     [30_000, 0],
   ]);
   assert.deepEqual(hitRate({ columns: ['at', 'reads', 'writes'], rows }), []);
+});
+
+test('throughput has a gap instead of zeros where the samples of the leader are lost', () => {
+  const rows = [0, 0, 1].map((isLeader, i) => [10_000 * i, 0, isLeader]);
+  assert.deepEqual(totalSeries([{ columns: ['at', 'reads', 'isLeader'], rows }], 'reads'), [[20_000, 0]]);
+  assert.equal(totalSeries([{ columns: ['at', 'reads'], rows }], 'reads').length, 3, 'an older member');
 });
 
 test('a chart line bridges a skipped sample but has a gap where its node was down', () => {

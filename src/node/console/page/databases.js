@@ -97,7 +97,7 @@ function view({ databases, node }, page) {
         'p.quiet',
         {},
         `${counted(databases.length, 'database')}, ${bytes(total)} in total.`,
-        node !== undefined && ` Busy is the share of time in which the leader, ${node}, runs a database’s statements.`,
+        node !== undefined && ` Busy is the percentage of time that the leader, ${node}, spends on a database.`,
       ),
     ),
     h(

@@ -28,7 +28,7 @@ function describeChange({ kind, id, role = 0, address, location }, nameOf) {
     case 'witness':
       return location === '' ? 'asked to turn the witness off' : `asked to use the witness ${location}`;
     case 'rights':
-      return 'requested a change to client permissions';
+      return 'requested a change to client permissions or frozen databases';
     default:
       return `sent ${kind.toUpperCase()}`;
   }
@@ -38,6 +38,7 @@ function describeChange({ kind, id, role = 0, address, location }, nameOf) {
 const FORMATTERS = {
   'role changed': ({ role, term }, address) =>
     role === 'leader' ? `${address} became the leader in term ${term}` : undefined,
+  'the leader is gone: another one is elected': ({ leader }) => `The leader ${leader} is down`,
   'snapshot taken': ({ bytes: size, ms }) => `A snapshot of ${bytes(size)} was taken in ${duration(ms)}`,
   'a slow statement': ({ ms, sql }) => [`A statement took ${duration(ms)}: `, h('code', {}, sql)],
   'a client changes the cluster': (fields, _, nameOf) => `A client at ${fields.peer} ${describeChange(fields, nameOf)}`,
@@ -50,7 +51,8 @@ function formatEvent({ message, fields, address }, nameOf) {
   if (formatter !== undefined) return formatter(fields, address, nameOf);
   // The leader logs a member as "id address". Show only the address.
   const [, member] = /^\d+ (\S+)$/.exec(fields.peer) ?? [];
-  if (member !== undefined && message.startsWith('a member ')) return message.replace('a member', member);
+  if (member !== undefined && message.startsWith('a member '))
+    return message.replace('a member', member).replace('is gone', 'is down');
   const details = Object.entries(fields).map(
     ([name, value]) => `${name} ${typeof value === 'object' ? JSON.stringify(value) : value}`,
   );

@@ -31,7 +31,12 @@ export function totalSeries(histories, name) {
   for (const history of histories) {
     for (const [at, value] of memberSeries(history, name)) sums.set(at, (sums.get(at) ?? 0) + value);
   }
-  return sortedPoints(sums).filter(([at]) => at <= end);
+  // A leader's samples are lost when it crashes. The followers' zeros then do not mean that the cluster was idle.
+  const leaderSamples = histories.flatMap(({ columns, rows }) =>
+    rows.filter(row => row[columns.indexOf('isLeader')] !== 0),
+  );
+  const known = new Set(leaderSamples.map(([at]) => floorToStep(at)));
+  return sortedPoints(sums).filter(([at, sum]) => at <= end && (sum > 0 || known.has(at)));
 }
 
 /** Returns the metric `name` from whichever member has the highest `rateName` at each time. That is usually the leader. */

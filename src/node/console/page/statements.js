@@ -77,7 +77,7 @@ function view(report, page) {
   return statementId === undefined ? listView(report, page) : detailsView(report);
 }
 
-const scope = ({ node, since }) => `on the leader, ${node}, since ${formatTime(since)}`;
+const scope = ({ node, since }) => `for ${node}, the current leader, since ${formatTime(since)}`;
 
 // --- All statements ---------------------------------------------------------------------------------------------------
 
@@ -179,7 +179,7 @@ function advicePanel(name, { advice: indexes }) {
       : [
           h('pre', { tabindex: '0' }, sql),
           editorLink(name, sql),
-          h('p.quiet', {}, 'Nothing was created. On a copy of the schema, SQLite then chose this plan:'),
+          h('p.quiet', {}, 'No index has been created. With the proposal, the plan would be:'),
           planView(indexes[0].plan, { hasLegend: false }),
         ],
   );
