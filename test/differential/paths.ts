@@ -136,7 +136,7 @@ export const PATHS: Readonly<Record<string, ExecutionPath>> = {
 };
 
 /** Calls that run a client's statement or publish a version. */
-export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new Cursor|changes\.publish(?:ed)?)\(/;
+export const EXECUTES: RegExp = /\b(?:bindParameters|runRequest|runStatement|new RowCursor|changes\.publish(?:ed)?)\(/;
 
 /** Files with such calls that only serve the paths above. */
 export const SHARED: readonly string[] = [
