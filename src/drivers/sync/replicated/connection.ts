@@ -34,8 +34,7 @@ import { nodeOptionsOf, readModeOf, type ClusterOptions } from './options.ts';
 import { SchemaCopy } from './schema-copy.ts';
 import { SCHEMA_QUERY, type OpenRequest, type SchemaDefinition } from './messages.ts';
 import { ReplicatedStatement } from './statement.ts';
-import { LocalReads } from './local-reads.ts';
-import { LocalConnection } from './local-connection.ts';
+import { INVALIDATED, LocalConnection } from './local-connection.ts';
 import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
 import { LocalTransaction } from './local-transaction.ts';
 import { createsTemporary, Placement } from './placement.ts';
@@ -66,7 +65,6 @@ export class ReplicatedConnection implements SyncConnection {
   readonly #schema: SchemaCopy;
   readonly #settings: PragmaState;
   readonly #local: LocalConnection;
-  readonly #reads: LocalReads;
   readonly #transaction: LocalTransaction;
   readonly #pragmas: PragmaRunner;
   /** Where reads outside transactions run (the `reads` option). */
@@ -88,7 +86,6 @@ export class ReplicatedConnection implements SyncConnection {
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
     this.#handle = new DatabaseHandle(thread, this.openRequest);
     this.#local = new LocalConnection(thread, database);
-    this.#reads = new LocalReads(this.#handle, this.#local);
     this.#transaction = new LocalTransaction(this.#handle, this.#local);
     const load = (): SchemaDefinition[] => this.#handle.call('schema');
     this.#schema = new SchemaCopy(isNewest => this.#readLocalSchema(!isNewest) ?? load(), this.#readMode === 'local');
@@ -97,7 +94,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   get inTransaction(): boolean {
-    return this.#handle.transaction !== 'none';
+    return this.#handle.inTransaction;
   }
 
   /** Whether the database has ever been written to. */
@@ -123,10 +120,10 @@ export class ReplicatedConnection implements SyncConnection {
     }
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA_QUERY, [], false, Infinity);
     let found: RowSet | undefined;
-    if (this.#handle.transaction === 'local') found = this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
+    if (this.#transaction.isActive) found = this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
     else if (home === 'local' && !allowsStale && this.#readMode === 'leader')
-      found = this.#reads.readWithWritersBlocked(read);
-    else if (home === 'local' || (allowsStale && home === undefined)) found = this.#reads.read(read, home === 'local');
+      found = this.#readWithWritersBlocked(read);
+    else if (home === 'local' || (allowsStale && home === undefined)) found = this.#readLocally(read, home === 'local');
     return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
   }
 
@@ -135,7 +132,7 @@ export class ReplicatedConnection implements SyncConnection {
       return new ReplicatedStatement(withSchemaEdits(sql, process.env), this.#schema);
     } catch (error) {
       // A transaction on the leader cannot see local temporary objects.
-      const isOnLeader = error instanceof SqlFailure && this.#handle.transaction === 'leader';
+      const isOnLeader = error instanceof SqlFailure && this.inTransaction && !this.#transaction.isActive;
       if (isOnLeader && this.#placement.locationOf(sql, scanSql(sql).statements[0]!) === 'local')
         throw this.#cannotRunLocallyError();
       throw error;
@@ -147,7 +144,7 @@ export class ReplicatedConnection implements SyncConnection {
     const { sql, text, pragma } = statement;
     if (pragma === undefined) return this.#run(sql, text, values);
     const result = this.#pragmas.run(statement, this.#writeExecution(sql, values), () => this.#run(sql, text, values));
-    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#handle.transaction === 'local') {
+    if (pragma.name === 'foreign_keys' && pragma.value !== undefined && this.#transaction.isActive) {
       this.#local.wantsForeignKeysOff = !isOn(pragma.value);
     }
     return result;
@@ -224,7 +221,7 @@ export class ReplicatedConnection implements SyncConnection {
         this.#handle.call('run', 'ROLLBACK', []);
       }
     }
-    if (this.#handle.transaction === 'local') return this.#transaction.runControl(sql, text);
+    if (this.#transaction.isActive) return this.#transaction.runControl(sql, text);
     return this.#handle.call('run', sql, []);
   }
 
@@ -237,7 +234,7 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   #route(sql: string, text: StatementText, isQuery = false): Route {
-    const { transaction } = this.#handle;
+    const transaction = this.#transaction.isActive ? 'local' : this.inTransaction ? 'leader' : 'none';
     const place = transaction === 'local' ? 'local' : this.#placement.locationOf(sql, text);
     if (this.#transaction.hasEnded()) return { steps: place === 'any' || place === 'leader' ? ['leader'] : [] };
     return route({ isQuery, isDrop: text.verb === 'DROP', place }, transaction, this.#readMode);
@@ -353,15 +350,62 @@ export class ReplicatedConnection implements SyncConnection {
   ): PartialRows | undefined {
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(sql, values, bigints, limit);
     return readKind === 'locked replica'
-      ? this.#reads.readWithWritersBlocked(read)
-      : this.#reads.read(read, readKind === 'replica only');
+      ? this.#readWithWritersBlocked(read)
+      : this.#readLocally(read, readKind === 'replica only');
+  }
+
+  /** Runs a read in this thread. Returns undefined if the leader must run it. `mustBeLocal` means that the leader cannot. */
+  #readLocally<T>(read: () => T | typeof INVALIDATED | undefined, mustBeLocal: boolean): T | undefined {
+    if (this.inTransaction) return undefined;
+    if (this.#local.isReading) return unlessInvalidated(read());
+    this.#handle.catchUpWithSiblings();
+    if (mustBeLocal && (this.#handle.isBehind || !this.#local.hasReplica)) this.#ensureReplica();
+    if (this.#handle.isBehind && !mustBeLocal) return undefined;
+    let result = read();
+    // A replica may have become available since the last read.
+    if (result === undefined && !this.#handle.isBehind && !this.#local.hasReplica) {
+      this.#ensureReplica();
+      result = read();
+    }
+    if (result === undefined) return undefined;
+    if (result !== INVALIDATED && !this.#handle.isBehind) return result;
+    return mustBeLocal ? this.#readWithWritersBlocked(read) : undefined;
+  }
+
+  /** Connects this thread to the node's replica or to a mirror, if either is available. */
+  #ensureReplica(): void {
+    this.#handle.call('ensureReplica');
+    if (this.#local.hasReplica) return;
+    this.#local.reopen();
+    // `reopen` sends a new message port to the node's thread. Wait for one round trip to be sure that the port has
+    // arrived.
+    this.#handle.call('ensureReplica');
+  }
+
+  /** Blocks writers during a read that cannot run on the leader, so that concurrent commits cannot invalidate it. */
+  #readWithWritersBlocked<T>(read: () => T | typeof INVALIDATED | undefined): T | undefined {
+    if (this.inTransaction) return undefined;
+    if (this.#local.isReading) return unlessInvalidated(read());
+    this.#handle.call('blockWriters');
+    try {
+      // Commits that were already in flight can still invalidate the read.
+      for (let attempt = 0; attempt < MAX_BLOCKED_READ_ATTEMPTS; attempt++) {
+        const result = this.#handle.isBehind ? INVALIDATED : read();
+        if (result !== INVALIDATED) return result;
+      }
+      throw this.#handle.isBehind
+        ? replicaBehindError(this.#handle.isLeaderOld)
+        : busyError('this read was repeatedly invalidated by concurrent writes: try again');
+    } finally {
+      this.#handle.call('unblockWriters');
+    }
   }
 
   cursor(compiled: DriverStatement, values: readonly RawValue[], bigints: boolean): Cursor {
     const statement = compiled as ReplicatedStatement;
     if (!statement.text.isRead) return bufferedCursor(this.rows(compiled, values, bigints, Infinity));
     const { sql, text } = statement;
-    if (this.#handle.transaction === 'local') return this.#transaction.cursor(sql, values, bigints);
+    if (this.#transaction.isActive) return this.#transaction.cursor(sql, values, bigints);
     const { read } = this.#route(sql, text, !needsCounters(sql));
     const firstRows = read && this.#readReplica(read, sql, values, bigints, MAX_LOCAL_CURSOR_ROWS);
     if (firstRows !== undefined && firstRows.rows.length < MAX_LOCAL_CURSOR_ROWS) return bufferedCursor(firstRows);
@@ -405,12 +449,7 @@ export class ReplicatedConnection implements SyncConnection {
     const { text, statements } = part;
     const first = statements[0]!;
     const { mayWrite } = this.#settings;
-    if (
-      statements.length > 1 &&
-      mayWrite &&
-      this.#handle.transaction !== 'local' &&
-      this.#placement.allowsBatch(text)
-    ) {
+    if (statements.length > 1 && mayWrite && !this.#transaction.isActive && this.#placement.allowsBatch(text)) {
       const definition = statements.find(mayChangeSchema) ?? first;
       this.#runChecked(text, definition, () => this.#handle.call('script', text));
     } else if (statements.length > 1) for (const single of splitScript(text)) this.#execute(single, onExecuted);
@@ -476,7 +515,7 @@ export class ReplicatedConnection implements SyncConnection {
   serialize(schema: string): Uint8Array {
     if (this.#transaction.hasEnded()) throw transactionEndedError();
     if (schema !== 'main') throw sqliteFailure(SQLITE_ERROR, `only the main database can be copied, not ${schema}`);
-    const bytes = this.#reads.read(() => this.#local.serialize(), true);
+    const bytes = this.#readLocally(() => this.#local.serialize(), true);
     if (bytes !== undefined) return bytes;
     if (this.inTransaction) {
       throw busyError('only committed data can be copied: end the transaction first');
@@ -515,6 +554,10 @@ export class ReplicatedConnection implements SyncConnection {
 const MAX_LOCAL_CURSOR_ROWS = 10_000;
 /** The row limit for an iterator whose statement cannot run on the leader. */
 const MAX_BUFFERED_ROWS = 1_000_000;
+const MAX_BLOCKED_READ_ATTEMPTS = 10;
+
+const unlessInvalidated = <T>(result: T | typeof INVALIDATED): T | undefined =>
+  result === INVALIDATED ? undefined : result;
 
 /** Whether `sql` calls a counter such as `changes()`. Outside a transaction, only the leader connection has current values. */
 const needsCounters = (sql: string): boolean => findCounterFunction(sql) !== undefined;

@@ -1,8 +1,7 @@
-/** A database that the application has opened in the node's thread, and the state of its transaction. */
+/** A database that the application has opened in the node's thread. */
 
 import type { DriverCalls, OpenRequest } from './messages.ts';
 import { unwrapReply, type NodeThread } from './node-thread.ts';
-import type { TransactionPlace } from './route.ts';
 
 export type Method = Exclude<keyof DriverCalls, 'open'>;
 export type Arguments<M extends Method> = DriverCalls[M] extends (id: number, ...values: infer Values) => unknown
@@ -10,7 +9,8 @@ export type Arguments<M extends Method> = DriverCalls[M] extends (id: number, ..
   : never;
 
 export class DatabaseHandle {
-  #transaction: TransactionPlace = 'none';
+  /** Whether the last reply reported an open transaction. A local transaction has one too, which holds the write lock. */
+  inTransaction = false;
   /** Whether the leader that served the last call runs C dqlite or a version before 0.3.0. */
   isLeaderOld = false;
   isClosed = false;
@@ -23,15 +23,6 @@ export class DatabaseHandle {
     this.#database = request.database;
     this.#id = unwrapReply(thread.callSync('open', [request])) as number;
     thread.isBehindByDatabase.set(request.database, true);
-  }
-
-  get transaction(): TransactionPlace {
-    return this.#transaction;
-  }
-
-  /** Records where the open transaction now runs. While it is `local`, responses from the node's thread do not change this state. */
-  moveTransaction(place: 'local' | 'leader'): void {
-    this.#transaction = place;
   }
 
   /** Whether the local replica may be missing writes that the application made through any handle. */
@@ -47,9 +38,8 @@ export class DatabaseHandle {
   /** Blocks until the node's thread responds. Throws SqlFailure. */
   call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<DriverCalls[M]> {
     const reply = this.#thread.callSync(method, [this.#id, ...values]);
-    const { inTransaction, isLeaderOld } = reply;
-    this.isLeaderOld = isLeaderOld;
-    if (this.#transaction !== 'local') this.#transaction = inTransaction ? 'leader' : 'none';
+    this.inTransaction = reply.inTransaction;
+    this.isLeaderOld = reply.isLeaderOld;
     this.#thread.recordReply(this.#database, reply);
     return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
   }
@@ -68,7 +58,7 @@ export class DatabaseHandle {
 
   close(): void {
     this.isClosed = true;
-    this.#transaction = 'none';
+    this.inTransaction = false;
     this.call('close');
   }
 }

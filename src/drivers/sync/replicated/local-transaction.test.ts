@@ -12,7 +12,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
     if (values[0] === 'begin') throw new Error('the copy was lost');
   };
   // The leader has begun it before the error.
-  const handle = { call, transaction: 'leader' } as unknown as DatabaseHandle;
+  const handle = { call, inTransaction: true } as unknown as DatabaseHandle;
   const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(true), /the copy was lost/);
   assert.deepEqual(calls, [
@@ -27,12 +27,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
     calls.push(values);
     return {};
   };
-  const places: string[] = [];
-  const handle = {
-    call,
-    moveTransaction: places.push.bind(places),
-    markActivity: () => {},
-  } as unknown as DatabaseHandle;
+  const handle = { call, markActivity() {} } as unknown as DatabaseHandle;
   const local = {
     hasReplica: true,
     hasLostLock: false,
@@ -48,8 +43,9 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
   transaction.begin(true);
   const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);
   run('BEGIN');
+  assert.equal(transaction.isActive, true);
   assert.throws(() => run('COMMIT'), { code: 'SQLITE_ABORT_ROLLBACK', committed: false });
-  assert.deepEqual(places, ['local', 'leader']);
+  assert.equal(transaction.isActive, false);
   assert.deepEqual(calls, [
     ['begin', true],
     ['rollBack', {}, true],
@@ -58,7 +54,7 @@ test('a COMMIT that detects a lost write lock ends the transaction', () => {
 
 test('after the write lock is lost, the outermost RELEASE fails, even if the savepoints share a name', () => {
   const calls: string[] = [];
-  const handle = { markActivity() {}, moveTransaction() {}, call: (method: string) => calls.push(method) };
+  const handle = { markActivity() {}, call: (method: string) => calls.push(method) };
   const local = { hasLostLock: false, isOpen: true, runControl() {}, end: () => ({}) };
   const transaction = new LocalTransaction(handle as unknown as DatabaseHandle, local as unknown as LocalConnection);
   const run = (sql: string): unknown => transaction.runControl(sql, scanSql(sql).statements[0]!);

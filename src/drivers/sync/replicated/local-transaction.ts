@@ -23,6 +23,7 @@ export class LocalTransaction {
   readonly #handle: DatabaseHandle;
   readonly #local: LocalConnection;
   readonly #savepoints = new SavepointStack();
+  #isActive = false;
   #hasWritten = false;
   #isAutocommit = false;
   /** Whether open cursors are reading their remaining rows, which may call user functions. */
@@ -31,6 +32,11 @@ export class LocalTransaction {
   constructor(handle: DatabaseHandle, local: LocalConnection) {
     this.#handle = handle;
     this.#local = local;
+  }
+
+  /** Whether the open transaction runs in this thread. */
+  get isActive(): boolean {
+    return this.#isActive && !this.#handle.isClosed;
   }
 
   /** Takes the write lock. Returns false if the transaction was opened on the leader and must run there. */
@@ -42,12 +48,11 @@ export class LocalTransaction {
         this.#local.reopen();
       }
       const start = this.#handle.call('begin', needsReplica);
-      if (start === undefined || !this.#local.begin(start, start.counters)) return false;
-      this.#handle.moveTransaction('local');
-      return true;
+      this.#isActive = start !== undefined && this.#local.begin(start, start.counters);
+      return this.#isActive;
     } catch (error) {
       // Roll back, or later writes would join a transaction that the application never commits.
-      if (this.#handle.transaction !== 'none') this.#handle.call('run', 'ROLLBACK', []);
+      if (this.#handle.inTransaction) this.#handle.call('run', 'ROLLBACK', []);
       throw error;
     }
   }
@@ -65,7 +70,7 @@ export class LocalTransaction {
     return this.#runTracked(() => this.#local.cursorInTransaction(sql, values, bigints));
   }
 
-  /** Runs a transaction control statement, including savepoint statements. */
+  /** Runs a transaction control statement, including savepoint statements. COMMIT runs locally before its pages are shipped. */
   runControl(sql: string, text: StatementText): Changes {
     if (this.#local.hasLostLock) return this.#controlAfterLockLoss(sql, text);
     let result: Changes;
@@ -77,7 +82,7 @@ export class LocalTransaction {
       throw error;
     }
     this.#savepoints.record(sql, text);
-    if (!this.#local.isOpen) this.#end();
+    if (!this.#local.isOpen) this.#commitOrRollBack();
     return result;
   }
 
@@ -105,7 +110,7 @@ export class LocalTransaction {
     // A user function may leave a transaction open. But if the function committed earlier, the committed pages must be
     // shipped now, which rolls back the open transaction.
     if (isOpen && !hasCommitted) return;
-    this.#end();
+    this.#commitOrRollBack();
     if (isOpen) throw transactionLeftOpenError();
   }
 
@@ -116,7 +121,7 @@ export class LocalTransaction {
    */
   hasEnded(): boolean {
     if (this.#isClosing) throw transactionEndedError();
-    return this.#local.isRunning && this.#handle.transaction !== 'local';
+    return this.#local.isRunning && !this.isActive;
   }
 
   #runTracked<T>(work: () => T): T {
@@ -125,10 +130,10 @@ export class LocalTransaction {
       return work();
     } catch (error) {
       // A user function has ended the transaction, and may have committed it.
-      if (this.#handle.transaction !== 'local') throw this.#local.hasLostLock ? outdatedQueryError() : error;
+      if (!this.isActive) throw this.#local.hasLostLock ? outdatedQueryError() : error;
       if (this.#local.hasLostLock) throw lockLostError();
       // SQLite may have rolled back automatically, for example because of OR ROLLBACK.
-      if (!this.#local.isOpen) this.#end();
+      if (!this.#local.isOpen) this.#commitOrRollBack();
       throw error;
     } finally {
       this.#handle.markActivity();
@@ -141,7 +146,7 @@ export class LocalTransaction {
    */
   #controlAfterLockLoss(sql: string, text: StatementText): Changes {
     const isCommit = this.#savepoints.commitsTransaction(sql, text);
-    if (isCommit || text.kind === 'rollback') this.#end(isCommit);
+    if (isCommit || text.kind === 'rollback') this.#commitOrRollBack(isCommit);
     if (isCommit || text.kind === 'savepoint' || text.kind === 'begin') {
       throw lockLostError();
     }
@@ -150,8 +155,11 @@ export class LocalTransaction {
     return { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
   }
 
-  /** Ships the pages if SQLite has committed. Otherwise rolls back on the leader. */
-  #end(isFailedCommit = false): void {
+  /**
+   * Ships the pages if SQLite has committed, and otherwise rolls back on the leader. The SQL does not determine which:
+   * RELEASE and a failed autocommit statement can commit too, and a COMMIT may have nothing to ship.
+   */
+  #commitOrRollBack(isFailedCommit = false): void {
     // During an autocommit statement, only a user-defined function can end a transaction. Keep the write lock, because
     // the statement that called the function is still running.
     if (this.#isAutocommit) return;
@@ -160,8 +168,9 @@ export class LocalTransaction {
     else this.#handle.call('commit', { size: written.size, pages: written.pages, ...counters });
   }
 
+  /** Ends the local part of the transaction. The leader's part stays open and keeps the write lock. */
   #close(): ReturnType<LocalConnection['end']> {
-    this.#handle.moveTransaction('leader');
+    this.#isActive = false;
     this.#hasWritten = false;
     this.#savepoints.clear();
     this.#isClosing = true;

@@ -66,10 +66,10 @@ export class PragmaRunner {
       return execution.emulated({ names: emulatedColumns, rows: emulatedColumns.length > 0 ? [row] : [] });
     }
     this.flush();
-    const inTransaction = handle.transaction !== 'none';
+    const { inTransaction } = handle;
     if (changesConnection(pragma, inTransaction)) {
-      const result = handle.transaction === 'local' ? execution.local() : execution.onLeader();
-      if (handle.transaction === 'local') this.#unsentSettings = withSetting(this.#unsentSettings, sql);
+      const result = transaction.isActive ? execution.local() : execution.onLeader();
+      if (transaction.isActive) this.#unsentSettings = withSetting(this.#unsentSettings, sql);
       local.set(sql);
       schema.set(sql);
       return result;
@@ -81,7 +81,7 @@ export class PragmaRunner {
       if (name === 'optimize' || setsAutoVacuum) return execution.emulated(NO_ROWS);
       if (!statement.isReadOnly || name === 'delete_database') throw readOnlyError();
     }
-    if (name === 'delete_database' && handle.transaction === 'local') transaction.moveToLeader();
+    if (name === 'delete_database' && transaction.isActive) transaction.moveToLeader();
     if (ZERO_WHEN_NEW_PRAGMAS.has(name) && value === undefined && this.#isNewDatabase)
       return execution.emulated({ names: [name], rows: [[0]] });
     if (name === 'defer_foreign_keys' && value !== undefined && !inTransaction) {
@@ -91,14 +91,19 @@ export class PragmaRunner {
     }
     if (!enablesAutoVacuum(pragma) || inTransaction || !this.#isNewDatabase) return runNormally();
     const result = execution.onLeader();
-    this.#vacuum();
+    try {
+      // `auto_vacuum` takes effect only after a VACUUM, even in a new database, because its creation wrote a table.
+      handle.call('run', 'VACUUM', []);
+    } catch (error) {
+      ignoreShrinkError(error);
+    }
     return result;
   }
 
   /** Sends pending settings to the leader. Must be called before the leader runs a statement. */
   flush(): void {
     const { handle } = this.#deps;
-    while (this.#unsentSettings.length > 0 && handle.transaction === 'none') {
+    while (this.#unsentSettings.length > 0 && !handle.inTransaction) {
       handle.call('run', this.#unsentSettings[0]!, []);
       this.#unsentSettings.shift();
     }
@@ -108,21 +113,10 @@ export class PragmaRunner {
   get #isNewDatabase(): boolean {
     if (this.#hasSchemaChanged) return false;
     const { handle, transaction } = this.#deps;
-    const { rows } =
-      handle.transaction === 'local'
-        ? transaction.rows(IS_NEW_DATABASE, [], true, 1)
-        : handle.call('rows', IS_NEW_DATABASE, [], 1);
+    const { rows } = transaction.isActive
+      ? transaction.rows(IS_NEW_DATABASE, [], true, 1)
+      : handle.call('rows', IS_NEW_DATABASE, [], 1);
     this.#hasSchemaChanged = rows[0]![0] !== 1n;
     return !this.#hasSchemaChanged;
-  }
-
-  /** Runs VACUUM to make `auto_vacuum` take effect. Even a new database needs this, because its creation wrote a table. */
-  #vacuum(): void {
-    const { handle } = this.#deps;
-    try {
-      handle.call('run', 'VACUUM', []);
-    } catch (error) {
-      ignoreShrinkError(error);
-    }
   }
 }
