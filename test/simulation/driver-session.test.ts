@@ -64,7 +64,11 @@ test('run() returns the change counters of a write with RETURNING, no matter whe
     for (let delayMs = 0.5; delayMs < 9; delayMs++) {
       const session = await open();
       const outcome = await interrupt(world, session.run(`${INSERT} RETURNING v`, []), delayMs);
-      assert.deepEqual([outcome, session.hasWritten, await count()], [INSERTED, true, 2], `after ${delayMs} ms`);
+      assert.deepEqual(
+        [outcome, session.takeEffects().needsCatchUp, await count()],
+        [INSERTED, true, 2],
+        `after ${delayMs} ms`,
+      );
     }
   }));
 

@@ -128,7 +128,7 @@ export const SHIPPING_MUTANTS: readonly SimulatedMutant[] = [
   },
   {
     what: 'the rest of a script does not run after a failover',
-    edits: [{ file: 'drivers/sync/thread/receipts', find: 'tail === 0 ?', replace: 'true ?' }],
+    edits: [{ file: 'drivers/sync/thread/leader-link', find: 'tail === 0 ?', replace: 'true ?' }],
     seed: 12,
     failure: VIOLATION,
   },

@@ -14,7 +14,7 @@ import { toCallError } from './failures.ts';
 import { startFeed } from './feed.ts';
 import type { LinkHost } from './leader-link.ts';
 import type { ReplicaPin, DriverReplica } from './driver-replica.ts';
-import { DriverSession } from './session.ts';
+import { DriverSession, type CallEffects } from './session.ts';
 import { STARTUP_TIMEOUT_MS } from './start.ts';
 
 const PAUSE_MS = 50;
@@ -118,14 +118,15 @@ export class OpenDatabases {
   async respond(work: () => Promise<unknown>, opened?: OpenDatabase): Promise<CallReply> {
     const access = this.#access;
     const startMs = this.#clock.monotonicMs();
-    const session = opened?.session;
     const stop = access.node() === undefined ? access.takeOverIfLost() : undefined;
     let value: unknown;
     let failed: CallError | undefined;
+    let effects: CallEffects | undefined;
     try {
       value = await work();
     } catch (error) {
-      failed = toCallError(error, session?.outcome);
+      effects = opened?.session.takeEffects();
+      failed = toCallError(error, effects?.outcome);
       // The process that ran the node may have exited, and no other process may have taken over yet.
       const isRetryable = failed.code === 'SQLITE_BUSY' && failed.hasNoLeader && access.node() === undefined;
       if (isRetryable && (await access.takeOver())) return this.respond(work, opened);
@@ -134,11 +135,11 @@ export class OpenDatabases {
     }
     if (opened === undefined) return { value, failed, inTransaction: false, isBehind: true, isLeaderOld: false };
     const { inTransaction, isLeaderOld } = opened.session;
-    const hasCommitted = opened.session.hasWritten && !inTransaction;
+    effects ??= opened.session.takeEffects();
+    const hasCommitted = effects.needsCatchUp === true && !inTransaction;
     if (!inTransaction) this.#unpin(opened);
     const replica = this.#replicaOf(opened.database);
-    if (replica !== undefined && !inTransaction) await this.#catchUp(opened.session, replica, startMs);
-    opened.session.index = undefined;
+    if (replica !== undefined && !inTransaction) await this.#catchUp(opened.session, replica, effects, startMs);
     return { value, failed, inTransaction, isBehind: replica?.isBehind ?? true, isLeaderOld, hasCommitted };
   }
 
@@ -150,15 +151,13 @@ export class OpenDatabases {
   }
 
   /** Waits for the replica to apply the writes of the call that began at `startMs`. */
-  async #catchUp(session: DriverSession, replica: DriverReplica, startMs: number): Promise<void> {
-    const { hasWritten } = session;
-    session.hasWritten = false;
-    if (!hasWritten && (!replica.isBehind || replica.isCatchingUp)) return;
+  async #catchUp(session: DriverSession, replica: DriverReplica, effects: CallEffects, startMs: number): Promise<void> {
+    if (effects.needsCatchUp !== true && (!replica.isBehind || replica.isCatchingUp)) return;
     const isPrimary = this.#access.node() !== undefined;
     // Do not wait for a stalled replica again. The leader serves reads meanwhile, so waiting would only add delay.
     if (isPrimary && replica.isBehind && !session.isBlockingWriters && (await replica.isStalled())) return;
     const endMs = Math.max(startMs + session.timeoutMs, this.#clock.monotonicMs() + MIN_CATCH_UP_WAIT_MS);
-    const caughtUp = replica.catchUp(endMs, session.index);
+    const caughtUp = replica.catchUp(endMs, effects.index);
     // A mirror catches up in the background. Meanwhile, reads go to the leader.
     if (isPrimary || session.isBlockingWriters) await caughtUp;
   }
@@ -191,7 +190,6 @@ export class OpenDatabases {
     }
     const waitMs = Math.max(session.timeoutMs, MIN_CATCH_UP_WAIT_MS);
     await this.#replicaOf(database)?.catchUp(this.#clock.monotonicMs() + waitMs, undefined);
-    session.hasWritten = false;
   }
 
   /** Starts a change feed. It gets a dedicated client, because `setLockTimeout` replaces the session's client. */

@@ -1,18 +1,22 @@
 /**
  * An open database's connection to the leader. The connection is replaced when the leader changes. If the response to a
- * write is lost, the next leader reports whether the write was committed (design rules, "Receipts").
+ * write is lost, the next leader reports whether the write was committed (wire spec sections 3.27 to 3.29; design
+ * rules, "Receipts").
  */
 
 import { sleep, type ThreadHost } from '../../../base/host/index.ts';
+import { decodeUtf8 } from '../../../base/lib/bytes.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import type { Client, Reserved } from '../../../client/index.ts';
-import { withOutcome, expectKind, isBusy } from '../../../client/internal.ts';
-import { feature } from '../../../protocol/wire/index.ts';
-import { requestOutcome, type Progress, type Receipt, type Tag } from './receipts.ts';
+import { withOutcome, expectKind, isBusy, Collected, Plan, STORED_FORMAT } from '../../../client/internal.ts';
+import { feature, FrameParser, outcomeState } from '../../../protocol/wire/index.ts';
 
 /** Older tags are renewed before a write. A new leader needs all receipts since the tag's index, and snapshots drop old ones. */
 const MAX_TAG_AGE_MS = 1000;
 const PAUSE_MS = 20;
+const CHECK_INTERVAL_MS = 1000;
+/** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
+const CHECK_TIMEOUT_MS = 3000;
 
 export type LinkHost = Pick<ThreadHost, 'clock' | 'random'>;
 
@@ -26,14 +30,37 @@ export interface LinkOwner {
   onProgress(progress: Progress): void;
 }
 
-interface CurrentTag extends Tag {
+/** The values of `last_insert_rowid()` and `changes()`. */
+export interface Counters {
+  readonly lastInsertId: bigint;
+  readonly changes: number;
+}
+
+interface Progress extends Counters {
+  /** A committed log index, at or after every write acknowledged on this connection. */
+  readonly index: number;
+}
+
+/** The result of a request that was committed but whose response was lost. */
+export interface Receipt extends Progress {
+  readonly collected: Collected;
+  /** Set if the statement failed. Some of its changes may still have been kept. */
+  readonly error: Error | undefined;
+  /** The remainder of a script, which has not run. */
+  readonly rest: string;
+}
+
+interface Tag {
+  /** A random id for the connection. */
+  readonly writer: bigint;
+  readonly sequence: number;
   /** The commit index and the monotonic time when the tag was set. */
   readonly since: number;
   readonly sinceMs: number;
 }
 
 interface TagResponse {
-  readonly tag: CurrentTag;
+  readonly tag: Tag;
   readonly progress: Progress;
 }
 
@@ -47,7 +74,7 @@ export class LeaderLink {
   readonly #owner: LinkOwner;
   #connection: Reserved | undefined = undefined;
   /** The tag of the next write, or undefined if the leader does not support receipts. */
-  #tag: CurrentTag | undefined = undefined;
+  #tag: Tag | undefined = undefined;
   /** How many times the link had to ask a leader for the outcome of a write whose response was lost. */
   recoveries = 0;
 
@@ -61,10 +88,33 @@ export class LeaderLink {
     return this.#connection;
   }
 
-  /** Runs `work` on the connection, opening one if necessary. Rejects if the leader stops responding. */
+  /**
+   * Runs `work` on the connection, opening one if necessary. After `maxWaitMs`, closes the connection if its server no
+   * longer responds as the leader, for example because the network drops all packets. A merely slow call is not aborted.
+   */
   async call<T>(work: (connection: Reserved) => Promise<T>): Promise<T> {
     const connection = this.#connection ?? (await this.#connect());
-    return withWatchdog(this.client, this.#host.clock, connection, this.#owner.maxWaitMs(), () => work(connection));
+    const { clock } = this.#host;
+    let isDone = false;
+    const checkLeader = async (): Promise<void> => {
+      const leader = await this.client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
+      if (isDone) return;
+      if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
+      else if (leader.address !== connection.session.connection.memberAddress)
+        abortConnection(connection, `the server did not respond, and ${leader.address} is now the leader`);
+      else {
+        // Send a probe. If the server has rebooted, it answers with a TCP reset; otherwise the call would hang forever.
+        connection.session.connection.call({ kind: 'leader' }).catch(() => {});
+        timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
+      }
+    };
+    let timer = clock.setTimer(this.#owner.maxWaitMs(), checkLeader);
+    try {
+      return await work(connection);
+    } finally {
+      isDone = true;
+      timer.cancel();
+    }
   }
 
   async #connect(): Promise<Reserved> {
@@ -150,12 +200,12 @@ export class LeaderLink {
 
   /** Finds out how far a script got before it timed out on the write lock. Rejects if nothing was committed. */
   async #recoverScriptReceipt(
-    tag: CurrentTag,
+    tag: Tag,
     sql: string,
     locked: DqliteError,
     next: Promise<TagResponse> | undefined,
   ): Promise<Receipt> {
-    const outcome = await this.call(connection => requestOutcome(connection.session, tag, sql)).catch(
+    const outcome = await this.call(connection => requestOutcome(connection, tag, sql)).catch(
       () => 'forgotten' as const,
     );
     await this.#advanceTag(next);
@@ -163,7 +213,7 @@ export class LeaderLink {
     throw outcome === 'absent' ? withOutcome(locked, { committed: false }) : locked;
   }
 
-  async #ensureFreshTag(): Promise<CurrentTag | undefined> {
+  async #ensureFreshTag(): Promise<Tag | undefined> {
     if (this.#connection === undefined) await this.#connect();
     else if (this.#tag !== undefined && this.#host.clock.monotonicMs() - this.#tag.sinceMs > MAX_TAG_AGE_MS) {
       await this.call(connection => this.#retag(connection)).catch((error: unknown) => Promise.reject(asUnsent(error)));
@@ -181,12 +231,12 @@ export class LeaderLink {
   }
 
   /** Reconnects and fetches the receipt of a write. Rejects if the write was not committed or its outcome is unknown. */
-  async #recoverReceipt(tag: CurrentTag, sql: string, lost: DqliteError): Promise<Receipt> {
+  async #recoverReceipt(tag: Tag, sql: string, lost: DqliteError): Promise<Receipt> {
     const { clock } = this.#host;
     // Wait twice as long as usual, because replacing a hung leader takes longer than the normal timeout.
     const endMs = clock.monotonicMs() + 2 * this.#owner.maxWaitMs();
     const ask = async (connection: Reserved): ReturnType<typeof requestOutcome> =>
-      connection.session.supports(feature.receipts) ? requestOutcome(connection.session, tag, sql) : 'forgotten';
+      connection.session.supports(feature.receipts) ? requestOutcome(connection, tag, sql) : 'forgotten';
     let outcome: Awaited<ReturnType<typeof ask>> | undefined;
     this.recoveries++;
     do {
@@ -205,6 +255,29 @@ export class LeaderLink {
   }
 }
 
+/**
+ * Returns the outcome of a request that was sent after log index `since` was committed. `absent` means that it was not
+ * committed and never will be. `forgotten` means that this leader does not know.
+ */
+async function requestOutcome({ session }: Reserved, tag: Tag, sql: string): Promise<Receipt | 'absent' | 'forgotten'> {
+  const { state, index, tail, response } = expectKind(
+    'outcome',
+    await session.connection.call({ kind: 'outcome', ...tag }),
+  );
+  if (state !== outcomeState.committed) return state === outcomeState.absent ? 'absent' : 'forgotten';
+  const plan = new Plan(sql);
+  const messages = new FrameParser(response.length);
+  messages.push(response);
+  const withCounters = new Collected(plan, STORED_FORMAT);
+  withCounters.message(messages.next()!);
+  const collected = messages.bufferedBytes === 0 ? withCounters : new Collected(plan, STORED_FORMAT);
+  for (let frame = messages.next(); frame !== undefined; frame = messages.next()) collected.message(frame);
+  const end = await collected.ended;
+  const error = end.kind === 'done' ? undefined : session.errorOf(plan, end, undefined);
+  const rest = tail === 0 ? '' : decodeUtf8(plan.bytes.subarray(tail));
+  return { ...withCounters.counters!, index, collected, error, rest };
+}
+
 /** Sets `committed: false` on an error that occurred before the write was sent. */
 const asUnsent = (error: unknown): unknown =>
   error instanceof DqliteError ? withOutcome(error, { committed: false }) : error;
@@ -212,44 +285,7 @@ const asUnsent = (error: unknown): unknown =>
 const unknownOutcomeError = (lost: DqliteError, reason: string): DqliteError =>
   new DqliteError(lost.code, `${lost.message}, and ${reason}`, { cause: lost, hint: lost.hint, committed: 'unknown' });
 
-const CHECK_INTERVAL_MS = 1000;
-/** The timeout for the leader check. A healthy leader responds immediately, even if its other threads are busy. */
-const CHECK_TIMEOUT_MS = 3000;
-
 /** Closes a connection, which makes its running call fail. */
 function abortConnection({ session: { connection } }: Reserved, reason: string): void {
   connection.close(new DqliteError('CONNECTION', `${connection.address}: ${reason}`));
-}
-
-/**
- * Calls `work`. Once it has run for `maxWaitMs`, closes the connection if its server no longer responds as the leader, for
- * example because the network drops all packets. A call that is merely slow is not aborted.
- */
-async function withWatchdog<T>(
-  client: Client,
-  clock: ThreadHost['clock'],
-  connection: Reserved,
-  maxWaitMs: number,
-  work: () => Promise<T>,
-): Promise<T> {
-  let isDone = false;
-  const checkLeader = async (): Promise<void> => {
-    const leader = await client.cluster.leader({ timeoutMs: CHECK_TIMEOUT_MS }).catch(() => undefined);
-    if (isDone) return;
-    if (leader === undefined) abortConnection(connection, 'the leader stopped responding');
-    else if (leader.address !== connection.session.connection.memberAddress)
-      abortConnection(connection, `the server did not respond, and ${leader.address} is now the leader`);
-    else {
-      // Send a probe. If the server has rebooted, it answers with a TCP reset; otherwise the call would hang forever.
-      connection.session.connection.call({ kind: 'leader' }).catch(() => {});
-      timer = clock.setTimer(CHECK_INTERVAL_MS, checkLeader);
-    }
-  };
-  let timer = clock.setTimer(maxWaitMs, checkLeader);
-  try {
-    return await work();
-  } finally {
-    isDone = true;
-    timer.cancel();
-  }
 }

@@ -27,7 +27,7 @@ test('after losing its leader, a transaction rejects all statements until it is 
   await session.run('BEGIN', []);
   await session.run('INSERT INTO a VALUES (1)', []);
   await assert.rejects(session.run('INSERT INTO lost VALUES (2)', []), /the connection broke/);
-  assert.equal(session.outcome, 'rolled back');
+  assert.equal(session.takeEffects().outcome, 'rolled back');
   const isRefused = { code: 'SQLITE', sqliteName: 'SQLITE_ABORT_ROLLBACK', committed: false };
   await assert.rejects(session.run('INSERT INTO a VALUES (3)', []), isRefused);
   await session.run('ROLLBACK TO one', []);
@@ -69,8 +69,8 @@ test('a statement that fails midway is treated as a possible write', async () =>
   const client = { reserve: async () => ({ exec, session: leader, release: async () => {} }) } as unknown as Client;
   const session = new DriverSession(client, nodeHost(), 1, false);
   await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
-  assert.ok(session.hasWritten);
+  assert.ok(session.takeEffects().needsCatchUp);
   // Without a leader, nobody could say when it is here, and reads must go on.
   await assert.rejects(session.script('INSERT INTO a VALUES (2)'), /broke/);
-  assert.ok(!session.hasWritten);
+  assert.ok(!session.takeEffects().needsCatchUp);
 });

@@ -10,6 +10,7 @@ import { delayOf } from '../../../base/lib/backoff.ts';
 import { DqliteError, messageOf, type ErrorCode } from '../../../base/lib/errors.ts';
 import { SQLITE_ABORT_ROLLBACK, SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
+import { SavepointStack } from '../../../base/sql/savepoints.ts';
 import type { StatementText } from '../../../base/sql/statements.ts';
 import { beginMode } from '../../../base/sql/words.ts';
 import { real, type Client, type Parameter, type Value, type Reserved } from '../../../client/index.ts';
@@ -22,8 +23,7 @@ import { toSqlPart, type SqlPart } from '../replicated/script.ts';
 import { changesConnection, withSetting } from '../replicated/settings.ts';
 import type { Changes, RowSet, RawValue } from '../connection.ts';
 import { setExpiry, type Expiry } from '../lock-signal.ts';
-import { isConnectionLoss, LeaderLink, type LinkHost } from './leader-link.ts';
-import type { Counters, Receipt } from './receipts.ts';
+import { isConnectionLoss, LeaderLink, type Counters, type LinkHost, type Receipt } from './leader-link.ts';
 import {
   beginShipped,
   commitShipped,
@@ -32,7 +32,23 @@ import {
   type ShippedStart,
   type ShippedPages,
 } from './shipped-transactions.ts';
-import { TransactionState } from './transaction-state.ts';
+
+/**
+ * `lost`: the cluster has rolled the transaction back, but the application has not ended it yet. Further statements
+ * must fail, or each would commit on its own. `commit failed`: the transaction has ended, but the application may still
+ * send ROLLBACK.
+ */
+type TransactionPhase = 'none' | 'open' | 'lost' | 'commit failed';
+
+/** The effects of a call. They are separate from its result, because a call that fails can have them too. */
+export interface CallEffects {
+  /** Whether replicas must catch up before the next read, because the call may have written or has acquired a lock. */
+  needsCatchUp?: boolean;
+  /** The log index of the call's write, if known. */
+  index?: number;
+  /** How the call's failure affected the transaction. */
+  outcome?: 'rolled back';
+}
 
 interface Result {
   readonly columns: readonly { readonly name: string }[];
@@ -48,6 +64,7 @@ const BATCH_ROWS = 1000;
 const REPORT_AFTER_MS = 3000;
 /** How many times a statement's timeout may restart because the leader was lost. */
 const MAX_RECOVERIES = 3;
+const NO_SQL = toSqlPart('');
 const BEGIN = toSqlPart('BEGIN IMMEDIATE');
 const COUNTERS_QUERY = toSqlPart('SELECT last_insert_rowid(), changes()');
 
@@ -74,19 +91,17 @@ export class DriverSession {
   #isStreaming = false;
   /** Functions that release the application's locks, by lock name. */
   readonly #locks = new Map<string, () => Promise<void>>();
-  readonly #transaction = new TransactionState();
+  #phase: TransactionPhase = 'none';
+  #lossReason = '';
+  /** The savepoints of a transaction that the leader runs. Those of a local transaction stay in the application's thread. */
+  readonly #savepoints = new SavepointStack();
   /** Settings that the application has changed. They are reapplied to each new connection. */
   #settings: string[] = [];
   #isBlockingWriters = false;
   #hasTemporaryTables = false;
-  /** Whether the last call may have committed something. */
-  hasWritten = false;
-  /** The log index of the last call's write, if known. */
-  index: number | undefined = undefined;
+  #effects: CallEffects = {};
   /** Whether the last known leader is too old to accept shipped pages. */
   isLeaderOld = false;
-  /** How the last failure affected the transaction. */
-  outcome: 'rolled back' | undefined = undefined;
 
   /** `report` is called with the reason when a statement has been waiting for a long time. */
   constructor(
@@ -104,7 +119,7 @@ export class DriverSession {
       // Drop the open cursors, or they would appear to end normally even though rows are missing.
       onDisconnect: () => this.#cursors.clear(),
       onProgress: progress => {
-        this.index = progress.index;
+        this.#effects.index = progress.index;
         this.#setCounters(progress);
       },
     });
@@ -122,7 +137,18 @@ export class DriverSession {
   }
 
   get inTransaction(): boolean {
-    return this.#transaction.isOpen && !this.#isBlockingWriters;
+    return this.#hasTransaction && !this.#isBlockingWriters;
+  }
+
+  get #hasTransaction(): boolean {
+    return this.#phase === 'open' || this.#phase === 'lost';
+  }
+
+  /** Must be called once after each call. */
+  takeEffects(): CallEffects {
+    const effects = this.#effects;
+    this.#effects = {};
+    return effects;
   }
 
   async schema(): Promise<SchemaDefinition[]> {
@@ -160,7 +186,7 @@ export class DriverSession {
     const fetch = (connection: Reserved): Promise<Result> =>
       connection.query(COUNTERS_QUERY.text, [], STORED_ROWS).result();
     let result: Result | void = undefined;
-    if (this.#transaction.isOpen) result = await this.#execute(COUNTERS_QUERY, fetch);
+    if (this.#hasTransaction) result = await this.#execute(COUNTERS_QUERY, fetch);
     // Fetch the counters now, because they are lost if the connection closes.
     else if (link.connection !== undefined) result = await link.call(fetch).catch(() => link.disconnect());
     if (result !== undefined) {
@@ -189,7 +215,7 @@ export class DriverSession {
       connection.query(part.text, values.map(toClientParameter), STORED_ROWS).result(),
     );
     // `index` is set only if the counters have arrived, because the same response carries both.
-    this.#areCountersStale ||= this.index === undefined && part.statements[0]!.returning;
+    this.#areCountersStale ||= this.#effects.index === undefined && part.statements[0]!.returning;
     return result;
   }
 
@@ -206,12 +232,11 @@ export class DriverSession {
   }
 
   async more(cursor: number): Promise<Batch> {
-    this.#resetOutcome();
-    this.#checkNotLost('', []);
+    this.#checkNotLost(NO_SQL);
     try {
       return await this.#readBatch(cursor);
     } catch (error) {
-      if (this.#transaction.isOpen) await this.#checkTransactionAfterError(error, '', []);
+      if (this.#hasTransaction) await this.#checkTransactionAfterError(error, NO_SQL);
       throw error;
     }
   }
@@ -253,7 +278,7 @@ export class DriverSession {
       while (rest.statements.length > 0) rest = await run(rest);
     } catch (error) {
       // The earlier statements have already committed.
-      this.hasWritten = true;
+      this.#effects.needsCatchUp = true;
       throw error instanceof DqliteError ? withOutcome(error, { committed: 'unknown' }) : error;
     }
   }
@@ -268,18 +293,17 @@ export class DriverSession {
 
   /** Commits the pages of a local transaction that started from log index `base`. */
   async commit(shipped: ShippedPages, base: number): Promise<void> {
-    this.#resetOutcome();
     this.#setCounters(shipped);
     try {
       await this.#ship(shipped, base);
-      this.hasWritten = true;
-      this.#transaction.markEnded();
+      this.#effects.needsCatchUp = true;
+      this.#endTransaction('none');
     } catch (error) {
-      if (error instanceof DqliteError && error.committed === false) this.outcome = 'rolled back';
+      if (error instanceof DqliteError && error.committed === false) this.#effects.outcome = 'rolled back';
       if (isConnectionLoss(error)) await this.#link.disconnect();
       await this.#endOnLeader(connection => connection.exec('ROLLBACK'));
       // Record the failed COMMIT, so that a ROLLBACK from the application still succeeds.
-      this.#transaction.markCommitFailed();
+      this.#endTransaction('commit failed');
       throw error;
     }
   }
@@ -315,16 +339,26 @@ export class DriverSession {
 
   /** Ends a transaction that changed nothing. This must not fail, because the application considers it ended. */
   async rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit = false): Promise<void> {
-    this.#resetOutcome();
     this.#setCounters(counters);
-    if (isFailedCommit) this.#transaction.markCommitFailed();
-    else this.#transaction.markEnded();
+    this.#endTransaction(isFailedCommit ? 'commit failed' : 'none');
     await this.#endOnLeader(({ session }) => abortShipped(session, counters));
   }
 
-  #resetOutcome(): void {
-    this.outcome = undefined;
-    this.hasWritten = false;
+  #endTransaction(phase: 'none' | 'commit failed'): void {
+    this.#phase = phase;
+    this.#savepoints.clear();
+  }
+
+  /** Must be called after each successful statement. */
+  #recordStatement(sql: string, statement: StatementText): void {
+    const { kind } = statement;
+    if (kind === 'rollback' || this.#savepoints.commitsTransaction(sql, statement)) return this.#endTransaction('none');
+    if (kind === 'begin' || kind === 'savepoint') this.#phase = 'open';
+    this.#savepoints.record(sql, statement);
+  }
+
+  #commitsTransaction({ text, statements }: SqlPart): boolean {
+    return statements.some(statement => this.#savepoints.commitsTransaction(text, statement));
   }
 
   #setCounters({ lastInsertId, changes }: Counters): void {
@@ -348,12 +382,11 @@ export class DriverSession {
   async unblockWriters(): Promise<void> {
     this.#isBlockingWriters = false;
     await this.run('ROLLBACK', []);
-    this.hasWritten = false;
+    this.#effects.needsCatchUp = false;
   }
 
   async lock(name: string, expiry: Expiry): Promise<void> {
     if (this.#locks.has(name)) throw new DqliteError('USAGE', `this application already holds the lock ${name}`);
-    this.outcome = undefined;
     const timer = this.#clock.setTimer(REPORT_AFTER_MS, () =>
       this.#report(`dqlite-node is waiting for the lock ${name}, which another instance holds`),
     );
@@ -363,8 +396,8 @@ export class DriverSession {
     } finally {
       timer.cancel();
     }
-    // Force a catch-up, because the next read must see the writes of the lock's previous owner.
-    this.hasWritten = true;
+    // The next read must see the writes of the lock's previous owner.
+    this.#effects.needsCatchUp = true;
   }
 
   async unlock(name: string): Promise<void> {
@@ -404,64 +437,62 @@ export class DriverSession {
   /** Runs ROLLBACK, ROLLBACK TO or RELEASE. A lost transaction has nothing to undo, but stays open until the application ends it. */
   async #rollBackOrRelease(part: SqlPart): Promise<void> {
     const [sql, statement] = [part.text, part.statements[0]!];
-    const transaction = this.#transaction;
     const { kind } = statement;
-    const isDone = kind === 'rollback' ? transaction.isRolledBack : transaction.isLost;
+    const isDone = this.#phase === 'lost' || (this.#phase === 'commit failed' && kind === 'rollback');
     try {
-      if (!isDone || transaction.isEnd(sql, statement)) {
+      if (!isDone || this.#commitsTransaction(part)) {
         await this.#execute(part, connection => this.#exec(connection, sql));
         return;
       }
     } catch (error) {
-      if (kind === 'release' || !transaction.isLost) throw error;
+      if (kind === 'release' || this.#phase !== 'lost') throw error;
     }
     // Keep tracking savepoints: nested ones may share a name, and only the RELEASE of the outermost one commits.
-    transaction.recordStatement(sql, statement);
+    this.#recordStatement(sql, statement);
   }
 
   /** Runs `work`, which sends the SQL of `part` to the leader. Retries are safe: the SQL takes effect at most once. */
   #execute(part: SqlPart, work: (connection: Reserved) => Promise<Result>): Promise<Result> {
     const { text: sql, statements } = part;
-    const transaction = this.#transaction;
-    const commits = (statement: StatementText): boolean =>
-      transaction.isOpen ? transaction.isEnd(sql, statement) : !statement.isRead && !NON_COMMITTING.has(statement.kind);
+    const mayCommit = this.#hasTransaction
+      ? this.#commitsTransaction(part)
+      : statements.some(({ isRead, kind }) => !isRead && !NON_COMMITTING.has(kind));
     return this.#runWithRetries(part, () =>
-      statements.some(commits)
-        ? this.#link.write(sql, work, resultOf, statements[0]!.returning)
-        : this.#link.call(work),
+      mayCommit ? this.#link.write(sql, work, resultOf, statements[0]!.returning) : this.#link.call(work),
     );
   }
 
   /** Runs `work`. Retries failed attempts that definitely had no effect, until the timeout expires. */
-  async #runWithRetries<T>({ text: sql, statements }: SqlPart, work: () => Promise<T>): Promise<T> {
+  async #runWithRetries<T>(part: SqlPart, work: () => Promise<T>): Promise<T> {
+    const { text: sql, statements } = part;
     const link = this.#link;
     const lockMs = Math.max(this.timeoutMs, this.minWaitMs);
     const lastRecovery = link.recoveries + MAX_RECOVERIES;
     let startMs = this.#clock.monotonicMs();
     let isReported = false;
-    this.index = undefined;
-    this.#resetOutcome();
-    this.#checkNotLost(sql, statements);
+    // A script can take several requests, and the index of an earlier one does not cover this one.
+    this.#effects = {};
+    this.#checkNotLost(part);
     const isWrite = !statements.every(({ isRead }) => isRead);
     for (let attempt = 0; ; attempt++) {
       const { recoveries } = link;
       try {
         if (isWrite && this.#isStreaming) await this.#bufferCursors();
         const result = await work();
-        this.hasWritten = isWrite;
-        if (statements.length === 1) this.#transaction.recordStatement(sql, statements[0]!);
+        this.#effects.needsCatchUp = isWrite;
+        if (statements.length === 1) this.#recordStatement(sql, statements[0]!);
         const pragma = statements[0]?.kind === 'pragma' ? pragmaOf(sql) : undefined;
         const isQueryOnly = pragma?.name === 'query_only' && pragma.value !== undefined;
-        if (isQueryOnly || changesConnection(pragma, this.#transaction.isOpen))
+        if (isQueryOnly || changesConnection(pragma, this.#hasTransaction))
           this.#settings = withSetting(this.#settings, sql);
         this.#hasTemporaryTables ||= createsTemporary(sql);
         return result;
       } catch (error) {
         this.#areCountersStale = true;
         // Part of the work may have committed: earlier statements of a script, or rows kept by OR FAIL.
-        this.hasWritten = isWrite && mayHaveExecuted(error);
-        if (this.#transaction.isOpen) {
-          await this.#checkTransactionAfterError(error, sql, statements);
+        this.#effects.needsCatchUp = isWrite && mayHaveExecuted(error);
+        if (this.#hasTransaction) {
+          await this.#checkTransactionAfterError(error, part);
           throw error;
         }
         if (isConnectionLoss(error)) await link.disconnect();
@@ -505,7 +536,7 @@ export class DriverSession {
   async switchClient(client: Client, timeoutMs: number): Promise<void> {
     this.timeoutMs = timeoutMs;
     // Keep the current connection if it has a transaction, temporary tables or locks.
-    const hasConnectionState = this.#transaction.isOpen || this.#hasTemporaryTables || this.#locks.size > 0;
+    const hasConnectionState = this.#hasTransaction || this.#hasTemporaryTables || this.#locks.size > 0;
     const unused = hasConnectionState ? client : this.#link.client;
     if (!hasConnectionState) {
       await this.#link.disconnect();
@@ -515,27 +546,28 @@ export class DriverSession {
   }
 
   /** Rejects the statements of a lost transaction. COMMIT fails too, but ends the transaction. */
-  #checkNotLost(sql: string, statements: readonly StatementText[]): void {
-    const transaction = this.#transaction;
-    if (!transaction.isLost) return;
-    if (statements.some(statement => transaction.isEnd(sql, statement))) transaction.markCommitFailed();
-    const message = `the transaction was rolled back: ${transaction.cause}. Run ROLLBACK, then retry it from the beginning`;
+  #checkNotLost(part: SqlPart): void {
+    if (this.#phase !== 'lost') return;
+    if (this.#commitsTransaction(part)) this.#endTransaction('commit failed');
+    const message = `the transaction was rolled back: ${this.#lossReason}. Run ROLLBACK, then retry it from the beginning`;
     throw new DqliteError('SQLITE', message, { sqliteCode: SQLITE_ABORT_ROLLBACK, committed: false });
   }
 
   /** After an error in a transaction, finds out whether the transaction has ended. */
-  async #checkTransactionAfterError(error: unknown, sql: string, statements: readonly StatementText[]): Promise<void> {
+  async #checkTransactionAfterError(error: unknown, part: SqlPart): Promise<void> {
     if (isConnectionLoss(error)) await this.#link.disconnect();
     if (!(await this.#hasEnded())) return;
-    const transaction = this.#transaction;
-    const isEnd = statements.some(statement => transaction.isEnd(sql, statement));
+    const isEnd = this.#commitsTransaction(part);
     const { committed, sqliteCode = 0 } = error as Partial<DqliteError>;
     // A COMMIT whose response was lost may have taken effect.
-    if (!isEnd || committed !== 'unknown') this.outcome = 'rolled back';
-    if (isEnd) transaction.markCommitFailed();
+    if (!isEnd || committed !== 'unknown') this.#effects.outcome = 'rolled back';
+    if (isEnd) this.#endTransaction('commit failed');
     // A constraint error ends a transaction only through OR ROLLBACK, so the application requested this rollback.
-    else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) transaction.markEnded();
-    else transaction.markLost(messageOf(error));
+    else if ((sqliteCode & 0xff) === SQLITE_CONSTRAINT) this.#endTransaction('none');
+    else {
+      this.#phase = 'lost';
+      this.#lossReason = messageOf(error);
+    }
   }
 
   async #hasEnded(): Promise<boolean> {
