@@ -9,7 +9,7 @@ import type { MessagePort } from '../../src/base/host/mailbox.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Node } from '../../src/node/index.ts';
 import type { SimulatedHost } from '../../src/base/simulation/index.ts';
-import type { CallReply, DriverCalls } from '../../src/drivers/sync/replicated/messages.ts';
+import type { Arguments, CallReply, Method, MethodResult } from '../../src/drivers/sync/replicated/messages.ts';
 import { LocalConnection, INVALIDATED } from '../../src/drivers/sync/replicated/local-connection.ts';
 import type { NodeThread } from '../../src/drivers/sync/replicated/node-thread.ts';
 import { SqlFailure } from '../../src/drivers/sync/connection.ts';
@@ -23,9 +23,6 @@ import { sleep } from '../../src/base/host/index.ts';
 const TIMEOUT_MS = 1000;
 /** A call may wait for several leaders, one after the other. */
 const ANSWER_MS = 180_000;
-
-type Method = Exclude<keyof DriverCalls, 'start' | 'end' | 'open'>;
-type Values<M extends Method> = Parameters<DriverCalls[M]> extends [number, ...infer Rest] ? Rest : never;
 
 const failure = (code: string): SqlFailure => new SqlFailure(code, code, undefined, false);
 
@@ -79,12 +76,14 @@ class Process {
     return this.#isKilled ? new Promise(() => {}) : result;
   }
 
-  async #call<M extends Method>(method: M, ...values: Values<M>): Promise<ReturnType<DriverCalls[M]>> {
+  async #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
     const opening = { database: this.#database, timeoutMs: TIMEOUT_MS, isReadOnly: false };
-    const { value: id } = await this.#alive((this.#id ??= this.#databases.call('open', [opening])));
-    const { value, failed, ...state } = await this.#alive(this.#databases.call(method, [id, ...values]));
+    const { value: id } = await this.#alive(
+      (this.#id ??= this.#databases.respond(() => this.#databases.open(opening))),
+    );
+    const { value, failed, ...state } = await this.#alive(this.#databases.call(id as number, method, ...values));
     this.#state = state;
-    if (failed === undefined) return value as ReturnType<DriverCalls[M]>;
+    if (failed === undefined) return value as MethodResult<M>;
     throw new SqlFailure(failed.message, failed.code, failed.sqliteCode, failed.committed);
   }
 

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Client } from '../../src/client/client.ts';
-import type { CallReply, DriverCalls } from '../../src/drivers/sync/replicated/messages.ts';
+import type { Arguments, CallReply, Method } from '../../src/drivers/sync/replicated/messages.ts';
 import { OpenDatabases } from '../../src/drivers/sync/thread/databases.ts';
 import { ClusterWorld } from './cluster-world.ts';
 import { MirrorStream } from '../../src/drivers/sync/thread/mirror-stream.ts';
@@ -27,10 +27,13 @@ async function play(isPrimary: boolean): Promise<void> {
       report: () => {},
     });
     const opening = { database: 'app.db', timeoutMs: TIMEOUT_MS, isReadOnly: false };
-    const { value: id } = await databases.call('open', [opening]);
-    const call = async (method: keyof DriverCalls, ...values: unknown[]): Promise<CallReply & { waits: number }> => {
+    const id = await databases.open(opening);
+    const call = async <M extends Method>(
+      method: M,
+      ...values: Arguments<M>
+    ): Promise<CallReply & { waits: number }> => {
       const startMs = world.scheduler.nowMs;
-      const answer = await databases.call(method, [id, ...values]);
+      const answer = await databases.call(id, method, ...values);
       assert.equal(answer.failed, undefined);
       return { ...answer, waits: Math.round((world.scheduler.nowMs - startMs) / TIMEOUT_MS) };
     };

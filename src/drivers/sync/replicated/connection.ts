@@ -31,8 +31,8 @@ import { targetQueryOf, VacuumTarget } from '../vacuum-into.ts';
 import { ensureNodeThread } from './node.ts';
 import { DatabaseHandle } from './handle.ts';
 import { nodeOptionsOf, readModeOf, type ClusterOptions } from './options.ts';
-import { SchemaCopy } from './schema-copy.ts';
-import { SCHEMA_QUERY, type OpenRequest, type SchemaDefinition } from './messages.ts';
+import { SCHEMA_QUERY, SchemaCopy, type SchemaDefinition } from './schema-copy.ts';
+import type { OpenRequest } from './messages.ts';
 import { ReplicatedStatement } from './statement.ts';
 import { INVALIDATED, LocalConnection } from './local-connection.ts';
 import { bufferedCursor, leaderCursor, toSafeNumbers } from './cursors.ts';
@@ -84,11 +84,10 @@ export class ReplicatedConnection implements SyncConnection {
     const thread = ensureNodeThread(nodeOptionsOf(options));
     this.openRequest = { database, timeoutMs, isReadOnly };
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
-    this.#handle = new DatabaseHandle(thread, this.openRequest);
+    this.#handle = DatabaseHandle.open(thread, this.openRequest);
     this.#local = new LocalConnection(thread, database);
     this.#transaction = new LocalTransaction(this.#handle, this.#local);
-    const load = (): SchemaDefinition[] => this.#handle.call('schema');
-    this.#schema = new SchemaCopy(isNewest => this.#readLocalSchema(!isNewest) ?? load(), this.#readMode === 'local');
+    this.#schema = new SchemaCopy(isNewest => this.#readSchema(!isNewest), this.#readMode === 'local');
     const parts = { handle: this.#handle, settings: this.#settings, schema: this.#schema };
     this.#pragmas = new PragmaRunner({ ...parts, local: this.#local, transaction: this.#transaction });
   }
@@ -104,27 +103,30 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   get hasTables(): boolean {
-    return this.#handle.call('schema').length > 0;
+    return this.#handle.call('rows', SCHEMA_QUERY, [], 1).rows.length > 0;
   }
 
   create(): void {
     this.#handle.call('script', CREATE_DATABASE_SCRIPT);
   }
 
+  #readSchema(allowsStale: boolean): SchemaDefinition[] {
+    const { rows } = this.#readLocalSchema(allowsStale) ?? this.#handle.call('rows', SCHEMA_QUERY, [], Infinity);
+    return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: Number(isTemporary) === 1 }));
+  }
+
   /** Reads the schema through this thread's connection, without the leader. Returns undefined if the leader must be asked. */
-  #readLocalSchema(allowsStale: boolean): SchemaDefinition[] | undefined {
+  #readLocalSchema(allowsStale: boolean): RowSet | undefined {
     const { temporaryHome: home } = this.#placement;
     if (this.#transaction.hasEnded()) {
       if (home === 'local') throw transactionEndedError();
       return undefined;
     }
     const read = (): ReturnType<LocalConnection['rows']> => this.#local.rows(SCHEMA_QUERY, [], false, Infinity);
-    let found: RowSet | undefined;
-    if (this.#transaction.isActive) found = this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
-    else if (home === 'local' && !allowsStale && this.#readMode === 'leader')
-      found = this.#readWithWritersBlocked(read);
-    else if (home === 'local' || (allowsStale && home === undefined)) found = this.#readLocally(read, home === 'local');
-    return found?.rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1 }));
+    if (this.#transaction.isActive) return this.#transaction.rows(SCHEMA_QUERY, [], false, Infinity);
+    if (home !== 'local') return allowsStale && home === undefined ? this.#readLocally(read, false) : undefined;
+    if (!allowsStale && this.#readMode === 'leader') return this.#readWithWritersBlocked(read);
+    return this.#readLocally(read, true);
   }
 
   compile(sql: string): ReplicatedStatement {
@@ -520,7 +522,7 @@ export class ReplicatedConnection implements SyncConnection {
     if (this.inTransaction) {
       throw busyError('only committed data can be copied: end the transaction first');
     }
-    return this.#handle.call('file', this.openRequest.database);
+    return this.#handle.call('file');
   }
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */

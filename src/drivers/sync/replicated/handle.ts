@@ -1,12 +1,15 @@
 /** A database that the application has opened in the node's thread. */
 
-import type { DriverCalls, OpenRequest } from './messages.ts';
+import {
+  ACTIVITY_SLOT,
+  HANDLE_ID_SLOT,
+  type Arguments,
+  type CallReply,
+  type Method,
+  type OpenRequest,
+  type MethodResult,
+} from './messages.ts';
 import { unwrapReply, type NodeThread } from './node-thread.ts';
-
-export type Method = Exclude<keyof DriverCalls, 'open'>;
-export type Arguments<M extends Method> = DriverCalls[M] extends (id: number, ...values: infer Values) => unknown
-  ? Values
-  : never;
 
 export class DatabaseHandle {
   /** Whether the last reply reported an open transaction. A local transaction has one too, which holds the write lock. */
@@ -18,11 +21,17 @@ export class DatabaseHandle {
   readonly #id: number;
   readonly #database: string;
 
-  constructor(thread: NodeThread, request: OpenRequest) {
-    this.#thread = thread;
-    this.#database = request.database;
-    this.#id = unwrapReply(thread.callSync('open', [request])) as number;
+  static open(thread: NodeThread, request: OpenRequest): DatabaseHandle {
+    const handle = new DatabaseHandle(thread, request, thread.rpc.callSync(thread.livenessCheck(), 'open', request));
     thread.isBehindByDatabase.set(request.database, true);
+    return handle;
+  }
+
+  /** `opened` is the reply to `open`. Throws SqlFailure if that call failed. */
+  constructor(thread: NodeThread, { database }: OpenRequest, opened: CallReply) {
+    this.#thread = thread;
+    this.#database = database;
+    this.#id = unwrapReply(opened) as number;
   }
 
   /** Whether the local replica may be missing writes that the application made through any handle. */
@@ -36,12 +45,23 @@ export class DatabaseHandle {
   }
 
   /** Blocks until the node's thread responds. Throws SqlFailure. */
-  call<M extends Method>(method: M, ...values: Arguments<M>): ReturnType<DriverCalls[M]> {
-    const reply = this.#thread.callSync(method, [this.#id, ...values]);
+  call<M extends Method>(method: M, ...values: Arguments<M>): MethodResult<M> {
+    const reply = this.#thread.rpc.callSync(this.#thread.livenessCheck(), 'call', this.#id, method, ...values);
+    return this.#receive(reply) as MethodResult<M>;
+  }
+
+  /** Like `call`, without blocking. */
+  async callAsync<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
+    const reply = await this.#thread.request(rpc => rpc.call('call', this.#id, method, ...values));
+    return this.#receive(reply) as MethodResult<M>;
+  }
+
+  #receive(reply: CallReply): unknown {
     this.inTransaction = reply.inTransaction;
     this.isLeaderOld = reply.isLeaderOld;
-    this.#thread.recordReply(this.#database, reply);
-    return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
+    this.#thread.isBehindByDatabase.set(this.#database, reply.isBehind);
+    if (reply.hasCommitted === true) this.#thread.siblings?.recordCommit(this.#database);
+    return unwrapReply(reply);
   }
 
   /** Acquires a distributed lock. Marks the replicas of other databases as stale: the previous owner may have written to them. */
@@ -53,7 +73,8 @@ export class DatabaseHandle {
 
   /** Must be called before and after each statement that runs in this thread under the write lock. */
   markActivity(): void {
-    this.#thread.markActivity(this.#id);
+    Atomics.store(this.#thread.threadStatus, HANDLE_ID_SLOT, this.#id);
+    Atomics.add(this.#thread.threadStatus, ACTIVITY_SLOT, 1);
   }
 
   close(): void {

@@ -29,15 +29,6 @@ export interface BeginResult extends HeldVersion {
   readonly counters: ShippedStart['counters'];
 }
 
-/** A table, index, trigger or view. */
-export interface SchemaDefinition {
-  readonly sql: string;
-  readonly isTemporary: boolean;
-}
-
-export const SCHEMA_QUERY = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
-  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
-
 export interface Batch {
   readonly rows: RawValue[][];
   readonly isLast: boolean;
@@ -48,50 +39,55 @@ export interface FirstBatch extends Batch {
   readonly names: readonly string[];
 }
 
-/** The requests that the application can send, and their results. `id` identifies an open handle. */
-export interface DriverCalls {
-  open(request: OpenRequest): number;
-  schema(id: number): SchemaDefinition[];
-  run(id: number, sql: string, values: readonly RawValue[]): Changes;
-  rows(id: number, sql: string, values: readonly RawValue[], limit: number): RowSet;
+/** The calls on an open database, and their results. */
+interface DriverCalls {
+  run(sql: string, values: readonly RawValue[]): Changes;
+  rows(sql: string, values: readonly RawValue[], limit: number): RowSet;
   /** Starts reading rows in batches. Several cursors can be open at once. */
-  iterate(id: number, sql: string, values: readonly RawValue[]): FirstBatch;
-  more(id: number, cursor: number): Batch;
-  stop(id: number, cursor: number): void;
-  script(id: number, sql: string): void;
+  iterate(sql: string, values: readonly RawValue[]): FirstBatch;
+  more(cursor: number): Batch;
+  stop(cursor: number): void;
+  script(sql: string): void;
   /** Makes a replica available in this process, so that statements can call user functions. */
-  ensureReplica(id: number): void;
+  ensureReplica(): void;
   /** Waits until the replica has everything committed so far. If that fails, the replica counts as behind. */
-  refresh(id: number): void;
-  setLockTimeout(id: number, timeoutMs: number): void;
+  refresh(): void;
+  setLockTimeout(timeoutMs: number): void;
   /**
    * Takes the write lock for a transaction in the application's thread. Returns undefined if the transaction is open
    * but the leader must run its statements. If the replica is known to be stalled, the call waits for it only when
    * `needsReplica` is set.
    */
-  begin(id: number, needsReplica: boolean): BeginResult | undefined;
+  begin(needsReplica: boolean): BeginResult | undefined;
   /** Commits a transaction that ran in the application's thread. */
-  commit(id: number, shipped: ShippedPages): void;
+  commit(shipped: ShippedPages): void;
   /** Rolls back the transaction. `isFailedCommit` means that COMMIT failed, so the application may still send ROLLBACK. */
-  rollBack(id: number, counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
+  rollBack(counters: Omit<ShippedPages, 'size' | 'pages'>, isFailedCommit?: boolean): void;
   /** Blocks other writers and waits until the local replica has caught up. */
-  blockWriters(id: number): void;
-  unblockWriters(id: number): void;
+  blockWriters(): void;
+  unblockWriters(): void;
   /** Acquires a distributed lock. */
-  lock(id: number, name: string, expiry: Expiry): void;
-  unlock(id: number, name: string): void;
-  /** Returns a database as a SQLite file, without uncommitted changes. */
-  file(id: number, database: string): Uint8Array;
+  lock(name: string, expiry: Expiry): void;
+  unlock(name: string): void;
+  /** Returns the database as a SQLite file, without uncommitted changes. */
+  file(): Uint8Array;
   /** Starts a change feed, whose events arrive at `port` as `FeedMessage`. The application acknowledges each one. */
-  watch(id: number, options: WatchOptions, port: MessagePort): void;
+  watch(options: WatchOptions, port: MessagePort): void;
   /** Writes the committed database to a new file. */
-  export(id: number, path: string): void;
-  close(id: number): void;
+  export(path: string): void;
+  close(): void;
 }
+
+export type Method = keyof DriverCalls;
+export type Arguments<M extends Method> = Parameters<DriverCalls[M]>;
+export type MethodResult<M extends Method> = ReturnType<DriverCalls[M]>;
 
 export interface ThreadMethods {
   start(options: ThreadNodeOptions, threadStatus: Int32Array): Promise<CallReply>;
-  call(method: keyof DriverCalls, ...values: readonly unknown[]): Promise<CallReply>;
+  /** The reply's value is the `id` for `call`. */
+  open(request: OpenRequest): Promise<CallReply>;
+  /** The values are separate arguments, because `Rpc` does not transfer a nested `MessagePort`. */
+  call(id: number, method: Method, ...values: readonly unknown[]): Promise<CallReply>;
   /** Gives the application's thread direct read access to a database. */
   share(database: string, port: MessagePort): void;
   /** Signals that the application has finished starting up and returned to its event loop. */

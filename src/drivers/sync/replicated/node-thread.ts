@@ -1,17 +1,9 @@
-/** The application's interface to the node's thread. `callSync` blocks until the response, and `request` does not. */
+/** Starts, watches and stops the node's thread. Each `DatabaseHandle` sends its calls through `rpc`. */
 
 import type { MessagePort } from 'node:worker_threads';
 import { every, NodeThreads, realClock, Rpc, type Thread, type Timer } from '../../../base/host/index.ts';
 import { SqlFailure } from '../connection.ts';
-import {
-  HEARTBEAT_SLOT,
-  ACTIVITY_SLOT,
-  HANDLE_ID_SLOT,
-  type CallReply,
-  type DriverCalls,
-  type ThreadMethods,
-  type ThreadCallbacks,
-} from './messages.ts';
+import { HEARTBEAT_SLOT, type CallReply, type ThreadMethods, type ThreadCallbacks } from './messages.ts';
 import type { ThreadNodeOptions } from './options.ts';
 import { Siblings } from './siblings.ts';
 
@@ -31,52 +23,42 @@ const threadExitedError = (): SqlFailure =>
   new SqlFailure("the node's thread has exited", 'DQLITE_OUTCOME_UNKNOWN', undefined, 'unknown');
 
 export class NodeThread {
-  readonly #threadStatus = new Int32Array(new SharedArrayBuffer(12));
-  readonly #rpc: Rpc<ThreadMethods>;
+  readonly threadStatus: Int32Array = new Int32Array(new SharedArrayBuffer(12));
+  readonly rpc: Rpc<ThreadMethods>;
   #hasExited = false;
   /** Keeps the process alive while requests are pending. */
   #timer: Timer | undefined = undefined;
-  /** For each open database, whether the local replica may be missing the application's writes. See `Handle.isBehind`. */
+  /** For each open database, whether the local replica may be missing the application's writes. See `DatabaseHandle.isBehind`. */
   readonly isBehindByDatabase: Map<string, boolean> = new Map();
   /** Tracks commits by this machine's other processes. Set only for unmodified applications, which expect to see every commit. */
   readonly siblings: Siblings | undefined;
 
   /** Starts the node and blocks until it is ready. Throws SqlFailure. */
   constructor(options: ThreadNodeOptions) {
-    this.#rpc = new Rpc({ post: (...message) => thread.post(...message) });
+    this.rpc = new Rpc({ post: (...message) => thread.post(...message) });
     const thread: Thread = new NodeThreads().start(
       { module: new URL('../thread/sync-thread.js', import.meta.url).href },
       {
-        received: this.#rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
+        received: this.rpc.serve<ThreadCallbacks>({ print: notice => console.error(notice) }),
         ended: () => {
           this.#hasExited = true;
-          this.#rpc.rejectAll(threadExitedError());
+          this.rpc.rejectAll(threadExitedError());
         },
       },
     );
-    unwrapReply(this.#rpc.callSync(this.#livenessCheck(), 'start', options, this.#threadStatus));
+    unwrapReply(this.rpc.callSync(this.livenessCheck(), 'start', options, this.threadStatus));
     const isUnmodified = Boolean(process.env['DQLITE_REPLICATE']) || process.env['DQLITE_SUPERVISED'] === '1';
     this.siblings = isUnmodified ? Siblings.join(options.directory) : undefined;
   }
 
-  /** Must be called with the response to each call of a handle. */
-  recordReply(database: string, { isBehind, hasCommitted }: CallReply): void {
-    this.isBehindByDatabase.set(database, isBehind);
-    if (hasCommitted === true) this.siblings?.recordCommit(database);
-  }
-
-  callSync(method: keyof DriverCalls, values: readonly unknown[]): CallReply {
-    return this.#rpc.callSync(this.#livenessCheck(), 'call', method, ...values);
-  }
-
-  /** Rejects with SqlFailure if the thread has exited. */
-  async request(method: keyof DriverCalls, values: readonly unknown[]): Promise<CallReply> {
+  /** Makes a call that does not block. Rejects with SqlFailure if the thread has exited. */
+  async request(call: (rpc: Rpc<ThreadMethods>) => Promise<CallReply>): Promise<CallReply> {
     if (this.#hasExited) throw threadExitedError();
-    this.#timer ??= every(realClock, POLL_MS, () => this.#rpc.poll());
+    this.#timer ??= every(realClock, POLL_MS, () => this.rpc.poll());
     try {
-      return await this.#rpc.call('call', method, ...values);
+      return await call(this.rpc);
     } finally {
-      if (this.#rpc.pendingCount === 0) {
+      if (this.rpc.pendingCount === 0) {
         this.#timer?.cancel();
         this.#timer = undefined;
       }
@@ -85,18 +67,7 @@ export class NodeThread {
 
   /** Gives this thread direct read access to a database through `port`. */
   share(database: string, port: object): void {
-    this.#rpc.send('share', database, port as MessagePort);
-  }
-
-  /** Must be called when the application has started up. From then on, calls wait no longer than the `timeout` option. */
-  markStarted(): void {
-    this.#rpc.send('started');
-  }
-
-  /** Must be called before and after each statement that runs in this thread under the write lock. */
-  markActivity(id: number): void {
-    Atomics.store(this.#threadStatus, HANDLE_ID_SLOT, id);
-    Atomics.add(this.#threadStatus, ACTIVITY_SLOT, 1);
+    this.rpc.send('share', database, port as MessagePort);
   }
 
   /** Transfers leadership, then stops the node. */
@@ -105,18 +76,18 @@ export class NodeThread {
       if (hasExited || waitedMs >= STOP_TIMEOUT_MS) throw threadExitedError();
     };
     try {
-      this.#rpc.callSync(checkTimeout, 'end');
+      this.rpc.callSync(checkTimeout, 'end');
     } catch {
       // The process exits anyway, and the other members continue without this node.
     }
   }
 
   /** Returns a callback that throws if the node's thread has died. It watches `HEARTBEAT_SLOT`, because a blocked thread gets no exit event. */
-  #livenessCheck(): (waitedMs: number, hasExited: boolean) => void {
+  livenessCheck(): (waitedMs: number, hasExited: boolean) => void {
     let lastPulse = 0;
     let lastPulseMs = 0;
     return (waitedMs, hasExited) => {
-      const pulse = Atomics.load(this.#threadStatus, HEARTBEAT_SLOT);
+      const pulse = Atomics.load(this.threadStatus, HEARTBEAT_SLOT);
       if (pulse !== lastPulse) lastPulseMs = waitedMs;
       lastPulse = pulse;
       if (hasExited || waitedMs - lastPulseMs >= HEARTBEAT_TIMEOUT_MS) throw threadExitedError();

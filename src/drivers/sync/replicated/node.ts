@@ -39,7 +39,7 @@ export function ensureNodeThread(explicit: Partial<ThreadNodeOptions>): NodeThre
     running = { options, thread };
     // Long waits are acceptable during startup, because the application is not serving requests yet. Startup ends with
     // the first turn of the event loop.
-    nextTick(() => thread.markStarted());
+    nextTick(() => thread.rpc.send('started'));
     // Transfer leadership before exiting, so that clients see no error.
     afterExitHandlers(() => thread.end());
     return thread;

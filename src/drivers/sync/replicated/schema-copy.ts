@@ -6,8 +6,16 @@
 
 import { SqlFailure, type Definition } from '../connection.ts';
 import { MemoryConnection } from '../memory/connection.ts';
-import type { SchemaDefinition } from './messages.ts';
 import { withSetting } from './settings.ts';
+
+/** A table, index, trigger or view. */
+export interface SchemaDefinition {
+  readonly sql: string;
+  readonly isTemporary: boolean;
+}
+
+export const SCHEMA_QUERY = `SELECT sql, 0 FROM sqlite_schema WHERE sql IS NOT NULL
+  UNION ALL SELECT sql, 1 FROM sqlite_temp_schema WHERE sql IS NOT NULL`;
 
 type MemoryStatement = ReturnType<MemoryConnection['compile']>;
 

@@ -7,9 +7,9 @@
 import { SQLITE_ABORT_ROLLBACK, SQLITE_BUSY } from '../../../base/lib/sqlite-codes.ts';
 import { isTransactionControl } from '../../../base/sql/statements.ts';
 import { pragmaOf } from '../../../base/sql/pragma.ts';
-import type { Arguments, Method } from '../replicated/handle.ts';
-import type { DriverCalls, OpenRequest } from '../replicated/messages.ts';
-import { unwrapReply, type NodeThread } from '../replicated/node-thread.ts';
+import { DatabaseHandle } from '../replicated/handle.ts';
+import type { Arguments, Method, OpenRequest, MethodResult } from '../replicated/messages.ts';
+import type { NodeThread } from '../replicated/node-thread.ts';
 import { enablesAutoVacuum, ignoreShrinkError, IS_NEW_DATABASE } from '../replicated/pragmas.ts';
 import { joinBatchable, splitScript, type SqlPart } from '../replicated/script.ts';
 import { emulatedColumnsOf, PragmaState, withSchemaEdits } from '../replicated/settings.ts';
@@ -21,18 +21,15 @@ import { closedError, type AsyncConnection, type AsyncCursor } from './connectio
 const TRANSIENT_CODES: readonly unknown[] = [SQLITE_ABORT_ROLLBACK, SQLITE_BUSY];
 
 export class AsyncReplicatedConnection implements AsyncConnection {
-  readonly #thread: NodeThread;
-  readonly #id: number;
-  readonly #database: string;
+  readonly #handle: DatabaseHandle;
   readonly #settings: PragmaState;
   #lastCall: Promise<unknown> = Promise.resolve();
-  #inTransaction = false;
   #isClosed = false;
   #latestChanges: Changes = { changes: 0, latestChanges: 0, lastInsertRowid: 0n };
 
   static async open(thread: NodeThread, request: OpenRequest): Promise<AsyncReplicatedConnection> {
-    const id = unwrapReply(await thread.request('open', [{ ...request, isAsync: true }])) as number;
-    const connection = new AsyncReplicatedConnection(thread, id, request);
+    const opened = await thread.request(rpc => rpc.call('open', { ...request, isAsync: true }));
+    const connection = new AsyncReplicatedConnection(new DatabaseHandle(thread, request, opened), request);
     try {
       if (request.isReadOnly) await connection.#call('run', 'PRAGMA query_only = ON', []);
       return connection;
@@ -42,20 +39,15 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     }
   }
 
-  private constructor(thread: NodeThread, id: number, { database, timeoutMs, isReadOnly }: OpenRequest) {
-    this.#thread = thread;
-    this.#id = id;
-    this.#database = database;
+  private constructor(handle: DatabaseHandle, { timeoutMs, isReadOnly }: OpenRequest) {
+    this.#handle = handle;
     this.#settings = new PragmaState(timeoutMs, isReadOnly);
   }
 
-  async #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<ReturnType<DriverCalls[M]>> {
-    if (this.#isClosed) throw closedError();
+  #call<M extends Method>(method: M, ...values: Arguments<M>): Promise<MethodResult<M>> {
+    if (this.#isClosed) return Promise.reject(closedError());
     this.#isClosed = method === 'close';
-    const reply = await this.#thread.request(method, [this.#id, ...values]);
-    this.#inTransaction = reply.inTransaction;
-    this.#thread.recordReply(this.#database, reply);
-    return unwrapReply(reply) as ReturnType<DriverCalls[M]>;
+    return this.#handle.callAsync(method, ...values);
   }
 
   #enqueue<T>(work: () => Promise<T>): Promise<T> {
@@ -71,7 +63,8 @@ export class AsyncReplicatedConnection implements AsyncConnection {
     if (pragma === undefined || (pragma.name === 'query_only' && !settings.isReadOnly)) return undefined;
     const edits = withSchemaEdits(text, process.env);
     if (edits !== text) return this.#call('rows', edits, [], Infinity);
-    if (enablesAutoVacuum(pragma) && !this.#inTransaction && !settings.isReadOnly) return this.#enableAutoVacuum(text);
+    if (enablesAutoVacuum(pragma) && !this.#handle.inTransaction && !settings.isReadOnly)
+      return this.#enableAutoVacuum(text);
     const names = emulatedColumnsOf(pragma);
     if (names === undefined) return undefined;
     const { timeoutMs } = settings;
@@ -90,7 +83,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
 
   async #vacuumInto(query: string, values: readonly RawValue[]): Promise<void> {
     const { rows } = await this.#call('rows', query, values, 1);
-    const target = new VacuumTarget(rows[0]?.[0], this.#inTransaction);
+    const target = new VacuumTarget(rows[0]?.[0], this.#handle.inTransaction);
     await this.#call('export', target.temporaryFile);
     target.finish();
   }
@@ -168,7 +161,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
           // If a failover aborted a transaction that this script would have committed, roll back for the application.
           const isLost = error instanceof SqlFailure && error.sqliteCode === SQLITE_ABORT_ROLLBACK;
           const wouldEnd = parts.slice(i + 1).some(({ statements }) => statements[0]!.kind === 'commit');
-          if (isLost && wouldEnd && this.#inTransaction) await this.#call('run', 'ROLLBACK', []);
+          if (isLost && wouldEnd && this.#handle.inTransaction) await this.#call('run', 'ROLLBACK', []);
           throw error;
         }
       }
@@ -176,7 +169,7 @@ export class AsyncReplicatedConnection implements AsyncConnection {
   }
 
   serialize(): Promise<Uint8Array> {
-    return this.#enqueue(() => this.#call('file', this.#database));
+    return this.#enqueue(() => this.#call('file'));
   }
 
   close(): Promise<void> {

@@ -7,7 +7,15 @@ import { sleep } from '../../../base/host/index.ts';
 import type { MessagePort } from '../../../base/host/mailbox.ts';
 import type { Client, ConnectOptions } from '../../../client/index.ts';
 import type { Node } from '../../../node/index.ts';
-import type { CallReply, BeginResult, CallError, OpenRequest, DriverCalls } from '../replicated/messages.ts';
+import type {
+  CallReply,
+  BeginResult,
+  CallError,
+  OpenRequest,
+  Arguments,
+  Method,
+  MethodResult,
+} from '../replicated/messages.ts';
 import type { WatchOptions } from '../types.ts';
 import { Replicas, type ReplicasAccess } from './replicas.ts';
 import { toCallError } from './failures.ts';
@@ -37,18 +45,21 @@ export interface NodeAccess extends LinkHost, Pick<ReplicasAccess, 'follow' | 'c
   takeOverIfLost(): () => void;
   connect(database: string, options: Omit<ConnectOptions, 'servers' | 'database'>): Promise<Client>;
   /** Streams a database from the leader to a new file. Simulated processes have no files. */
-  export?(database: string, path: string): Promise<unknown>;
+  export?(database: string, path: string): Promise<void>;
   /** Prints why a call is waiting. */
   report(text: string): void;
 }
 
 interface OpenDatabase {
+  readonly id: number;
   readonly session: DriverSession;
   readonly database: string;
   readonly isAsync: boolean;
   /** The version that is pinned for the application's transaction. */
   pinned: ReplicaPin | undefined;
 }
+
+type CallHandlers = { [M in Method]: (opened: OpenDatabase, ...values: Arguments<M>) => Promise<MethodResult<M>> };
 
 export class OpenDatabases {
   readonly #access: NodeAccess;
@@ -91,27 +102,39 @@ export class OpenDatabases {
     return this.#replicas.replicaFor(database);
   }
 
+  readonly #handlers: CallHandlers = {
+    run: ({ session }, sql, values) => session.run(sql, values),
+    rows: ({ session }, sql, values, limit) => session.rows(sql, values, limit),
+    iterate: ({ session }, sql, values) => session.iterate(sql, values),
+    more: ({ session }, cursor) => session.more(cursor),
+    stop: ({ session }, cursor) => session.stop(cursor),
+    script: ({ session }, sql) => session.script(sql),
+    ensureReplica: opened => this.#ensureReplica(opened),
+    refresh: ({ database }) => this.#refresh(database),
+    setLockTimeout: (opened, timeoutMs) => this.#setLockTimeout(opened, timeoutMs),
+    begin: (opened, needsReplica) => this.#begin(opened, needsReplica),
+    commit: ({ session, pinned }, shipped) => session.commit(shipped, pinned!.index),
+    rollBack: ({ session }, counters, isFailedCommit) => session.rollBack(counters, isFailedCommit),
+    blockWriters: ({ session }) => session.blockWriters(),
+    unblockWriters: ({ session }) => session.unblockWriters(),
+    lock: ({ session }, name, expiry) =>
+      session.lock(name, expiry).then(() => this.#replicas.refresh(MIN_CATCH_UP_WAIT_MS)),
+    unlock: ({ session }, name) => session.unlock(name),
+    file: ({ session, database }) => session.file(database),
+    watch: (opened, options, port) => this.#watch(opened, options, port),
+    export: ({ database }, path) => this.#access.export!(database, path),
+    close: opened => this.#close(opened),
+  };
+
   /** Handles one call from the application's thread. Never rejects. */
-  call(method: keyof DriverCalls, values: readonly unknown[]): Promise<CallReply> {
-    if (method === 'open') return this.respond(() => this.#open(values[0] as OpenRequest));
-    const [id, ...rest] = values as [number, ...never[]];
+  call<M extends Method>(id: number, method: M, ...values: Arguments<M>): Promise<CallReply> {
     const opened = this.#databases.get(id)!;
-    const { session, database } = opened;
+    const { database, isAsync } = opened;
+    const work = (): Promise<unknown> => this.#handlers[method](opened, ...values);
     // Pass no database to `respond`: no read follows a close, so the replica does not need to catch up.
-    if (method === 'close') return this.respond(() => this.#close(id, opened));
-    if (this.#access.node() === undefined && !opened.isAsync) this.#replicas.recordUse(database);
-    return this.respond(() => {
-      if (method === 'begin') return this.#begin(opened, rest[0]!);
-      if (method === 'commit') return session.commit(rest[0]!, opened.pinned!.index);
-      if (method === 'watch') return this.#watch(opened, rest[0]!, rest[1]!);
-      if (method === 'ensureReplica') return this.#ensureReplica(opened);
-      if (method === 'refresh') return this.#refresh(database);
-      if (method === 'export') return this.#access.export!(database, rest[0]!);
-      if (method === 'setLockTimeout') return this.#setLockTimeout(opened, rest[0]!);
-      if (method === 'lock')
-        return session.lock(rest[0]!, rest[1]!).then(() => this.#replicas.refresh(MIN_CATCH_UP_WAIT_MS));
-      return Reflect.apply(session[method as 'run'] as () => Promise<unknown>, session, rest);
-    }, opened);
+    if (method === 'close') return this.respond(work);
+    if (this.#access.node() === undefined && !isAsync) this.#replicas.recordUse(database);
+    return this.respond(work, opened);
   }
 
   /** Runs `work` and wraps its result or error in a response. Never rejects. */
@@ -212,15 +235,16 @@ export class OpenDatabases {
     opened.pinned = undefined;
   }
 
-  async #open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
+  async open({ database, timeoutMs, isReadOnly, isAsync = false }: OpenRequest): Promise<number> {
     const client = await this.#newClient({ database, isAsync }, timeoutMs);
     // Keep BEGIN deferred for an asynchronous application, whose open transactions could wait for each other's locks.
     const keepsBegin = isReadOnly || isAsync;
     const session = new DriverSession(client, this.#access, timeoutMs, keepsBegin, text => this.#access.report(text));
     session.minLeaderWaitMs = MIN_LEADER_WAIT_MS;
     if (this.#isStarting && timeoutMs >= LONG_TIMEOUT_MS) session.minWaitMs = STARTUP_TIMEOUT_MS;
-    this.#databases.set(++this.#lastId, { session, database, isAsync, pinned: undefined });
-    return this.#lastId;
+    const id = ++this.#lastId;
+    this.#databases.set(id, { id, session, database, isAsync, pinned: undefined });
+    return id;
   }
 
   #newClient({ database, isAsync }: Pick<OpenDatabase, 'database' | 'isAsync'>, timeoutMs: number): Promise<Client> {
@@ -241,8 +265,8 @@ export class OpenDatabases {
     await session.switchClient(await this.#newClient(opened, timeoutMs), timeoutMs);
   }
 
-  async #close(id: number, opened: OpenDatabase): Promise<void> {
-    this.#databases.delete(id);
+  async #close(opened: OpenDatabase): Promise<void> {
+    this.#databases.delete(opened.id);
     this.#unpin(opened);
     const { database, session } = opened;
     if (![...this.#databases.values()].some(other => other.database === database))

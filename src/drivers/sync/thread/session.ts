@@ -17,7 +17,7 @@ import { real, type Client, type Parameter, type Value, type Reserved } from '..
 import { holdLock, STORED_ROWS, withOutcome, isBusy, type RowIterator } from '../../../client/internal.ts';
 import { PAGE_SIZE, plainFirstPage } from '../../../core/pages/index.ts';
 import { sessionOption, feature } from '../../../protocol/wire/index.ts';
-import { SCHEMA_QUERY, type Batch, type FirstBatch, type SchemaDefinition } from '../replicated/messages.ts';
+import type { Batch, FirstBatch } from '../replicated/messages.ts';
 import { createsTemporary } from '../replicated/placement.ts';
 import { toSqlPart, type SqlPart } from '../replicated/script.ts';
 import { changesConnection, withSetting } from '../replicated/settings.ts';
@@ -149,11 +149,6 @@ export class DriverSession {
     const effects = this.#effects;
     this.#effects = {};
     return effects;
-  }
-
-  async schema(): Promise<SchemaDefinition[]> {
-    const { rows } = await this.rows(SCHEMA_QUERY, [], Infinity);
-    return rows.map(([sql, isTemporary]) => ({ sql: sql as string, isTemporary: isTemporary === 1n }));
   }
 
   async run(sql: string, values: readonly RawValue[]): Promise<Changes> {

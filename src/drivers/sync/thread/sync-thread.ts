@@ -14,6 +14,8 @@ import {
   HEARTBEAT_SLOT,
   ACTIVITY_SLOT,
   HANDLE_ID_SLOT,
+  type Arguments,
+  type Method,
   type ThreadMethods,
   type ThreadCallbacks,
 } from '../replicated/messages.ts';
@@ -26,6 +28,8 @@ const HEARTBEAT_MS = 500;
 const EXPORT_STALL_MS = 15_000;
 /** How often an active transaction sends a keepalive. Without it, the leader would end the transaction as idle. */
 const KEEP_ALIVE_MS = 5000;
+/** The delays between leader checks during a call. A call that outlasts the first delay may be waiting for a leader. */
+const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
 
 export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => void {
   const application = new Rpc<ThreadCallbacks>(port);
@@ -35,7 +39,8 @@ export function main(port: ThreadPort, host: ThreadHost): (message: unknown) => 
       thread = new SyncThread(options, threadStatus, application, host);
       return thread.databases.respond(() => thread.start());
     },
-    call: (method, ...values) => thread.databases.call(method, values),
+    open: request => thread.databases.respond(() => thread.databases.open(request)),
+    call: (id, method, ...values) => thread.databases.call(id, method, ...(values as Arguments<Method>)),
     share: (database, end) => thread.databases.share(database, end),
     started: () => thread.databases.markStarted(),
     end: () => thread.databases.respond(() => thread.end()),
@@ -122,9 +127,31 @@ class SyncThread implements NodeAccess {
     return this.#startNodeOnce().catch(() => false);
   }
 
+  /** If the primary process exits, a secondary process must start the node, or its calls might never find a leader. */
   takeOverIfLost(): () => void {
     if (this.#isSupervised) return () => {};
-    return takeOverWhenLeaderless(this.#options, this.clock, () => this.takeOver());
+    const { address, join = [], secret, secretFile, tls } = this.#options;
+    let isDone = false;
+    let attempt = 0;
+    const checkForLeader = async (): Promise<boolean> => {
+      try {
+        const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
+        await new LeaderAccess(host, [address, ...join]).cluster.leader();
+        return true;
+      } catch {
+        return false;
+      }
+    };
+    const check = async (): Promise<void> => {
+      const hasLeader = await checkForLeader();
+      if (isDone || (!hasLeader && (await this.takeOver()))) return;
+      timer = this.clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), check);
+    };
+    let timer = this.clock.setTimer(TAKEOVER_BACKOFF.firstMs, check);
+    return () => {
+      isDone = true;
+      timer.cancel();
+    };
   }
 
   /** Starts the node, unless it runs in another process or thread. Returns whether it has started. */
@@ -158,11 +185,11 @@ class SyncThread implements NodeAccess {
     return connect({ ...options, ...fencingOptions(process.env), database, servers, secret, secretFile, tls });
   }
 
-  async export(database: string, path: string): Promise<number> {
+  async export(database: string, path: string): Promise<void> {
     const { exportDatabase } = await import('../../../recovery/index.ts');
     const { address, join = [], ...protection } = this.#options;
     const host = hostOfClient(nodeHost(), protection);
-    return exportDatabase({
+    await exportDatabase({
       host,
       servers: [address, ...join],
       database,
@@ -177,39 +204,4 @@ class SyncThread implements NodeAccess {
     const { address, ...protection } = this.#options;
     return MirrorStream.open(hostOfClient(nodeHost(), protection).net, address, wanted, receiver);
   }
-}
-
-/** The delays between leader checks during a call. A call that outlasts the first delay may be waiting for a leader. */
-const TAKEOVER_BACKOFF = { firstMs: 30, maxMs: 500 };
-
-/**
- * Calls `takeOver`, which must not reject, whenever no leader responds, until it resolves with true. Returns a stop function. If
- * the primary process exits, a secondary process must start the node, or its calls might never find a leader.
- */
-function takeOverWhenLeaderless(
-  { address, join = [], secret, secretFile, tls }: ThreadNodeOptions,
-  clock: ThreadHost['clock'],
-  takeOver: () => Promise<boolean>,
-): () => void {
-  let isDone = false;
-  let attempt = 0;
-  const checkForLeader = async (): Promise<boolean> => {
-    try {
-      const host = hostOfClient(nodeHost(), { secret, secretFile, tls });
-      await new LeaderAccess(host, [address, ...join]).cluster.leader();
-      return true;
-    } catch {
-      return false;
-    }
-  };
-  const check = async (): Promise<void> => {
-    const hasLeader = await checkForLeader();
-    if (isDone || (!hasLeader && (await takeOver()))) return;
-    timer = clock.setTimer(delayOf(TAKEOVER_BACKOFF, ++attempt), check);
-  };
-  let timer = clock.setTimer(TAKEOVER_BACKOFF.firstMs, check);
-  return () => {
-    isDone = true;
-    timer.cancel();
-  };
 }
