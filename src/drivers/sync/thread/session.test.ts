@@ -6,6 +6,7 @@ import type { Client } from '../../../client/index.ts';
 import { nodeHost } from '../../../base/host/index.ts';
 import { DqliteError } from '../../../base/lib/errors.ts';
 import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
+import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { DriverSession } from './session.ts';
 
 /** A client that notes what runs. Its connection breaks at a statement with the word `lost`. */
@@ -73,4 +74,19 @@ test('a statement that fails midway is treated as a possible write', async () =>
   // Without a leader, nobody could say when it is here, and reads must go on.
   await assert.rejects(session.script('INSERT INTO a VALUES (2)'), /broke/);
   assert.ok(!session.takeEffects().needsCatchUp);
+});
+
+test('an error after a lost transaction does not report that rollback again', async () => {
+  const databases = new OpenDatabases({
+    clock: nodeHost().clock,
+    node() {},
+    takeOverIfLost() {},
+    connect: async () => fakeClient([]),
+    export: () => Promise.reject(new DqliteError('IO', 'the disk is full')),
+  } as unknown as NodeAccess);
+  const id = await databases.open({ database: 'app.db', timeoutMs: 1000, isReadOnly: false });
+  await databases.call(id, 'run', 'BEGIN', []);
+  assert.equal((await databases.call(id, 'run', 'DELETE FROM lost', [])).failed?.code, 'SQLITE_ABORT_ROLLBACK');
+  await databases.call(id, 'run', 'ROLLBACK', []);
+  assert.equal((await databases.call(id, 'export', 'copy.db')).failed?.code, 'SQLITE_CANTOPEN');
 });
