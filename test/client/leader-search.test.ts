@@ -3,8 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { clientChannels } from '../../src/client/tracing/events.ts';
-import { LeaderFinder } from '../../src/client/transport/leader.ts';
-import { searchLeader } from '../../src/client/transport/leader-search.ts';
+import { LeaderFinder, searchLeader } from '../../src/client/transport/leader.ts';
 import { nodeHost } from '../../src/base/host/node.ts';
 import { rejects } from '../support/client/suite.ts';
 import { FakeServer } from '../support/client/fake-server.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Clock } from '../../base/host/types.ts';
 import type { WireConnection } from './connection.ts';
-import { searchLeader, type LeaderReply } from './leader-search.ts';
+import { searchLeader, type LeaderReply } from './leader.ts';
 
 test('leader discovery follows a member list only to servers of the same cluster', async () => {
   const clock = { setTimer: () => ({ cancel() {} }) } as unknown as Clock;
