@@ -67,11 +67,13 @@ function importsOf(file: string, text: string): { target: string; isExternal: bo
   });
 }
 
+const ABOVE_TRANSPORT = ['client/pool', 'client/local', 'client/query', 'client/admin', 'client/databases'];
+
 function mayImport(file: string, target: string): boolean {
   const [fromLayer = '', fromModule = ''] = file.split('/');
   const [toLayer = '', toModule = ''] = target.split('/');
   if (fromLayer === 'client' && toLayer === 'core') return false;
-  if (isIn(file, ['client/transport']) && isIn(target, ['client/pool', 'client/local'])) return false;
+  if (isIn(file, ['client/plan', 'client/transport']) && isIn(target, ABOVE_TRANSPORT)) return false;
   if (fromLayer === 'core' && toLayer === 'core') return CORE.indexOf(toModule) <= CORE.indexOf(fromModule);
   return LAYERS.indexOf(toLayer) <= LAYERS.indexOf(fromLayer) && !isIn(target, ['base/simulation']);
 }

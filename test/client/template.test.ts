@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { sql, type Fragment } from '../../src/client/index.ts';
 import { buildFragment, type TemplateValue } from '../../src/client/values/fragment.ts';
-import { PlanCache } from '../../src/client/query/plan.ts';
+import { PlanCache } from '../../src/client/plan/plan.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import type { Parameter } from '../../src/client/types.ts';
 

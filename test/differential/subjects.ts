@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { DqliteError, type Client, type Reserved, type Transaction } from '../../src/client/index.ts';
-import { Plan } from '../../src/client/query/plan.ts';
+import { Plan } from '../../src/client/plan/plan.ts';
 import { scanSql } from '../../src/base/sql/statements.ts';
 import { SqliteError, type Database } from '../../src/drivers/sync/index.ts';
 import type * as sqlite3 from '../../src/drivers/sync/sqlite3/index.ts';

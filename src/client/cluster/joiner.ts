@@ -16,7 +16,7 @@ import { requestReport } from '../admin/requests.ts';
 import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import type { Cluster, Server } from '../index.ts';
 import type { WireConnection } from '../transport/connection.ts';
-import { LeaderAccess } from '../transport/leader-access.ts';
+import { LeaderAccess } from '../admin/leader-access.ts';
 import { fetchClusterId } from '../transport/leader.ts';
 import { Bootstrap, type BootstrapArchive } from './bootstrap.ts';
 import { describeMember, dial } from './dial.ts';

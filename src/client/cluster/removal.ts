@@ -3,7 +3,7 @@
 import { isSameAddress } from '../../base/lib/address-text.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
-import { LeaderAccess } from '../transport/leader-access.ts';
+import { LeaderAccess } from '../admin/leader-access.ts';
 import { requestLeaderAddress } from '../transport/leader.ts';
 import { tryDial } from './dial.ts';
 

@@ -8,7 +8,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { RoleOptions } from '../../protocol/report.ts';
 import type { ClientHost } from '../host.ts';
 import type { Server, ServerRole } from '../index.ts';
-import { LeaderAccess } from '../transport/leader-access.ts';
+import { LeaderAccess } from '../admin/leader-access.ts';
 import { describeMember, unresponsiveMember } from './dial.ts';
 import { nextRoleChange, successorOf, type RoleMember } from './roles.ts';
 

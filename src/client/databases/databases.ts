@@ -11,7 +11,7 @@ import { readMigrations, type MigrateOptions } from '../coordination/index.ts';
 import type { ClientHost } from '../host.ts';
 import { isDatabaseName, throwUsage, resolveSettings, type Settings } from '../options.ts';
 import { ConnectionLimit } from '../pool/connection-limit.ts';
-import { PlanCache } from '../query/plan.ts';
+import { PlanCache } from '../plan/plan.ts';
 import { clientChannels } from '../tracing/events.ts';
 import { expectKind } from '../transport/connection.ts';
 import { LeaderFinder } from '../transport/leader.ts';

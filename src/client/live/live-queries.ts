@@ -10,7 +10,7 @@ import { feature, liveAction, MAX_LIVE_BYTES, ParameterTuple, responseType } fro
 import { STORED_ROWS_SCHEMA, type WireRequest } from '../../protocol/wire/index.ts';
 import { abortableGenerator, type FeedSource } from '../changes/feed.ts';
 import { NodeStream } from '../changes/node-stream.ts';
-import type { BoundSql } from '../query/plan.ts';
+import type { BoundSql } from '../plan/plan.ts';
 import { expectKind, type ReplyOf } from '../transport/connection.ts';
 import { failureError, withOutcome } from '../transport/failure.ts';
 import type { DateParameters } from '../types.ts';

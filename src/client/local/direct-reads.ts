@@ -8,7 +8,7 @@ import { Reader, Writer } from '../../base/lib/bytes.ts';
 import { FrameParser, ParameterTuple } from '../../protocol/wire/index.ts';
 import { Collected } from '../transport/call.ts';
 import { MAX_SCHEMA_0_PARAMETERS, writeParameters } from '../values/parameters.ts';
-import type { BoundSql } from '../query/plan.ts';
+import type { BoundSql } from '../plan/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { Settings } from '../options.ts';
 

@@ -16,7 +16,7 @@ import { EXTENSION_ID, feature } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { Settings } from '../options.ts';
 import { Pool } from '../pool/pool.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { WireConnection } from '../transport/connection.ts';

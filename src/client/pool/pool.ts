@@ -7,7 +7,7 @@ import { delayOf } from '../../base/lib/backoff.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import type { Settings } from '../options.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { CallTrace } from '../tracing/trace.ts';
 import { Traces } from '../tracing/traces.ts';

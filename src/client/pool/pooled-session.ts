@@ -2,8 +2,8 @@
 
 import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { DirectReads } from '../local/direct-reads.ts';
-import type { ConnectionUse } from '../query/connection-state.ts';
-import type { BoundSql, Plan } from '../query/plan.ts';
+import type { ConnectionUse } from '../plan/connection-state.ts';
+import type { BoundSql, Plan } from '../plan/plan.ts';
 import type { Collected } from '../transport/call.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import type { WireConnection } from '../transport/connection.ts';

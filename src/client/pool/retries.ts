@@ -7,7 +7,7 @@ import { DqliteError } from '../../base/lib/errors.ts';
 import type { ClientHost } from '../host.ts';
 import type { LocalReplica } from '../local/local-replica.ts';
 import type { Settings } from '../options.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 import type { Channels } from '../tracing/events.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
 import { isBusy, canRetryOnAnotherServer, notSentError, RetryElsewhere } from '../transport/failure.ts';

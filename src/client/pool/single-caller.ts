@@ -6,9 +6,9 @@
 
 import { DqliteError } from '../../base/lib/errors.ts';
 import { fold } from '../../base/sql/quote.ts';
-import { poolHazardError } from '../query/connection-state.ts';
+import { poolHazardError } from '../plan/connection-state.ts';
 import type { TempOwner, TemporaryObjects } from './temporary-objects.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 
 export class SingleCaller {
   #isOverlapping = false;

@@ -7,9 +7,9 @@
 
 import { quoteName } from '../../base/sql/quote.ts';
 import type { StatementText } from '../../base/sql/statements.ts';
-import { Plan } from '../query/plan.ts';
-import { poolHazardError, TEMPORARY_HINT } from '../query/connection-state.ts';
-import { objectUses, type ObjectUse, type ObjectName } from '../query/object-use.ts';
+import { Plan } from '../plan/plan.ts';
+import { poolHazardError, TEMPORARY_HINT } from '../plan/connection-state.ts';
+import { objectUses, type ObjectUse, type ObjectName } from '../plan/object-use.ts';
 
 /** The parts of a session that this class uses. */
 export interface TempOwner {

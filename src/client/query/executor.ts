@@ -6,7 +6,7 @@ import type { Collected } from '../transport/call.ts';
 import { withHelpers, type Fragment, type SqlHelpers, type TemplateValue } from '../values/fragment.ts';
 import { checkCallOptions, type Settings } from '../options.ts';
 import { checkParameters } from '../values/parameters.ts';
-import type { BoundSql, Plan, PlanCache } from './plan.ts';
+import type { BoundSql, Plan, PlanCache } from '../plan/plan.ts';
 import { Query, rejectedQuery } from './query.ts';
 import { AS_STORED, type RowFormat } from '../values/row-decoder.ts';
 import { RowIterator, type OpenedStream } from './row-iterator.ts';

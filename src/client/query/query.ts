@@ -3,7 +3,7 @@
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Collected } from '../transport/call.ts';
 import { Fragment } from '../values/fragment.ts';
-import { Plan, type BoundSql } from './plan.ts';
+import { Plan, type BoundSql } from '../plan/plan.ts';
 import { RowIterator } from './row-iterator.ts';
 import type { CallOptions, ExecResult, QueryOptions, QueryResult, Row, Value } from '../types.ts';
 

@@ -3,7 +3,7 @@
 import { DecodeError } from '../../base/lib/bytes.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type { Cancellation } from '../transport/cancellation.ts';
-import type { BoundSql } from './plan.ts';
+import type { BoundSql } from '../plan/plan.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
 import type { RowStream } from '../transport/row-stream.ts';
 import type { LeaderSession } from '../transport/session.ts';

@@ -18,8 +18,8 @@ import { RetryElsewhere, withOutcome } from '../transport/failure.ts';
 import { BEGIN, type LeaderSession } from '../transport/session.ts';
 import type { CallOptions, QueryOptions } from '../types.ts';
 import type { RowFormat } from '../values/row-decoder.ts';
-import { transactionLeftOpenError } from './connection-state.ts';
-import type { BoundSql } from './plan.ts';
+import { transactionLeftOpenError } from '../plan/connection-state.ts';
+import type { BoundSql } from '../plan/plan.ts';
 import type { OpenedStream } from './row-iterator.ts';
 
 /** A read below both limits is quick enough to share a connection with other reads. */

@@ -1,7 +1,7 @@
 /** A prepared statement. It is compiled once per connection and then executed by id. */
 
 import { checkParameters } from '../values/parameters.ts';
-import { Plan, type BoundSql } from './plan.ts';
+import { Plan, type BoundSql } from '../plan/plan.ts';
 import { Query, rejectedQuery, type Runner } from './query.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
 import type {

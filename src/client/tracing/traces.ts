@@ -1,7 +1,7 @@
 /** Traces calls on Node's tracing channels `dqlite-node:query`, `dqlite-node:transaction` and `dqlite-node:connect`. */
 
 import { tracingChannel, type TracingChannel } from '../../base/host/index.ts';
-import type { BoundSql } from '../query/plan.ts';
+import type { BoundSql } from '../plan/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import { CallTrace, type TraceSubject } from './trace.ts';
 

@@ -10,7 +10,7 @@ import type { TransactionStatus } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
 import type { PooledSession } from '../pool/pooled-session.ts';
 import { Executor, type Defaults } from '../query/executor.ts';
-import type { BoundSql, Plan, PlanCache } from '../query/plan.ts';
+import type { BoundSql, Plan, PlanCache } from '../plan/plan.ts';
 import type { OpenedStream } from '../query/row-iterator.ts';
 import type { Traces } from '../tracing/traces.ts';
 import type { Collected } from '../transport/call.ts';

@@ -8,7 +8,7 @@ import { DecodeError, viewOf } from '../../base/lib/bytes.ts';
 import type { DqliteError } from '../../base/lib/errors.ts';
 import { decodeFailure, encodeRequest, responseType, type WireFailure, type Frame } from '../../protocol/wire/index.ts';
 import type { Receiver, WireConnection } from './connection.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 import { RowDecoder, type RowFormat } from '../values/row-decoder.ts';
 import { lazyResult, withToJson } from '../values/result.ts';
 import type { Column, ExecResult, Integers } from '../types.ts';

@@ -9,7 +9,7 @@ import { Queue } from '../../base/lib/queue.ts';
 import type { Frame } from '../../protocol/wire/index.ts';
 import { Call, type CallEnd } from './call.ts';
 import type { WireConnection } from './connection.ts';
-import type { Plan } from '../query/plan.ts';
+import type { Plan } from '../plan/plan.ts';
 import { RowDecoder, type RowFormat, type RowShape } from '../values/row-decoder.ts';
 
 /** The client stops reading when this many bytes are buffered. */

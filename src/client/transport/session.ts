@@ -20,7 +20,7 @@ import {
   type TransactionStatus,
 } from '../../protocol/wire/index.ts';
 import type { ClientHost } from '../host.ts';
-import { Plan, impliedStatus, type BoundSql } from '../query/plan.ts';
+import { Plan, impliedStatus, type BoundSql } from '../plan/plan.ts';
 import type { DateParameters, TransactionOptions } from '../types.ts';
 import { MAX_SCHEMA_0_PARAMETERS, rejectNul, writeParameters } from '../values/parameters.ts';
 import { ProvisionalIds } from '../values/provisional-ids.ts';

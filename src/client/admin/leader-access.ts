@@ -1,13 +1,13 @@
 /** Access to the leader for callers that use a single connection instead of a pool. */
 
 import type { ClientHost } from '../host.ts';
-import { Cluster, type ClusterSettings } from '../admin/cluster.ts';
+import { Cluster, type ClusterSettings } from './cluster.ts';
 import { NodeSockets } from '../databases/node-sockets.ts';
-import type { WireConnection } from './connection.ts';
+import type { WireConnection } from '../transport/connection.ts';
 import { clientChannels } from '../tracing/events.ts';
-import { LeaderFinder } from './leader.ts';
+import { LeaderFinder } from '../transport/leader.ts';
 import { checkServers } from '../options.ts';
-import { LeaderSession } from './session.ts';
+import { LeaderSession } from '../transport/session.ts';
 
 const TIMEOUT_MS = 5000;
 /** How long to wait for a leader. A crashed leader is replaced within a second, and a hung one after 3 to 6 seconds. */
