@@ -93,6 +93,24 @@ test('migrations run once, and again after their files change', async t => {
   assert.deepEqual(await valueAfter(), [7]);
 });
 
+test('doubleQuotedStrings applies to the migrations of a test database', async t => {
+  const migrations = temporaryDirectory(t);
+  writeFileSync(path.join(migrations, '1_t.sql'), 'CREATE TABLE t (a); INSERT INTO t VALUES ("x")');
+  await assert.rejects(createTestDatabase(t, { migrations }), /no such column/);
+  const db = await createTestDatabase(t, { migrations, doubleQuotedStrings: true });
+  assert.deepEqual(await column(db.sql`SELECT a FROM t`), ['x']);
+});
+
+test('closing a frozen test database deletes it', async t => {
+  const { cluster } = await createTestDatabase(t);
+  const db = await createTestDatabase(t);
+  await db.exec('CREATE TABLE t (a)');
+  await cluster.freeze(db.database);
+  await db.close();
+  assert.ok((await cluster.databases()).every(({ name }) => name !== db.database));
+  assert.deepEqual(await cluster.frozen(), []);
+});
+
 test('the test helpers reject invalid arguments', async t => {
   const closed = await createTestDatabase();
   await closeTestDatabases();
@@ -120,6 +138,8 @@ for (const [ending, signal] of [
       import { writeSync } from 'node:fs';
       import { createTestCluster, createTestDatabase } from 'dqlite-node/testing';
       const db = await createTestDatabase();
+      await db.query('SELECT 1');
+      await db.cluster.statementStatistics({ explain: true });
       await db.exec('CREATE TABLE t AS ${NUMBERS} SELECT n FROM c WHERE n % 1000 = 0');
       const [{ count }] = await db.query('${NUMBERS} SELECT count(*) AS count FROM c JOIN t USING (n)');
       const closed = await createTestDatabase();

@@ -37,9 +37,11 @@ export async function openPort(accept: (connection: Connection) => ConnectionHan
 /** Returns a host whose clients keep the process alive only while they wait for a node. */
 export function clientHost(find: (address: string) => TestMachine | undefined): ClientHost {
   const clients: { readonly isBusy: boolean }[] = [];
+  /** The connections that await a response. Those of `db.cluster` are outside the pool, so `isBusy` does not cover them. */
+  const waiting = new Set<Connection>();
   let timer: Timer | undefined;
   const check = (): void => {
-    if (clients.some(client => client.isBusy)) return;
+    if (waiting.size > 0 || clients.some(client => client.isBusy)) return;
     timer?.cancel();
     timer = undefined;
   };
@@ -48,9 +50,22 @@ export function clientHost(find: (address: string) => TestMachine | undefined): 
     const send = connection.send.bind(connection);
     connection.send = bytes => {
       timer ??= every(realClock, POLL_MS, check);
+      waiting.add(connection);
       return send(bytes);
     };
-    return handlers => connection.start(handlers);
+    return handlers =>
+      connection.start({
+        received: bytes => {
+          waiting.delete(connection);
+          handlers.received(bytes);
+        },
+        drained: () => handlers.drained(),
+        ended: () => handlers.ended(),
+        closed: error => {
+          waiting.delete(connection);
+          handlers.closed(error);
+        },
+      });
   };
   const { clock, random, net } = nodeHost();
   return {

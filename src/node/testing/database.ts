@@ -6,7 +6,7 @@ import { Client } from '../../client/index.ts';
 import { LeaderAccess, requestFork } from '../../client/internal.ts';
 import { checkRuntime } from '../../base/host/index.ts';
 import { DqliteError } from '../../base/lib/errors.ts';
-import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
+import { SQLITE_CANTOPEN, SQLITE_READONLY_FROZEN } from '../../base/lib/sqlite-codes.ts';
 import type { OwnClientOptions } from '../clients.ts';
 import { clientHost, openPort } from './clients.ts';
 import { splitArguments, CLOSE_TIMEOUT_MS, closeAfterTest, withKeepAlive, type TestContext } from './lifetime.ts';
@@ -65,7 +65,7 @@ async function create(test: TestContext | undefined, given: TestDatabaseOptions)
   await (started ??= machine.start());
   const database = newName();
   const client = createClient(database, options);
-  const source = migrations === undefined ? template?.database : await migratedTemplate(migrations);
+  const source = migrations === undefined ? template?.database : await migratedTemplate(migrations, options);
   if (source !== undefined) await fork(source, database);
   const port = await openPort(connection => machine.accept(connection));
   const closeClient = client.close.bind(client);
@@ -73,7 +73,7 @@ async function create(test: TestContext | undefined, given: TestDatabaseOptions)
     openDatabases.delete(db);
     await closeClient({ timeoutMs: CLOSE_TIMEOUT_MS });
     await port.close();
-    await withClient(database, connection => connection.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT'));
+    await withClient(database, {}, owner => deleteDatabase(owner, database));
   });
   const db: TestDatabase = Object.assign(client, { servers: [port.address], database, close });
   openDatabases.add(db);
@@ -107,13 +107,25 @@ function createClient(database: string, options: TestClientOptions): Client {
   return Client.create({ ...options, servers: [ADDRESS], database }, host);
 }
 
-async function withClient(database: string, work: (client: Client) => Promise<unknown>): Promise<void> {
-  const client = createClient(database, {});
+async function withClient(
+  database: string,
+  options: TestClientOptions,
+  work: (client: Client) => Promise<unknown>,
+): Promise<void> {
+  const client = createClient(database, options);
   try {
     await work(client);
   } finally {
     await client.close();
   }
+}
+
+async function deleteDatabase(client: Client, database: string): Promise<void> {
+  await client.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT').catch(async (error: DqliteError) => {
+    if (error.sqliteCode !== SQLITE_READONLY_FROZEN) throw error;
+    await client.cluster.unfreeze(database);
+    await deleteDatabase(client, database);
+  });
 }
 
 async function fork(source: string, target: string): Promise<void> {
@@ -134,12 +146,12 @@ async function fork(source: string, target: string): Promise<void> {
 }
 
 /** Returns the name of a database to which the migrations were applied. */
-function migratedTemplate(directory: string): Promise<string> {
-  const key = directoryFingerprint(path.resolve(directory));
+function migratedTemplate(directory: string, { doubleQuotedStrings = false }: TestClientOptions): Promise<string> {
+  const key = `${doubleQuotedStrings} ${directoryFingerprint(path.resolve(directory))}`;
   let template = templates.get(key);
   if (template === undefined) {
     const name = newName();
-    template = withClient(name, client => client.migrate(directory)).then(() => name);
+    template = withClient(name, { doubleQuotedStrings }, client => client.migrate(directory)).then(() => name);
     templates.set(key, template);
   }
   return template;
