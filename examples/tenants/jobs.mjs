@@ -3,12 +3,15 @@
  * becomes due, and never polls. A job runs at least once. All times come from the leader's clock.
  */
 
+import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const MAX_ATTEMPTS = 5;
 /** If a worker has not finished a job after this time, another one takes it over. */
 const LEASE_SECONDS = 10;
 const FIRST_RETRY_SECONDS = 0.25;
+/** Node.js fires a longer timer immediately. */
+const MAX_TIMER_MS = 2 ** 31 - 1;
 
 /** The job exists if and only if the transaction commits. */
 export const enqueue = (tx, payload) => tx.sql`INSERT INTO job (payload) VALUES (${JSON.stringify(payload)})`;
@@ -32,7 +35,7 @@ export async function work(tenants, match, handle) {
       seconds = await drain(tenants, name, handle).catch(error => retryDelay(name, error));
     } while (draining.get(name));
     draining.delete(name);
-    if (seconds !== null) timers.set(name, setTimeout(wake, seconds * 1000, name).unref());
+    if (seconds !== null) timers.set(name, setTimeout(wake, Math.min(seconds * 1000, MAX_TIMER_MS), name).unref());
   }
 
   for (;;) {
@@ -76,11 +79,13 @@ async function run(db, name, { id, payload, attempts }, handle) {
   try {
     if (attempts > MAX_ATTEMPTS) throw new Error('the worker did not finish the last attempt');
     const signal = AbortSignal.timeout((LEASE_SECONDS * 1000) / 2);
-    await handle({ db, key: `${name}/${id}`, payload: JSON.parse(payload), signal });
+    // A handler that ignores the signal must not block the tenant's other jobs.
+    const running = handle({ db, key: `${name}/${id}`, payload: JSON.parse(payload), signal });
+    await Promise.race([running, once(signal, 'abort').then(() => signal.throwIfAborted())]);
   } catch (error) {
     const delay = attempts < MAX_ATTEMPTS ? FIRST_RETRY_SECONDS * 2 ** (attempts - 1) : null;
     // The number of attempts keeps a late worker from rescheduling a job that another one has taken over.
-    await db.sql`UPDATE job SET run_at = unixepoch('subsec') + ${delay}, error = ${error.message}
+    await db.sql`UPDATE job SET run_at = unixepoch('subsec') + ${delay}, error = ${String(error)}
       WHERE id = ${id} AND attempts = ${attempts}`;
     return;
   }

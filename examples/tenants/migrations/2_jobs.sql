@@ -1,7 +1,7 @@
 -- run_at is in seconds since 1970. It is NULL for a job that has used up its attempts.
--- AUTOINCREMENT never reuses an ID, so the ID can serve as an idempotency key.
+-- The ID is the idempotency key. It is random, because a counter repeats after a tenant is restored or created again.
 CREATE TABLE job (
-  id INTEGER PRIMARY KEY AUTOINCREMENT,
+  id TEXT PRIMARY KEY DEFAULT (hex(randomblob(16))),
   payload TEXT NOT NULL,
   run_at REAL DEFAULT (unixepoch('subsec')),
   attempts INTEGER NOT NULL DEFAULT 0,

@@ -8,7 +8,9 @@ import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { test, type TestContext } from 'node:test';
-import { connectMany } from '../../../src/client/index.ts';
+import { pathToFileURL } from 'node:url';
+import { connectMany, type Client, type Databases } from '../../../src/client/index.ts';
+import { createTestDatabase } from '../../../src/node/testing/index.ts';
 import { Child } from '../../support/child.ts';
 import { ROOT } from '../../support/paths.ts';
 import { freePort } from '../../support/ports.ts';
@@ -26,6 +28,56 @@ test('the multi-tenant example has fewer than 250 lines', () => {
       .join('')
       .split('\n').length < 250,
   );
+});
+
+type Handler = (job: { key: string }) => unknown;
+
+/** Runs the example's worker on a new tenant. */
+async function startWorker(t: TestContext, handle: Handler): Promise<Client> {
+  const { work } = (await import(pathToFileURL(path.join(EXAMPLE, 'jobs.mjs')).href)) as {
+    work: (tenants: Databases, match: string, handle: Handler) => Promise<void>;
+  };
+  const db = await createTestDatabase({ migrations: path.join(EXAMPLE, 'migrations') });
+  const tenants = await connectMany({ servers: db.servers, create: false });
+  t.after(() => tenants.close().then(() => db.close()));
+  void work(tenants, db.database, handle);
+  return db;
+}
+
+test('the job queue does not reuse an idempotency key after a tenant is created again', async t => {
+  const keys: string[] = [];
+  const db = await startWorker(t, ({ key }) => keys.push(key));
+  for (let round = 0; round < 2; round++) {
+    await db.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
+    await db.migrate(path.join(EXAMPLE, 'migrations'));
+    await db.exec('INSERT INTO job (payload) VALUES (1)');
+    await until(async () => (await db.sql`SELECT 1 FROM job`).length === 0, 'the job is done');
+  }
+  assert.equal(new Set(keys).size, 2);
+});
+
+for (const [behavior, handle] of [
+  ['never returns', () => new Promise(() => {})],
+  ['throws a string', () => AbortSignal.abort('failed').throwIfAborted()],
+] as const) {
+  test(`the job queue records a failed attempt if the handler ${behavior}`, async t => {
+    const timeout = AbortSignal.timeout.bind(AbortSignal);
+    t.mock.method(AbortSignal, 'timeout', () => timeout(10));
+    const db = await startWorker(t, handle);
+    await db.exec('INSERT INTO job (payload) VALUES (1)');
+    const error = async (): Promise<unknown> => (await db.sql`SELECT error FROM job`)[0]!['error'];
+    await until(async () => (await error()) !== null, 'the attempt fails');
+    assert.match(String(await error()), /^(?:TimeoutError|failed)/);
+  });
+}
+
+test('the job queue does not overflow its timer for a job that is due in a month', async t => {
+  const { mock } = t.mock.method(globalThis, 'setTimeout');
+  const longestMs = (): number => Math.max(...mock.calls.map(call => call.arguments[1] ?? 0));
+  const db = await startWorker(t, () => {});
+  await db.exec("INSERT INTO job (payload, run_at) VALUES (1, unixepoch('now', '1 month'))");
+  await until(() => longestMs() > 2 ** 30, 'the timer is set');
+  assert.ok(longestMs() < 2 ** 31);
 });
 
 /** The webhook rejects the first attempt of each job, and all attempts for a ticket whose title begins with "poison". */
