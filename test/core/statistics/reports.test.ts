@@ -81,6 +81,33 @@ test('the statistics report suggests useful indexes without creating them', asyn
   await assert.rejects(db.cluster.statementStatistics({ explain: true, limit: 51 }), { code: 'USAGE' });
 });
 
+test('index advice accounts for IN, the value of LIMIT, and the newest rows', async t => {
+  const cluster = await TestCluster.start(t, 1);
+  const db = await cluster.client('shop');
+  await db.exec(`
+    CREATE TABLE product (id INTEGER PRIMARY KEY, name TEXT, price);
+    CREATE TABLE sale (product INTEGER, receipt INTEGER, method);
+    ${ROWS} INSERT INTO product SELECT n, n, n FROM s LIMIT 50;
+    ${ROWS.replace('2000', '30000')} INSERT INTO sale SELECT 1 + n % 50, n, iif(n > 20000, 'card', NULL) FROM s`);
+  const expected = {
+    'SELECT sum(receipt) FROM sale WHERE product IN (1)': 1,
+    'SELECT sum(product) FROM sale WHERE receipt IN (1, 2)': 1,
+    "SELECT sum(product) FROM sale WHERE receipt IN (SELECT value FROM json_each('[1]'))": 1,
+    [`SELECT sum(receipt) FROM sale WHERE product IN (${Array.from({ length: 40 }, (_, i) => i).join()})`]: 0,
+    'SELECT sum(product) FROM sale WHERE receipt IN (SELECT rowid FROM sale WHERE length(product) > 0)': 0,
+    "SELECT sum(receipt) FROM sale WHERE method = 'card'": 0,
+    'SELECT sale.* FROM sale JOIN product ON id = product ORDER BY name LIMIT 10': 0,
+  };
+  const counts: Record<string, number | string> = {};
+  for (const sql of Object.keys(expected)) {
+    await db.cluster.resetStatementStatistics();
+    await db.query(sql);
+    const { advice, error } = (await db.cluster.statementStatistics({ explain: true })).statements[0]!.explanation!;
+    counts[sql] = error ?? advice.length;
+  }
+  assert.deepEqual(counts, expected);
+});
+
 test('the top command shows a slow statement and its database, and suggests an index until that index exists', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('shop');

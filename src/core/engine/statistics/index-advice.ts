@@ -21,6 +21,8 @@ const MIN_ROWS = 200;
 const MAX_MATCHED_FRACTION = 0.05;
 /** The largest fraction of the table that the most frequent value may match. */
 const MAX_TOP_VALUE_FRACTION = 0.2;
+/** The assumed number of values of an IN operator. The statistics do not record it. */
+const LIST_VALUES = 20;
 const MAX_TERMS = 4;
 /** The maximum average size of the columns that are added to make an index covering, in bytes. */
 const MAX_COVERED_BYTES = 32;
@@ -33,6 +35,8 @@ interface Table {
   readonly name: string;
   /** The table's row count, capped at `SAMPLE_ROWS`. */
   readonly rows: number;
+  /** Returns a query that evaluates `results` for that many rows. */
+  readonly sample: (results: string) => string;
   /** The columns that the statement may use, as SQL. */
   readonly columns: readonly string[];
   readonly columnCount: number;
@@ -66,6 +70,8 @@ class Advisor {
   readonly #sql: string;
   /** The names and keywords in the statement and in the views that it uses, in lowercase. */
   readonly #words: Set<string>;
+  /** The columns that IN compares with several values, in lowercase. */
+  readonly #listColumns: Set<string>;
   readonly #originalPlan: PlanStep[];
   readonly #tables: Table[];
   readonly #isWrite: boolean;
@@ -81,6 +87,7 @@ class Advisor {
       copy.rows("SELECT lower(name), sql FROM sqlite_schema WHERE type = 'view'") as [string, string][],
     );
     for (const word of this.#words) for (const inner of wordsOf(views.get(word) ?? '')) this.#words.add(inner);
+    this.#listColumns = new Set(listColumnsOf(sql));
     this.#originalPlan = copy.plan(sql);
     const program = copy.rows(`EXPLAIN ${sql}`);
     const has = (opcode: string): boolean => program.some(row => row[1] === opcode);
@@ -110,7 +117,15 @@ class Advisor {
       ...functions.map(word => `${word}(${column})`),
       ...(this.#mentions('nocase') ? [`${column} COLLATE NOCASE`] : []),
     ]);
-    return { name, rows: Number(this.#database.rows(count)[0]![0]), columns, columnCount: all.length, terms };
+    const rows = Number(this.#database.rows(count)[0]![0]);
+    const hasRowid =
+      this.#schemaCopy.rows(`SELECT 1 FROM pragma_table_list(${quoteText(name)}) WHERE NOT wr`).length > 0;
+    // Include the newest rows, because the oldest have no values in a column that was added later.
+    const orders = hasRowid && rows === SAMPLE_ROWS ? ['ORDER BY _rowid_', 'ORDER BY _rowid_ DESC'] : [''];
+    const parts = orders.map(order => `${quoteName(name)} ${order} LIMIT ${rows / orders.length}`);
+    const sample = (results: string): string =>
+      parts.map(part => `SELECT * FROM (SELECT ${results} FROM ${part})`).join(' UNION ALL ');
+    return { name, rows, sample, columns, columnCount: all.length, terms };
   }
 
   advise(): IndexAdvice[] {
@@ -188,22 +203,25 @@ class Advisor {
     const helps = ({ isSearch, isCovering, equalities, hasRange }: IndexUse): boolean => {
       if (stopsEarly || (isSearch && isCovering && isNarrow && !this.#isWrite)) return true;
       if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
-      return (isExact && matched !== undefined) || (equalities > 0 && this.#isSelective(candidate, equalities));
+      if (isExact && matched !== undefined) return true;
+      const isList = wordsOf(terms.slice(0, equalities).join()).some(word => this.#listColumns.has(word));
+      if (equalities === 0 || (isList && scansForList(plan))) return false;
+      return this.#isSelective(candidate, equalities, isList ? LIST_VALUES : 1);
     };
     return uses.length > 0 && uses.every(helps);
   }
 
-  /** Returns whether a lookup matches few rows of a sample, if values are searched as often as they occur. */
-  #isSelective({ table, terms }: Candidate, equalities: number): boolean {
+  /** Returns whether `lookups` lookups match few rows of a sample, if values are searched as often as they occur. */
+  #isSelective({ table, terms }: Candidate, equalities: number, lookups = 1): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
-    const sample = `SELECT ${keys.map((key, i) => `${key} AS k${i}`).join()} FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
+    const sample = table.sample(keys.map((key, i) => `${key} AS k${i}`).join());
     // Exclude NULL keys unless the statement uses IS, the only operator that matches NULL.
     const filter = this.#mentions('is', 'isnull') ? '' : `WHERE ${aliases.map(key => `${key} NOT NULL`).join(' AND ')}`;
     const groups = `SELECT count(*) AS n FROM (${sample}) ${filter} GROUP BY ${aliases.join()}`;
     const [mean, max] = this.#database.rows(`SELECT total(n * n) / max(1, total(n)), max(n) FROM (${groups})`)[0]!;
     return (
-      Number(mean) <= Math.max(1, MAX_MATCHED_FRACTION * table.rows) &&
+      Number(mean) <= Math.max(1, (MAX_MATCHED_FRACTION * table.rows) / lookups) &&
       Number(max) <= Math.max(1, MAX_TOP_VALUE_FRACTION * table.rows)
     );
   }
@@ -215,7 +233,7 @@ class Advisor {
     const length = terms.length + others.length;
     if (others.length === 0 || length > MAX_TERMS || 2 * length > table.columnCount) return false;
     const bytes = others.map(column => `ifnull(octet_length(${column}), 0)`).join(' + ');
-    const sample = `SELECT ${bytes} AS n FROM ${quoteName(table.name)} LIMIT ${SAMPLE_ROWS}`;
+    const sample = table.sample(`${bytes} AS n`);
     if (Number(this.#database.rows(`SELECT avg(n) FROM (${sample})`)[0]![0]) > MAX_COVERED_BYTES) return false;
     candidate.terms = [...terms, ...others];
     if (!this.#isBeneficial(candidate, all)) return false;
@@ -266,6 +284,17 @@ const definitionOf = ({ name, table, terms }: Candidate): string =>
 const wordsOf = (sql: string): string[] =>
   Array.from(tokensOf(sql), ({ start, end }) => fold(unquoted(sql.slice(start, end))));
 
+function listColumnsOf(sql: string): string[] {
+  const words = wordsOf(sql).filter(word => word !== '(' && word !== ')');
+  return words.filter((_, i) => words[i + 1] === 'in' && (words[i + 2] !== '?' || words[i + 3] === ','));
+}
+
+/** Whether an IN subquery scans a table, and may therefore return every key. */
+function scansForList(plan: readonly PlanStep[]): boolean {
+  const lists = new Set(plan.filter(({ detail }) => detail.startsWith('LIST SUBQUERY')).map(({ id }) => id));
+  return plan.some(({ parent, detail }) => lists.has(parent) && /^SCAN (?!.* VIRTUAL TABLE )/.test(detail));
+}
+
 function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse[] {
   return plan.flatMap(({ detail }) => {
     const [step = '', conditions] = `${detail} `.split(` INDEX ${name} `);
@@ -306,6 +335,8 @@ export interface ScanEvidence {
 
 /** Matches the size in `CAST(a AS VARCHAR(?))`. It is removed, because it cannot be a parameter and has no effect. */
 const TYPE_SIZE = /(\bas \w+(?: \w+)?) ?\(\?(?:, ?\?)?\)/gi;
+/** Matches a LIMIT up to its row count. The planner uses that value, so an unbound parameter can give an unrealistic plan. */
+const LIMIT_COUNT = /\b(limit (?:\?, ?)?)\?/gi;
 /** The time limit for finding one statement's plan and index advice. */
 export const EXPLAIN_MS = 3000;
 
@@ -319,7 +350,8 @@ export function explain(
   const sql = text
     .replaceAll(`(?${LIST_ELLIPSIS})`, '(?, ?)')
     .replaceAll(`)${LIST_ELLIPSIS}`, ')')
-    .replaceAll(TYPE_SIZE, '$1');
+    .replaceAll(TYPE_SIZE, '$1')
+    .replaceAll(LIMIT_COUNT, '$1 20');
   const planner = new QueryPlanner(connection, connection.sqlite.environment.monotonicMs() + maxMs);
   let plan: PlanStep[] = [];
   try {
