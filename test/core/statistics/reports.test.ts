@@ -81,12 +81,16 @@ test('the statistics report suggests useful indexes without creating them', asyn
   await assert.rejects(db.cluster.statementStatistics({ explain: true, limit: 51 }), { code: 'USAGE' });
 });
 
-test('index advice accounts for IN, the value of LIMIT, and the newest rows', async t => {
+test('index advice accounts for repeated lookups, the value of LIMIT, and the newest rows', async t => {
   const cluster = await TestCluster.start(t, 1);
   const db = await cluster.client('shop');
   await db.exec(`
     CREATE TABLE product (id INTEGER PRIMARY KEY, name TEXT, price);
     CREATE TABLE sale (product INTEGER, receipt INTEGER, method);
+    CREATE TABLE bill (number INTEGER PRIMARY KEY, shop, day);
+    CREATE INDEX bill_shop ON bill (shop);
+    CREATE INDEX bill_day ON bill (day);
+    ${ROWS} INSERT INTO bill SELECT n, n % 2, n / 5 FROM s;
     ${ROWS} INSERT INTO product SELECT n, n, n FROM s LIMIT 50;
     ${ROWS.replace('2000', '30000')} INSERT INTO sale SELECT 1 + n % 50, n, iif(n > 20000, 'card', NULL) FROM s`);
   const expected = {
@@ -95,6 +99,12 @@ test('index advice accounts for IN, the value of LIMIT, and the newest rows', as
     "SELECT sum(product) FROM sale WHERE receipt IN (SELECT value FROM json_each('[1]'))": 1,
     [`SELECT sum(receipt) FROM sale WHERE product IN (${Array.from({ length: 40 }, (_, i) => i).join()})`]: 0,
     'SELECT sum(product) FROM sale WHERE receipt IN (SELECT rowid FROM sale WHERE length(product) > 0)': 0,
+    'SELECT sum(product) FROM sale WHERE receipt IN (SELECT number FROM bill WHERE shop = 1)': 0,
+    'SELECT sum(product) FROM sale JOIN bill ON number = receipt WHERE shop = 1': 0,
+    'SELECT sum(product) FROM sale JOIN bill ON number = receipt WHERE day BETWEEN 0 AND 999': 0,
+    'SELECT sum(product) FROM sale JOIN bill ON number = receipt WHERE day = 1': 1,
+    'SELECT product FROM sale JOIN bill ON number = receipt WHERE day BETWEEN 1 AND 2': 1,
+    'SELECT sum(product) FROM bill LEFT JOIN sale ON number = receipt WHERE day BETWEEN 1 AND 2': 1,
     "SELECT sum(receipt) FROM sale WHERE method = 'card'": 0,
     'SELECT sale.* FROM sale JOIN product ON id = product ORDER BY name LIMIT 10': 0,
   };

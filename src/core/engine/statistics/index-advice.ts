@@ -77,6 +77,8 @@ class Advisor {
   readonly #isWrite: boolean;
   /** The fraction of rows that satisfied the conditions of a single-table statement. Undefined if the statistics cannot show it. */
   readonly #matchedFraction: number | undefined;
+  /** Whether the statistics show that few of the scanned rows satisfied the conditions. */
+  readonly #matchesFew: boolean;
 
   constructor(database: QueryPlanner, copy: QueryPlanner, sql: string, yieldRatio: number | undefined) {
     this.#database = database;
@@ -97,6 +99,7 @@ class Advisor {
     this.#tables = copy.rows(names).map(([name]) => this.#describe(name!));
     const hidesMatches = has('AggStep') || this.#mentions('limit', 'distinct', 'group');
     this.#matchedFraction = hidesMatches || tableSteps(this.#originalPlan) !== 1 ? undefined : yieldRatio;
+    this.#matchesFew = !hidesMatches && (yieldRatio ?? 1) <= MAX_MATCHED_FRACTION;
   }
 
   #mentions(...words: string[]): boolean {
@@ -205,14 +208,39 @@ class Advisor {
       if ((equalities === 0 && !hasRange) || (matched ?? 0) > MAX_MATCHED_FRACTION) return false;
       if (isExact && matched !== undefined) return true;
       const isList = wordsOf(terms.slice(0, equalities).join()).some(word => this.#listColumns.has(word));
-      if (equalities === 0 || (isList && scansForList(plan))) return false;
+      if (equalities === 0 || this.#mayLookUpMostKeys(plan, isList)) return false;
       return this.#isSelective(candidate, equalities, isList ? LIST_VALUES : 1);
     };
     return uses.length > 0 && uses.every(helps);
   }
 
+  /** Whether an IN subquery or a new outer loop may return so many rows that a lookup for each is slower than one scan. */
+  #mayLookUpMostKeys(plan: readonly PlanStep[], isList: boolean): boolean {
+    if (this.#matchesFew) return false;
+    return plan.some(({ parent, detail }) => {
+      const isInList = isList && plan.some(step => step.id === parent && step.detail.startsWith('LIST SUBQUERY'));
+      if (detail.startsWith('SCAN ')) return isInList && !detail.includes(' VIRTUAL TABLE ');
+      return (isInList || this.#originalPlan.every(step => step.detail !== detail)) && this.#isWideSearch(detail);
+    });
+  }
+
+  /** Whether a step searches a range or an unselective key of an existing index. */
+  #isWideSearch(detail: string): boolean {
+    const [, index, conditions] = / USING (?:COVERING )?INDEX (.+) \((.+)\)/.exec(detail) ?? [];
+    if (index === undefined) return /PRIMARY KEY \([^=]*\)/.test(detail);
+    const columns = this.#schemaCopy.rows(
+      `SELECT tbl_name, c.name FROM sqlite_schema s, pragma_index_info(s.name) c WHERE s.name = ${quoteText(index)}`,
+    );
+    const table = this.#tables.find(({ name }) => name === columns[0]?.[0]);
+    const keys = columns.filter(([, name]) => conditions!.split(' AND ').includes(`${name}=?`));
+    if (table === undefined || /(?:rowid|<expr>)=/.test(conditions!)) return false;
+    return (
+      keys.length === 0 || !this.#isSelective({ table, terms: keys.map(([, name]) => sqlName(name!)) }, keys.length)
+    );
+  }
+
   /** Returns whether `lookups` lookups match few rows of a sample, if values are searched as often as they occur. */
-  #isSelective({ table, terms }: Candidate, equalities: number, lookups = 1): boolean {
+  #isSelective({ table, terms }: Omit<Candidate, 'name'>, equalities: number, lookups = 1): boolean {
     const keys = terms.slice(0, equalities).map(term => term.replace(/ DESC$/, ''));
     const aliases = keys.map((_, i) => `k${i}`);
     const sample = table.sample(keys.map((key, i) => `${key} AS k${i}`).join());
@@ -287,12 +315,6 @@ const wordsOf = (sql: string): string[] =>
 function listColumnsOf(sql: string): string[] {
   const words = wordsOf(sql).filter(word => word !== '(' && word !== ')');
   return words.filter((_, i) => words[i + 1] === 'in' && (words[i + 2] !== '?' || words[i + 3] === ','));
-}
-
-/** Whether an IN subquery scans a table, and may therefore return every key. */
-function scansForList(plan: readonly PlanStep[]): boolean {
-  const lists = new Set(plan.filter(({ detail }) => detail.startsWith('LIST SUBQUERY')).map(({ id }) => id));
-  return plan.some(({ parent, detail }) => lists.has(parent) && /^SCAN (?!.* VIRTUAL TABLE )/.test(detail));
 }
 
 function usesOf(plan: readonly PlanStep[], { name, terms }: Candidate): IndexUse[] {
