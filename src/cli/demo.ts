@@ -8,8 +8,6 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { connect, DqliteError, type Client } from '../client/index.ts';
 import { FailoverWriter } from './demo-failover.ts';
-import { openPage } from './demo-page.ts';
-import { simulateVisitors } from './demo-visitors.ts';
 import { flag, integer, optionsHelp, parseOptions } from './options.ts';
 import { stopSignal } from './serve.ts';
 import { alignColumns } from './shell/width.ts';
@@ -264,4 +262,41 @@ async function printQuery(client: Client, sql: string): Promise<void> {
   const names = columns.map(({ name }) => name);
   const cells = rows.map(row => names.map(name => String(row[name])));
   console.log(`> ${sql}\n${alignColumns([names, ...cells]).join('\n')}\n`);
+}
+
+const OPENERS: Readonly<Partial<Record<NodeJS.Platform, readonly string[]>>> = {
+  darwin: ['open'],
+  win32: ['cmd', '/c', 'start', ''],
+};
+
+/** Launches a browser. Returns false, without launching one, if there is no display or this is an SSH session. */
+function openPage(url: string): boolean {
+  const { DISPLAY, WAYLAND_DISPLAY, SSH_CONNECTION } = process.env;
+  const hasScreen = Boolean(DISPLAY) || Boolean(WAYLAND_DISPLAY);
+  const opener = OPENERS[process.platform] ?? (hasScreen ? ['xdg-open'] : undefined);
+  if (opener === undefined || Boolean(SSH_CONNECTION)) return false;
+  const [program, ...args] = opener;
+  const child = spawn(program!, [...args, url], { stdio: 'ignore', detached: true });
+  // Ignore a failure: the URL was printed, so the user can open it manually.
+  child.on('error', () => {});
+  child.unref();
+  return true;
+}
+
+const PAUSE_MS = 100;
+
+/** Writes and reads until the client is closed, so that the console has something to show. */
+async function simulateVisitors(client: Client): Promise<void> {
+  const insert = 'INSERT INTO visit (planet, at) SELECT id, datetime() FROM planet ORDER BY random() LIMIT 1';
+  const popular = 'SELECT name, count(*) AS visits FROM visit JOIN planet ON planet.id = visit.planet GROUP BY name';
+  for (;;) {
+    try {
+      await client.exec(insert);
+      await client.query(popular);
+    } catch (error) {
+      // Stop once the client is closed. Ignore other errors, which are expected while the cluster has no leader.
+      if (error instanceof DqliteError && error.code === 'CLOSED') return;
+    }
+    await new Promise(resolve => setTimeout(resolve, PAUSE_MS));
+  }
 }
