@@ -50,13 +50,11 @@ const isCrossOrigin = ({ host = '', origin }: IncomingMessage['headers']): boole
   origin !== undefined && /^https?:\/\/(.+)$/i.exec(origin)?.[1]?.toLowerCase() !== host.toLowerCase();
 
 /** Classifies the sender by its browser headers: a non-browser client, a same-origin page or a cross-origin page. */
-function classifySender(headers: IncomingMessage['headers']): Sender {
+function classifySender(headers: IncomingMessage['headers']): 'program' | 'ownPage' | 'otherPage' {
   const { origin, 'sec-fetch-site': site = origin === undefined ? 'none' : 'same-origin' } = headers;
   if (origin === undefined && site === 'none') return 'program';
   return site === 'same-origin' && !isCrossOrigin(headers) ? 'ownPage' : 'otherPage';
 }
-
-type Sender = 'program' | 'ownPage' | 'otherPage';
 
 export class Access {
   /** Whether non-browser requests may use any Host header when no tokens are configured. */

@@ -24,6 +24,8 @@ export interface Exchange {
 /** The header that carries the read token, both in responses and in requests for local reads. */
 export const READ_TOKEN_HEADER = 'dqlite-seen';
 
+export const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
+
 export function sendText({ response }: Exchange, status: number, text: string, type = 'text/plain'): void {
   response.writeHead(status, { 'content-type': type, 'content-length': Buffer.byteLength(text) }).end(text);
 }

@@ -1,10 +1,9 @@
 /** Lists and moves the applications that `dqlite-node run` supervises. */
 
-import { accessDenied, SqlError } from '../../../core/engine/index.ts';
-import { peerOf } from '../access.ts';
+import { SqlError } from '../../../core/engine/index.ts';
 import { sendText, type Exchange } from '../exchange.ts';
 import { text, type Fields } from '../shape.ts';
-import type { AdministeredNode } from './membership.ts';
+import { authorize, type AdministeredNode } from './membership.ts';
 
 export function handleApplications(exchange: Exchange, { leases }: AdministeredNode): void {
   sendText(exchange, 200, JSON.stringify(leases!.status() ?? []), 'application/json');
@@ -14,10 +13,7 @@ export function handleApplications(exchange: Exchange, { leases }: AdministeredN
 export async function moveApplication(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const application = fields['name'] === undefined ? undefined : text(fields, 'name');
   const move = { kind: 'move', application, address: text(fields, 'move') } as const;
-  const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
-  const peer = peerOf(exchange.request, exchange.isForwarded) ?? 'a member';
-  node.logAdminRequest({ user: exchange.user, peer }, { kind: 'lease', json: JSON.stringify(move) }, isRefused);
-  if (isRefused) throw accessDenied('', 'admin');
+  authorize(exchange, node, { kind: 'lease', json: JSON.stringify(move) });
   await new Promise<void>((resolve, reject) => {
     node.leases!.handleRequest(move, result => (result instanceof SqlError ? reject(result) : resolve()));
   });

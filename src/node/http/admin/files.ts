@@ -6,7 +6,7 @@ import { SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_IOERR_NOT_LEADER } from '../../../
 import { UnreadResponse, UPLOAD_CHUNK_BYTES, type Engine } from '../../../core/engine/index.ts';
 import { RequestReservation } from '../body.ts';
 import type { HttpMemory } from '../memory.ts';
-import { READ_TOKEN_HEADER, sendChunk, sendText, type Exchange } from '../exchange.ts';
+import { parametersOf, READ_TOKEN_HEADER, sendChunk, sendText, type Exchange } from '../exchange.ts';
 import { Failure, uploadInterrupted } from '../failure.ts';
 import { waitUntilSendable } from '../statement.ts';
 
@@ -51,7 +51,7 @@ export async function receiveFile(
   database: string,
 ): Promise<void> {
   const { request, response, user, readToken } = exchange;
-  const upload = engine.upload(database, user, hasReplaceParameter(request.url));
+  const upload = engine.upload(database, user, hasReplaceParameter(exchange));
   const held = new RequestReservation(memory, () => response.destroy());
   let size = 0;
   try {
@@ -73,8 +73,8 @@ export async function receiveFile(
 }
 
 /** Returns whether the URL enables the `replace` parameter. */
-function hasReplaceParameter(url = ''): boolean {
-  const value = new URLSearchParams(url.split('?')[1]).get('replace');
+function hasReplaceParameter(exchange: Exchange): boolean {
+  const value = parametersOf(exchange).get('replace');
   return value !== null && value !== '0' && value !== 'false';
 }
 

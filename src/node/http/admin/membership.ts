@@ -17,16 +17,18 @@ export type AdministeredNode = Pick<
   'engine' | 'logAdminRequest' | 'changeMembership' | 'transfer' | 'leases'
 >;
 
+/** Logs an administrative request. Throws SqlError unless the client has the admin permission. */
+export function authorize(exchange: Exchange, node: AdministeredNode, request: WireRequest): void {
+  const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
+  const peer = peerOf(exchange.request, exchange.isForwarded) ?? 'a member';
+  node.logAdminRequest({ user: exchange.user, peer }, request, isRefused);
+  if (isRefused) throw accessDenied('', 'admin');
+}
+
 /** Makes one change, and responds when it is committed. Rejects with Failure or SqlError. */
 export async function changeMembers(exchange: Exchange, node: AdministeredNode, fields: Fields): Promise<void> {
   const change = parseChange(fields);
-  const isRefused = !node.engine.permissions.mayAdminister(exchange.user);
-  node.logAdminRequest(
-    { user: exchange.user, peer: peerOf(exchange.request, exchange.isForwarded) ?? 'a member' },
-    change,
-    isRefused,
-  );
-  if (isRefused) throw accessDenied('', 'admin');
+  authorize(exchange, node, change);
   await new Promise<void>((resolve, reject) => {
     const finished: Parameters<GatewayNode['transfer']>[1] = error => {
       if (error === undefined) return resolve();

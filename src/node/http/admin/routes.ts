@@ -5,7 +5,7 @@ import { ActivityMonitor, type Engine } from '../../../core/engine/index.ts';
 import { changeMembers, type AdministeredNode } from './membership.ts';
 import { handleApplications, moveApplication } from './applications.ts';
 import { withJson } from '../body.ts';
-import { sendText, type Exchange } from '../exchange.ts';
+import { parametersOf, sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 import { NO_BODY, type LeaderRouter, type LeadershipNode } from '../forwarding/leadership.ts';
 import type { HttpMemory } from '../memory.ts';
@@ -103,7 +103,6 @@ export class AdminRoutes {
   }
 }
 
-const parametersOf = ({ request }: Exchange): URLSearchParams => new URLSearchParams(request.url?.split('?')[1]);
 const memberOf = (exchange: Exchange): string => parametersOf(exchange).get('node') ?? '';
 
 /** Lists the databases that the client may read. */

@@ -2,7 +2,7 @@
 
 import { reportStatistics, type Engine } from '../../../core/engine/index.ts';
 import { filterError, type StatisticsFilter } from '../../../base/lib/statement-statistics.ts';
-import { sendText, type Exchange } from '../exchange.ts';
+import { parametersOf, sendText, type Exchange } from '../exchange.ts';
 import { Failure } from '../failure.ts';
 
 const FLAGS: ReadonlyMap<string, boolean> = new Map([
@@ -14,8 +14,7 @@ const FLAGS: ReadonlyMap<string, boolean> = new Map([
 ]);
 
 export async function handleStatements(exchange: Exchange, engine: Engine, address: string): Promise<void> {
-  const parameters = new URLSearchParams(exchange.request.url?.split('?')[1]);
-  const { database, id, sort, limit, explain } = Object.fromEntries(parameters);
+  const { database, id, sort, limit, explain } = Object.fromEntries(parametersOf(exchange));
   const filter = {
     database,
     id,
@@ -31,7 +30,7 @@ export async function handleStatements(exchange: Exchange, engine: Engine, addre
 
 export async function resetStatements(exchange: Exchange, { permissions, statistics }: Engine): Promise<void> {
   permissions.check(exchange.user, '', 'admin');
-  if (new URLSearchParams(exchange.request.url?.split('?')[1]).has('database')) {
+  if (parametersOf(exchange).has('database')) {
     throw new Failure('REQUEST_INVALID', 'a reset applies to all databases: remove "database"');
   }
   statistics.reset();
