@@ -2,6 +2,7 @@
 
 import { nodeHost, silentLogger } from '../base/host/index.ts';
 import { bytesText } from '../base/lib/bytes-text.ts';
+import { toJson } from '../base/lib/json.ts';
 import { assess, dumpDatabase, survey, type DirectoryDumpOptions, type EntryReport } from '../recovery/index.ts';
 import { entryText, inspectText, zeroedText } from './inspect-text.ts';
 import { flag, optionsHelp, parseArguments, checkRequires } from './options.ts';
@@ -54,7 +55,7 @@ async function show(directory: string, withEntries: boolean, asJson: boolean): P
   });
   if (asJson) {
     const value = { ...report, ...(withEntries ? { entries } : {}), state };
-    console.log(JSON.stringify(value, (_key, inner: unknown) => (typeof inner === 'bigint' ? `${inner}` : inner), 2));
+    console.log(toJson(value, 2));
   } else {
     console.log(inspectText(report, state, withEntries ? entries.map(entryText) : undefined));
   }

@@ -56,7 +56,7 @@ export const integer = (min: number, max: number = Number.MAX_SAFE_INTEGER): Bui
 export const duration = (min: number, max: number): Builder<number> =>
   custom('DURATION', (name, value) => durationOption(name as DurationName, value, [min, max])!);
 
-export const size: Builder<number> = custom('SIZE', (name, value) => sizeOption(name, value)!);
+export const size: Builder<number> = custom('SIZE', sizeOption);
 
 export const choice = <Word extends string>(placeholder: string, words: readonly Word[]): Builder<Word> =>
   custom(placeholder, (name, value) => choiceOption(name, value, words));

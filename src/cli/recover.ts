@@ -116,7 +116,7 @@ function parseMember(text: string): RaftServer {
   if (address === undefined || address === '' || role === undefined || rest.length > 0) {
     throw new UsageError(`--member must be <id>,<address>,<${ROLES.join('|')}>, not "${text}"`);
   }
-  const id = idOption('member', idText, 1n)!;
+  const id = idOption('member', idText!, 1n);
   checkMemberAddress(address, '--member');
   return { id, address, role };
 }

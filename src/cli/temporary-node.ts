@@ -1,6 +1,6 @@
 /** Starts the embedded node of a stopped application, so that a command can use its databases. */
 
-import { nodeHost, type Protection } from '../base/host/index.ts';
+import { nodeHost, sleep, type Protection } from '../base/host/index.ts';
 import { isSameAddress } from '../base/lib/address-text.ts';
 import { DqliteError } from '../base/lib/errors.ts';
 import { Node } from '../node/index.ts';
@@ -52,6 +52,6 @@ async function startWhenUnlocked(directory: string, start: () => Promise<Node>):
     }
     if (attempt === 1)
       console.error(`waiting up to ${LOCK_TIMEOUT_MS / 1000}s for the application that is using ${directory}`);
-    await new Promise<void>(resolve => clock.setTimer(RETRY_DELAY_MS, resolve, true));
+    await sleep(clock, RETRY_DELAY_MS, true);
   }
 }

@@ -19,9 +19,8 @@ function parse(text: string, units: Readonly<Record<string, number>>, bare: numb
   return (Number(whole + fraction) * units[unit]!) / (bare * 10 ** fraction.length);
 }
 
-/** Returns a size in bytes; undefined if the option is missing. Throws UsageError. */
-export function sizeOption(name: string, text: string | undefined): number | undefined {
-  if (text === undefined) return undefined;
+/** Returns a size in bytes. Throws UsageError. */
+export function sizeOption(name: string, text: string): number {
   // Round up, so that a tiny size does not become 0, which disables a limit.
   const bytes = Math.ceil(parse(text, BYTES, 1));
   if (Number.isSafeInteger(bytes)) return bytes;

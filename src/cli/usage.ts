@@ -107,14 +107,13 @@ export function choiceOption<T extends string>(name: string, text: string, choic
   throw new UsageError(`--${name} must be one of ${choices.join(', ')}, not "${text}"`);
 }
 
-/** Parses a time. Returns undefined if the option is missing. Throws UsageError. */
-export function timeOption(name: string, text: string | undefined): Date | undefined {
-  return text === undefined ? undefined : asUsage(() => parseTime(text, `--${name}`));
+/** Parses a time. Throws UsageError. */
+export function timeOption(name: string, text: string): Date {
+  return asUsage(() => parseTime(text, `--${name}`));
 }
 
-/** Returns a 64-bit id; undefined if the option is missing. Throws UsageError. */
-export function idOption(name: string, text: string | undefined, min: bigint): bigint | undefined {
-  if (text === undefined) return undefined;
+/** Returns a 64-bit id. Throws UsageError. */
+export function idOption(name: string, text: string, min: bigint): bigint {
   const value = /^(\d+|0x[0-9a-fA-F]+)$/.test(text) ? BigInt(text) : -1n;
   if (value < min || value >= 1n << 64n) {
     throw new UsageError(`--${name} must be a number from ${min} to 2^64 - 1, not "${text}"`);

@@ -94,10 +94,10 @@ function pinSnapshot({ engine }: NodeParts, { appliedIndex }: Replica): ReturnTy
 }
 
 async function askMembers({ encryption }: NodeParts, localReport: NodeReport): Promise<MemberResponse[]> {
-  const { survey } = await import('../client/cluster/index.ts');
+  const { reportOf, survey } = await import('../client/cluster/index.ts');
   const answers = await survey(encryption.host, [], localReport);
   return localReport.members.map(({ id, address, role }) => {
-    const report = answers.find(answer => answer.report?.id === id)?.report;
+    const report = reportOf(answers, { id });
     const surveyed = answers.find(answer => answer.address === address);
     const isCNode = surveyed !== undefined && surveyed.error === undefined && surveyed.report === undefined;
     const { archive, cluster } = report ?? {};

@@ -109,16 +109,16 @@ export class SqlDump {
     const hasCounter = ({ sql, module }: DumpedTable): boolean =>
       module === undefined && wordsOf(sql).some(({ keyword }) => keyword === 'autoincrement');
     if (patterns.length === 0 && !noSystem && tables.some(hasCounter)) {
-      await this.#write('DELETE FROM sqlite_sequence;\n');
+      await this.#target.write('DELETE FROM sqlite_sequence;\n');
       await this.#dumpRows({ target: 'sqlite_sequence', columns: ['name', 'seq'] });
     }
     if (dataOnly) return;
     const others = await this.#queryStrings(
       `SELECT sql FROM sqlite_master WHERE type IN ('index', 'trigger', 'view') AND sql IS NOT NULL AND ${chosen} ORDER BY rowid`,
     );
-    for (const [sql = ''] of others) await this.#write(statementText(sql));
-    if (isSchemaWritable) await this.#write('PRAGMA writable_schema=OFF;\n');
-    await this.#write('COMMIT;\n');
+    for (const [sql = ''] of others) await this.#target.write(statementText(sql));
+    if (isSchemaWritable) await this.#target.write('PRAGMA writable_schema=OFF;\n');
+    await this.#target.write('COMMIT;\n');
   }
 
   /** Returns the tables to dump. Rejects with DqliteError if the options cannot express one of them. */
@@ -164,13 +164,9 @@ export class SqlDump {
     return queryStrings(this.#target.query, sql);
   }
 
-  #write(text: string): Promise<void> {
-    return this.#target.write(text);
-  }
-
   /** Writes schema statements, unless only data was requested. */
   async #writeSchema(text: string): Promise<void> {
-    if (!this.#options.dataOnly) await this.#write(text);
+    if (!this.#options.dataOnly) await this.#target.write(text);
   }
 
   async #dumpTable(name: string, withRowids: boolean): Promise<void> {
@@ -226,7 +222,7 @@ export class SqlDump {
     const insert = `INSERT INTO ${isPlainName(target) ? target : quoteName(target)}${into} VALUES(`;
     const literal = this.#options.newlines ? literalOf : (value: ShellValue) => withoutLineEnds(literalOf(value));
     for await (const batch of rows.batches) {
-      await this.#write(batch.map(row => `${insert}${row.map(literal).join(',')});\n`).join(''));
+      await this.#target.write(batch.map(row => `${insert}${row.map(literal).join(',')});\n`).join(''));
     }
   }
 }

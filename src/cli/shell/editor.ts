@@ -30,14 +30,13 @@ function loadHistory(file: string | undefined): string[] {
 
 export class Editor {
   readonly #readline: readline.Interface;
-  readonly #historyFile: string | undefined;
+  readonly #historyFile = historyFile();
   readonly #pendingLines: string[] = [];
   #isClosed = false;
   #resolveLine: ((line: string | undefined) => void) | undefined = undefined;
 
   /** `interrupted` is called on Ctrl-C. `complete` is called on Tab, with the text before and after the cursor. */
   constructor(interrupted: () => void, complete: (before: string, after: string) => Promise<Completions>) {
-    this.#historyFile = historyFile();
     this.#readline = readline.createInterface({
       input: process.stdin,
       output: process.stdout,

@@ -6,7 +6,7 @@ import { abortError, DqliteError } from '../../base/lib/errors.ts';
 import { Queue } from '../../base/lib/queue.ts';
 import { SQLITE_BUSY, SQLITE_CORRUPT, SQLITE_IOERR } from '../../base/lib/sqlite-codes.ts';
 import { decodeResponse, encodeRequest, type Frame, type WireRequest } from '../../protocol/wire/index.ts';
-import { resolveServers, type ClientHost } from '../host.ts';
+import { resolveServers, sleep, type ClientHost } from '../host.ts';
 import { negotiateFeature, WireConnection, type WireReply } from '../transport/connection.ts';
 import { failureError } from '../transport/failure.ts';
 import type { LeaderFinder } from '../transport/leader.ts';
@@ -205,7 +205,7 @@ export class NodeStream {
       const isLate = host.clock.monotonicMs() - this.#searchStartMs! >= settings.acquireTimeoutMs;
       const isUnsupported = errors.some(({ code }) => code === 'UNSUPPORTED') && !errors.some(isTransient);
       if (isLate || isUnsupported) throw this.#noNodeError(isUnsupported);
-      await new Promise<void>(resolve => host.clock.setTimer(delayOf(BACKOFF, this.#rounds - 2), resolve, true));
+      await sleep(host.clock, delayOf(BACKOFF, this.#rounds - 2), true);
     }
     const all = await resolveServers(host, this.#knownAddresses());
     this.#untriedAddresses = all.filter(address => !this.#damagedNodes.has(address));

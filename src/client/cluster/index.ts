@@ -1,6 +1,6 @@
 export type { BootstrapArchive } from './bootstrap.ts';
 export { sendWitnessSync, fetchCommitIndex, anyKnowsLeader, fetchMembers } from './dial.ts';
-export { isNodeRunningAt, survey } from './survey.ts';
+export { isNodeRunningAt, reportOf, survey } from './survey.ts';
 export { clusterStatus } from './status.ts';
 export type { ClusterStatus, MemberStatus, PermissionsStatus, ServerStatus, WitnessStatus } from './status-report.ts';
 export type {

@@ -11,7 +11,7 @@ import { within, type Host, type Logger, type Objects } from '../../base/host/in
 import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 
 /** An archive location is considered unreachable if the first list request takes longer than this. */
-export const REACH_TIMEOUT_MS = 10_000;
+const REACH_TIMEOUT_MS = 10_000;
 
 export interface CheckContext {
   readonly host: Host;
