@@ -1,6 +1,7 @@
 /** One client for many databases, and `create: false`, against a real node. */
 
 import assert from 'node:assert/strict';
+import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { writeFileSync } from 'node:fs';
 import net from 'node:net';
 import path from 'node:path';
@@ -106,6 +107,16 @@ test('the per-database client is shared between callers, stays usable after clos
   await until(() => (collect(), isCollected), 'the idle client is collected');
   registry.unregister({});
   assert.equal(tenants.get('tenant-1').pool.idle, 1);
+});
+
+test('a burst of calls to a missing database does not make one attempt for each call', async t => {
+  const { tenants } = await start(t, 0, { maxConnections: 4 });
+  let attempts = 0;
+  const count = () => void attempts++;
+  subscribe('dqlite-node:client:connect', count);
+  t.after(() => unsubscribe('dqlite-node:client:connect', count));
+  await Promise.all(namesOf(100).map(() => assert.rejects(tenants.get('missing').exec('DELETE FROM t'), MISSING)));
+  assert.ok(attempts >= 1 && attempts <= 8, `${attempts} attempts`);
 });
 
 test('create: false rejects a missing database, and one that is deleted while a write waits', async t => {

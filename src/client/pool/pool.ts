@@ -1,5 +1,6 @@
 /** A client's connection pool. It opens connections on demand, lends them out, checks idle ones, and drops those to a former leader. */
 
+import { SQLITE_CANTOPEN } from '../../base/lib/sqlite-codes.ts';
 import { sleep, within } from '../../base/host/index.ts';
 import type { Timer } from '../../base/host/types.ts';
 import { assert } from '../../base/lib/assert.ts';
@@ -41,6 +42,7 @@ export interface PoolState {
 }
 
 interface Waiter {
+  readonly sequence: number;
   /** Whether the call may be pipelined with other calls on one connection. */
   readonly canShare: boolean;
   readonly resolve: (session: PooledSession) => void;
@@ -68,6 +70,7 @@ export class Pool implements LimitedPool {
   #parked: PooledSession | undefined = undefined;
   readonly #sharing: ReadSharing;
   readonly #waiters = new Queue<Waiter>();
+  #lastSequence = 0;
   #openingCount = 0;
   /** The number of calls in progress. Between attempts, a call neither holds a connection nor waits for one. */
   #activeCalls = 0;
@@ -146,6 +149,7 @@ export class Pool implements LimitedPool {
         if (cancellation !== undefined) cancellation.handler = undefined;
       };
       const waiter: Waiter = {
+        sequence: ++this.#lastSequence,
         canShare,
         resolve: session => {
           end();
@@ -328,6 +332,7 @@ export class Pool implements LimitedPool {
     const { host } = this.#settings;
     this.#openingCount++;
     for (let attempt = 0; ; attempt++) {
+      const sequence = this.#lastSequence;
       try {
         const session = await this.traces.connect(trace => this.#openOnce(trace));
         this.#openingCount--;
@@ -341,7 +346,11 @@ export class Pool implements LimitedPool {
         return;
       } catch (error) {
         this.#lastOpenError = error;
-        if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
+        if (error instanceof DqliteError && error.sqliteCode === SQLITE_CANTOPEN) {
+          // The database was missing for every call that began before this attempt. A later call may follow its creation.
+          while ((this.#waiters.peek()?.sequence ?? Infinity) <= sequence)
+            this.#waiters.shift()!.reject(withOutcome(error, { committed: false }));
+        } else if (!isRetryable(error)) this.#waiters.shift()?.reject(error);
       }
       if (this.#waiters.length < this.#openingCount) break;
       // Add jitter, so that clients do not all retry at once.
