@@ -19,6 +19,8 @@ export function failureOf({ code, message, offset }: SqlError, advice: string = 
 
 /** How often the thread's CPU time is sampled. Between samples, it is extrapolated from elapsed time. */
 const SAMPLE_MS = 100;
+/** The oldest sample from which a job may start. The thread was idle since then, which must not count as CPU time. */
+const START_SAMPLE_MS = 2;
 
 /** SQLite's clocks on a runner. The monotonic clock is CPU time, and the wall clock is set by the current job. */
 export class RunnerClock {
@@ -52,7 +54,7 @@ export class RunnerClock {
   begin(job: number): number {
     this.#job = job;
     Atomics.store(this.#control, CONTROL.currentJob, job);
-    return this.#computedMs();
+    return this.#computedMs(START_SAMPLE_MS);
   }
 
   /** Tells the node's watchdog that the current job has no time limit. */
@@ -63,12 +65,12 @@ export class RunnerClock {
   /** Returns the CPU time of this thread, or Infinity if the job must stop, so that SQLite sees its time limit as exceeded. */
   monotonicMs(): number {
     Atomics.add(this.#control, CONTROL.clockReads, 1);
-    return Atomics.load(this.#control, CONTROL.stoppedJob) === this.#job ? Infinity : this.#computedMs();
+    return Atomics.load(this.#control, CONTROL.stoppedJob) === this.#job ? Infinity : this.#computedMs(SAMPLE_MS);
   }
 
-  #computedMs(): number {
+  #computedMs(maxAgeMs: number): number {
     const nowMs = this.#host.clock.monotonicMs();
-    if (nowMs - this.#sampledAtMs >= SAMPLE_MS) {
+    if (nowMs - this.#sampledAtMs >= maxAgeMs) {
       this.#sampledAtMs = nowMs;
       this.#sampleMs = this.#host.computedMs();
     }

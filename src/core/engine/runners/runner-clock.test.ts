@@ -1,0 +1,17 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { ThreadHost } from '../../../base/host/types.ts';
+import { RunnerClock } from './runner-clock.ts';
+
+test('the idle time before a job is not subtracted from its CPU time', () => {
+  let nowMs = 0;
+  let cpuMs = 0;
+  const host = { clock: { monotonicMs: () => nowMs }, computedMs: () => cpuMs };
+  const clock = new RunnerClock(host as ThreadHost, new Int32Array(16));
+  clock.begin(1);
+  nowMs += 80;
+  const startMs = clock.begin(2);
+  nowMs += 30;
+  cpuMs += 30;
+  assert.equal(clock.monotonicMs() - startMs, 30);
+});
