@@ -526,8 +526,8 @@ export class ReplicatedConnection implements SyncConnection {
   }
 
   /** Only records the setting: applications can never write to SQLite's internal tables in a cluster. */
-  setDefensive(runAt: boolean): void {
-    this.#settings.isDefensive = runAt;
+  setDefensive(isDefensive: boolean): void {
+    this.#settings.isDefensive = isDefensive;
   }
 
   watch(options: WatchOptions, format: WatchFormat): ChangeWatcher {
