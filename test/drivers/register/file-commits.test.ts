@@ -131,6 +131,26 @@ test('replicated files are committed consistently across renames, scans and impo
     assert.deepEqual(states.at(-1), { b: 'new' });
   });
 
+  await suite.test(
+    'a directory keeps its files if it is renamed back after a commit with an unknown outcome',
+    async t => {
+      // The uploader trusts only the signatures of files that have not changed recently.
+      const laterMs = Date.now() + 60_000;
+      t.mock.method(Date, 'now', () => laterMs);
+      const { disk, client, store, uploader } = await uploading(t, { 'd/key': 'key' });
+      const commit = t.mock.method(store, 'commit', async (changes: Parameters<FileStore['commit']>[0]) => {
+        commit.mock.restore();
+        await store.commit(changes);
+        throw new Error('the response was lost');
+      });
+      const renaming = disk.rename('d', 'e');
+      await assert.rejects(uploader.commit(renaming), /was lost/);
+      await uploader.commit(renaming);
+      await uploader.commit(disk.rename('e', 'd'));
+      assert.deepEqual(await stored(client), { 'd/key': 'key' });
+    },
+  );
+
   await suite.test('renaming a file that exceeds the size limit keeps its last replicated version', async t => {
     const { disk, client, uploader } = await uploading(t, { 'd/a': 'fits', old: 'old', part: 'part' });
     for (const name of ['d/a', 'part']) fs.truncateSync(disk.at(name), MAX_FILE_BYTES + 1);

@@ -213,8 +213,7 @@ export class Uploader {
       else this.#identities.set(file, identity);
       if (flaw === undefined) this.flaws.delete(file);
       else this.flaws.set(file, flaw);
-      if (signature === undefined) this.#signatures.delete(file);
-      else this.#signatures.set(file, signature);
+      if (signature !== undefined) this.#signatures.set(file, signature);
     }
   }
 
@@ -279,6 +278,8 @@ export class Uploader {
 
   /** Compares a local path with the cluster's version, and adds any difference to `changes`. */
   async #compare(store: FileStore, file: string, changes: Map<string, Entry | undefined>): Promise<PathState> {
+    // A commit that reports an error may still have taken effect, so the old signature proves nothing from here on.
+    this.#signatures.delete(file);
     const found = hasLinkedParent(file) ? undefined : findPath(this.#globs, file);
     const signature = found !== undefined && hasStableTimestamp(found.stats) ? signatureOf(found.stats) : undefined;
     const flaw = found && skipReason(found.stats);
