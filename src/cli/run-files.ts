@@ -10,6 +10,7 @@ import {
   maxFileAgeOf,
   FileGlobs,
   FileService,
+  findGlobChange,
   hookOption,
   InstanceCheck,
   mayDelete,
@@ -92,6 +93,7 @@ export class RunFiles {
   readonly #service: FileService | undefined;
   readonly #maxAgeMs: number | undefined;
   readonly #clock = nodeHost().clock;
+  #findGlobChange: (() => string | undefined) | undefined = undefined;
   #running:
     | { readonly supervised: SupervisedFiles; readonly machine: Machine; readonly store: WithoutFilesOptions }
     | undefined = undefined;
@@ -122,6 +124,7 @@ export class RunFiles {
       const service = fileGlobs && new FileService(fileGlobs);
       const setup = new Setup({ ...launch, files: databases, globs: fileGlobs, env });
       const files = new RunFiles(databases, service, setup, age ?? env['DQLITE_FILE_AGE']);
+      files.#findGlobChange = fileGlobs && (() => findGlobChange(globs, fileGlobs.settings));
       files.env['DQLITE_REPLICATE_SERVICE'] = await service?.listen();
       if (values['allow-delete'] === true || mayDelete(env)) files.env['DQLITE_ALLOW_DELETE'] = '1';
       return files;
@@ -157,7 +160,11 @@ export class RunFiles {
   async run(context: RunContext): Promise<void> {
     const { node, nodeOptions, machine, application, to, logger, onReady } = context;
     const store = storeOptionsOf(context, this.#files);
-    const changed = (): void => machine.report('files', supervised.concerns);
+    const changed = (): void => {
+      machine.report('files', supervised.concerns);
+      const message = this.#findGlobChange?.();
+      machine.report('globs', message === undefined ? [] : [{ severity: 'problem', message }]);
+    };
     const isMember = (address: string): boolean =>
       node.configuration.servers.some(server => server.address === address);
     const supervised: SupervisedFiles = new SupervisedFiles({

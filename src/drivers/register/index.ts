@@ -2,7 +2,7 @@
 
 export { maxFileAgeOf, hookOption, mayDelete, withHook } from './environment.ts';
 export { CoverageRecord } from './files/coverage.ts';
-export { FileGlobs, parseGlobs } from './files/globs.ts';
+export { FileGlobs, findGlobChange, parseGlobs } from './files/globs.ts';
 export { beginWithoutFiles, FileService, type WithoutFilesOptions } from './files/service.ts';
 export { importFiles } from './first-start.ts';
 export { InstanceCheck, pathWithShim } from './instance-check.ts';

@@ -208,6 +208,19 @@ test('file replication works across three machines', async t => {
   });
 });
 
+test('status reports a glob that has become a directory, or whose symbolic link has a new target', async t => {
+  const machine = await Machine.create(t);
+  for (const release of ['1', '2']) machine.write(`${release}/a`, '');
+  fs.symlinkSync('1', machine.at('current'));
+  await machine.run("fs.mkdirSync('keys')", ['--replicate-files', 'current/**,keys']);
+  await machine.shows(/"keys": it is a directory/);
+  fs.rmdirSync(machine.at('keys'));
+  await machine.shows(/^$/);
+  fs.unlinkSync(machine.at('current'));
+  fs.symlinkSync('2', machine.at('current'));
+  await machine.shows(/"current\/\*\*" leads to another directory/);
+});
+
 test('rejects invalid globs', async t => {
   const machine = await Machine.create(t);
   machine.write('data/a', '');

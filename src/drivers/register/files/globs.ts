@@ -2,6 +2,7 @@
 
 import { lstatSync, statSync } from 'node:fs';
 import path from 'node:path';
+import { messageOf } from '../../../base/lib/errors.ts';
 import { canonicalPath, escapeRegExp, LABEL, type ReplicatedFiles } from '../patterns.ts';
 
 /** Files that belong to a replicated database: SQLite's side files, and files that were set aside. */
@@ -41,6 +42,19 @@ export const parseGlobs = (
   local: local.map(glob => parseGlob(glob, process.cwd())),
   reserved: reserved.map(file => canonicalPath(path.resolve(file))),
 });
+
+/** Returns why the globs do not mean what they meant when `parseGlobs` returned `settings`, or undefined if they still do. */
+export function findGlobChange(globs: readonly string[], settings: GlobSettings): string | undefined {
+  try {
+    const moved = globs.find((glob, i) => parseGlob(glob, process.cwd()).root !== settings.globs[i]!.root);
+    return (
+      moved &&
+      `--replicate-files "${moved}" leads to another directory than at the start, and files there are not replicated: restart this machine's supervisor`
+    );
+  } catch (error) {
+    return messageOf(error);
+  }
+}
 
 function linksIn(directory: string): string[] {
   if (directory === '/') return [];
