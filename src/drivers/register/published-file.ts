@@ -8,7 +8,7 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { exportDatabase, SourceDatabase } from '../../recovery/index.ts';
 import { openSource } from '../../recovery/source/index.ts';
-import { DqliteError } from '../../base/lib/errors.ts';
+import { DqliteError, messageOf } from '../../base/lib/errors.ts';
 import { parseToken } from '../../protocol/read-token.ts';
 import { importCommandOf } from '../sync/replicated/options.ts';
 import type { Catalog } from './catalog.ts';
@@ -110,7 +110,7 @@ export class PublishedFile {
     // Accept the original file only before the first copy. Later it means a restore, which must not be ignored.
     const isImported = async (content: string): Promise<boolean> =>
       (published === undefined && (await catalog.hasImported(this.#database, content))) ||
-      (await this.#withExport(async (_temporary, copy) => copy.fingerprint === content));
+      (await this.#databaseFingerprint()) === content;
     // Reject a copy in WAL mode: we publish in rollback mode, so another program is about to write to it.
     const isKnown =
       fingerprint !== undefined &&
@@ -128,6 +128,17 @@ export class PublishedFile {
       return false;
     });
     if (mustRetry) await this.verify(catalog, attemptsLeft - 1);
+  }
+
+  /** Rejects with `FileChanged` if the disk cannot hold the export, because the file may have writes that the cluster does not. */
+  async #databaseFingerprint(): Promise<string> {
+    try {
+      return await this.#withExport(async (_temporary, copy) => copy.fingerprint);
+    } catch (error) {
+      if (error instanceof DqliteError) throw error;
+      const message = `${this.#file} was written outside the cluster, and cannot be compared with the database ${this.#database}: ${messageOf(error)}`;
+      throw new FileChanged(this.#file, `${message}\nTo keep the database, move the file elsewhere.`);
+    }
   }
 
   #setAside(fingerprint: string): void {

@@ -73,6 +73,17 @@ test('a suspended application stays suspended after a supervisor restart, and ot
   assert.deepEqual(valuesIn(cluster.fileOf(0)), ['imported']);
 });
 
+test('a changed file suspends the application even if the disk is too full to compare it', async t => {
+  await using cluster = await start(t);
+  const active = cluster.supervise(0);
+  await reports(active, /^$/);
+  active.onStarted();
+  fs.writeFileSync(cluster.fileOf(0), fileWith('bypassed'));
+  const mkdir = t.mock.method(fs, 'mkdirSync', () => assert.fail('ENOSPC'));
+  await active.onEnded().finally(() => mkdir.mock.restore());
+  await reports(active, /^obstacle: suspended on all machines: .* cannot be compared .*ENOSPC/);
+});
+
 const skip = process.platform !== 'linux';
 
 test('the first import waits while another process has the file open', { skip }, async t => {
