@@ -181,6 +181,10 @@ export class PublishedFile {
     );
   }
 
+  isAt(file: string): boolean {
+    return file === this.#file;
+  }
+
   /** Whether the path has a copy with all commits up to a read token. */
   includes(token: string): boolean {
     return this.record.state === 'ours' && isSameOrLater(this.record.read()?.token ?? '', token);

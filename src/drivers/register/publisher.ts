@@ -33,7 +33,7 @@ export interface PublishOptions extends FilesOptions {
 
 interface Entry {
   readonly database: string;
-  readonly file: PublishedFile;
+  file: PublishedFile;
   readonly watch: CommitWatch | undefined;
   /** The result of `watch.version()` just before the latest copy was made. */
   version?: string | undefined;
@@ -200,6 +200,14 @@ export class FilePublisher {
   /** Checks for outside changes now, and calls `onChanged` if there is one. The application must not be running on this machine. */
   async check(): Promise<void> {
     try {
+      // Resolve the paths again, because a deployment may have changed a symbolic link.
+      for (const [database, entry] of this.#entries) {
+        const file = this.#options.files.fileOf(database);
+        if (file === undefined || entry.file.isAt(file)) continue;
+        await this.#unlessDeleted(database, () => entry.file.verify(this.#catalog));
+        entry.file = new PublishedFile(this.#options, { database, file });
+        entry.version = undefined;
+      }
       for (const dbFile of this.#options.files.nonEmpty()) {
         // Skip our own copies, so that only other files cost a request to the cluster.
         const isOurs = new CopyRecord(this.#options.node.directory, dbFile).state === 'ours';

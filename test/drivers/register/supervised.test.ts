@@ -84,6 +84,26 @@ test('a changed file suspends the application even if the disk is too full to co
   await reports(active, /^obstacle: suspended on all machines: .* cannot be compared .*ENOSPC/);
 });
 
+test('a changed file is detected after a symbolic link in its path gets a new target', async t => {
+  await using cluster = await start(t);
+  const directory = path.dirname(cluster.fileOf(0));
+  const deploy = (release: string): void => {
+    fs.rmSync(directory, { recursive: true });
+    fs.mkdirSync(directory + release);
+    fs.symlinkSync(directory + release, directory);
+  };
+  deploy('a');
+  fs.writeFileSync(cluster.fileOf(0), fileWith('imported'));
+  const active = cluster.supervise(0);
+  await reports(active, /^$/);
+  deploy('b');
+  await active.beforeStart();
+  active.onStarted();
+  fs.writeFileSync(cluster.fileOf(0), fileWith('bypassed'));
+  await active.onEnded();
+  assert.match(active.concerns[0]?.message ?? '', /^suspended on all machines/);
+});
+
 const skip = process.platform !== 'linux';
 
 test('the first import waits while another process has the file open', { skip }, async t => {
