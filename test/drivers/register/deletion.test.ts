@@ -31,7 +31,10 @@ for (const age of ['60', 'off']) {
       assert.deepEqual(fs.readdirSync('data/ada'), ['own.db']);
       for (const way of ways) await assert.rejects(way, { code: 'EROFS', message: /--allow-delete/ });
       assert.throws(() => fs.rmSync('plain', { recursive: true, force: true }), { code: 'EROFS' });
-      for (const flags of ['r+', 'a']) assert.throws(() => fs.writeSync(fs.openSync(file, flags), 'x'), { code: 'EBADF' });`;
+      for (const flags of ['r+', 'a']) assert.throws(() => fs.writeSync(fs.openSync(file, flags), 'x'), { code: 'EBADF' });
+      // After a failover, the file is empty until its copy is ready.
+      require('child_process').execSync(': > ' + file);
+      assert.throws(() => fs.rmSync('data/ada', { recursive: true }), { code: 'EROFS' });`;
     await outputOf(machine.start(refused));
     const allowed = `${ways}
       fs.symlinkSync('ada/own.db', 'data/own.db');

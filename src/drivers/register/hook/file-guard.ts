@@ -180,8 +180,7 @@ function affectedBy(
   if (dbFile !== undefined) return [dbFile];
   const isMissingTree = kind === undefined && (use === 'merge' || (values[1] as fs.RmOptions | undefined)?.recursive);
   if ((kind !== 'directory' && isMissingTree !== true) || !files.mayContain(given)) return [];
-  // Ask the cluster if a database may have no local file: another machine just created it, or copies are off.
-  const below = manager.mayDelete || !manager.hasCopies ? manager.databasesBelow(given) : files.below(given);
+  const below = manager.databasesBelow(given);
   if (use === 'remove') return below;
   const [source = '', target] = [pathOf(values[0]), prefixOf(given)];
   return below.filter(({ file }) => fs.existsSync(path.join(source, path.relative(target, file))));

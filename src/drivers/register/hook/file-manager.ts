@@ -137,6 +137,9 @@ export class FileManager {
 
   /** Returns the cluster's databases inside a directory, even if there are no files at their paths. */
   databasesBelow(directory: string): readonly ReplicatedFile[] {
+    // Rely on the copies if asking the cluster would start a node, because build tools inherit the hook.
+    const hasNode = this.#options.isSupervised || this.#rpc !== undefined;
+    if (!hasNode && this.hasCopies && !this.mayDelete) return this.files.below(directory);
     return this.#call('below', prefixOf(directory)) ?? [];
   }
 
