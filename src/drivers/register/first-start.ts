@@ -30,6 +30,8 @@ export interface ImportFilesOptions extends FilesOptions {
   /** Describes any sign that the application is still running outside the cluster. Checking for open files is not enough. */
   readonly findApplication?: () => Promise<string | undefined>;
   readonly onWait?: (what: string) => void;
+  /** Called if the cluster has already completed the first start for these files. */
+  readonly onLaterStart?: () => void;
 }
 
 /** Rejects if the machines have different files, or if a local file differs from the cluster's database. */
@@ -51,6 +53,7 @@ export async function importFiles(options: ImportFilesOptions): Promise<void> {
         await new PublishedFile(options, dbFile).discard(true);
       const entries = await catalog.newEntries();
       if (entries.length > 0) await runFirstStart(options, catalog, entries, onWait);
+      else options.onLaterStart?.();
       const files: ReplicatedFile[] = [];
       for (const dbFile of options.files.nonEmpty()) {
         // A file that the application has written but never opened is a backup, not a database.

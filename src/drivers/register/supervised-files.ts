@@ -22,7 +22,7 @@ const SHARING_CHECK_MS = 10_000;
 /** Attempts are spaced by this multiple of their duration, because comparing a changed file exports the whole database. */
 const PAUSE_FACTOR = 20;
 
-export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait'> {
+export interface SupervisedOptions extends Omit<ImportFilesOptions, 'signal' | 'onWait' | 'onLaterStart'> {
   readonly application: string;
   readonly maxAgeMs: number | undefined;
   /** Whether a machine is still a cluster member. Suspensions by removed machines are ignored. */
@@ -41,6 +41,7 @@ export class SupervisedFiles {
   readonly #options: SupervisedOptions;
   readonly #closing = new AbortController();
   #table: MachineTable | undefined = undefined;
+  #isFirstStart = true;
   #peers: readonly MachineRow[] = [];
   #waitReason = 'the check of its files';
   #change: FileChanged | undefined = undefined;
@@ -120,7 +121,7 @@ export class SupervisedFiles {
       } catch (error) {
         if (error instanceof FileChanged) this.#onFileChanged(error);
         // Exit only during the first import. Later, the cluster may depend on this node's vote.
-        else if (this.isWaiting || this.#closing.signal.aborted) throw error;
+        else if ((this.isWaiting && this.#isFirstStart) || this.#closing.signal.aborted) throw error;
         else this.#waitReason = `the database files: ${messageOf(error)}`;
         nextMs = startMs + PAUSE_FACTOR * (performance.now() - startMs);
       }
@@ -141,7 +142,8 @@ export class SupervisedFiles {
       this.#waitReason = what;
       options.changed();
     };
-    await importFiles({ ...options, signal: this.#closing.signal, onWait });
+    const onLaterStart = (): void => void (this.#isFirstStart = false);
+    await importFiles({ ...options, signal: this.#closing.signal, onWait, onLaterStart });
     options.onReady();
     const publisher = await publishFiles({ ...options, onChanged: error => this.#onFileChanged(error) });
     if (this.#closing.signal.aborted) return publisher.close();

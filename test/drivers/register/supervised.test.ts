@@ -104,6 +104,17 @@ test('a changed file is detected after a symbolic link in its path gets a new ta
   assert.match(active.concerns[0]?.message ?? '', /^suspended on all machines/);
 });
 
+test('a file that cannot be imported at a later start withdraws the machine until it is removed', async t => {
+  await using cluster = await start(t);
+  fs.rmSync(cluster.fileOf(0));
+  await importFiles(cluster.optionsOf(0));
+  fs.writeFileSync(cluster.fileOf(0), 'x'.repeat(5000));
+  const restarted = cluster.supervise(0);
+  await reports(restarted, /^obstacle: waiting for the database files: .*app\.db/);
+  fs.rmSync(cluster.fileOf(0));
+  await reports(restarted, /^$/);
+});
+
 const skip = process.platform !== 'linux';
 
 test('the first import waits while another process has the file open', { skip }, async t => {
