@@ -104,12 +104,6 @@ export class CopyRecord {
     return before.some(isListed) || this.read()?.copies.some(isListed) === true ? 'ours' : 'unknown';
   }
 
-  /** Whether the file is `unknown` but has the size of our copy, as it does after `touch`. */
-  get mayBeTouched(): boolean {
-    const size = statSignature(this.#file)?.split(':')[0];
-    return this.state === 'unknown' && this.read()?.copies.some(({ stat }) => stat.startsWith(`${size}:`)) === true;
-  }
-
   /** Replaces the record atomically. Must be called inside `withLock`. */
   write(published: PublishRecord): void {
     fs.writeFileSync(`${this.#path}.new`, JSON.stringify({ ...published, file: this.#file }), { flush: true });

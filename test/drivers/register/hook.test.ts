@@ -161,6 +161,14 @@ test('if a child process replaces the database file, the application is stopped 
   }
 });
 
+test('the application cannot delete a database file that has grown outside the cluster', async t => {
+  const machine = new Machine(t, await freeAddress());
+  await outputOf(machine.start(`new Database('data/app.db');`));
+  fs.writeFileSync(machine.file, fileWith('x'.repeat(50_000)));
+  assert.match(await outputOf(machine.start(`fs.unlinkSync('data/app.db');`), 1), /app\.db differs from the database/);
+  assert.deepEqual(valuesIn(machine.file), ['x'.repeat(50_000)]);
+});
+
 test('the driver hook rejects the outdated local file that is left behind if the replicated path is mistyped', async t => {
   const machine = new Machine(t, await freeAddress());
   await outputOf(machine.start(`new Database('data/app.db');`));

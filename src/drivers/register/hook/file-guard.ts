@@ -68,7 +68,7 @@ function kindOf(file: string): 'directory' | 'link' | 'file' | undefined {
   }
 }
 
-/** Whether the path represents a replicated database. A foreign file at the path does not, so the application may move it. */
+/** Whether the path represents a replicated database. A file that predates the first copy does not, so it may be moved. */
 function isDatabasePath(manager: FileManager, dbFile: ReplicatedFile): boolean {
   const state = manager.verifiedStateOf(dbFile);
   return state !== 'unknown' && ((state === 'ours' && !manager.mayDelete) || manager.hasDatabase(dbFile));

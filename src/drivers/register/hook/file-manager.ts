@@ -82,11 +82,15 @@ export class FileManager {
     return this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).state);
   }
 
-  /** Like `stateOf`, but first compares the content of a file that may be our copy with a new modification time. */
+  /** Like `stateOf`, but first compares the content if our copy has changed. Stops the application unless it was only touched. */
   verifiedStateOf(dbFile: ReplicatedFile): CopyRecord['state'] {
-    if (this.unguarded(() => new CopyRecord(this.#options.directory, dbFile).mayBeTouched))
+    const record = new CopyRecord(this.#options.directory, dbFile);
+    return this.unguarded(() => {
+      const { state } = record;
+      if (state !== 'unknown' || record.read() === undefined) return state;
       this.#call('prepare', dbFile, false);
-    return this.stateOf(dbFile);
+      return record.state;
+    });
   }
 
   /** Whether the database is known to exist without asking the cluster. Never true if any process is allowed to delete it. */
