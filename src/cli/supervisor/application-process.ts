@@ -29,7 +29,7 @@ export interface InstanceMonitor {
   readonly env: NodeJS.ProcessEnv;
   /** Called just before the command runs. */
   onStart(): void;
-  /** Called periodically to check the instance. `peer` is undefined without `--to`. Throws if the instance must be killed. */
+  /** Returns whether the instance may get connections, or throws if it must be killed. Polled, with a `peer` if `--to` is set. */
   mayServe(peer: Peer | undefined): boolean;
   /** Called when all processes have exited. The supervisor holds the lease until the promise resolves. Must not reject. */
   ended(): Promise<void>;

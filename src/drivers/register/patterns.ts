@@ -1,13 +1,12 @@
 /** Parses DQLITE_REPLICATE, and maps files to databases and back. */
 
+import { INTERNAL_PREFIX } from '../../base/lib/internal-databases.ts';
 import { readdirSync, readlinkSync, realpathSync, statSync } from 'node:fs';
 import path from 'node:path';
 
 /** Matches files that are never replicated: SQLite's side files, and files that were moved aside after an import or a deletion. */
 const NEVER_REPLICATED = /-(?:wal|shm|journal)$|\.(?:imported|deleted)-[0-9a-f]{8}$/;
 export const LABEL: RegExp = /^([\w.-]+)=(.+)$/s;
-/** The prefix of the helper databases. */
-const RESERVED_PREFIX = 'dqlite-node-';
 /** The maximum number of symbolic links to follow, which guards against link loops. */
 const MAX_LINKS = 8;
 
@@ -72,7 +71,7 @@ function parsePattern(given: string, cwd: string, verb = 'replicate'): Pattern {
   if (absolute.includes(',')) throw invalid(`${absolute} contains a comma`);
   if (/[?[{]/.test(written)) throw invalid('the only wildcards are * and **');
   if (/[/\\]$/.test(written) || ['', '**'].includes(last)) throw invalid('name files, such as data/*.db');
-  if (NEVER_REPLICATED.test(last) || last === ':memory:' || (label ?? last).startsWith(RESERVED_PREFIX))
+  if (NEVER_REPLICATED.test(last) || last === ':memory:' || (label ?? last).startsWith(INTERNAL_PREFIX))
     throw invalid('that name is reserved');
   const text = label === undefined ? absolute : `${label}=${absolute}`;
   const wild = segments.findIndex(segment => segment.includes('*'));
@@ -216,7 +215,7 @@ export class ReplicatedFiles {
   }
 
   fileOf(database: string): string | undefined {
-    if (database.startsWith(RESERVED_PREFIX)) return undefined;
+    if (database.startsWith(INTERNAL_PREFIX)) return undefined;
     // Mapping the path back to its database name also rejects names that would escape the root directory.
     return this.#patterns.map(pattern => fileIn(pattern, database)).find(file => this.#nameOf(file) === database);
   }

@@ -163,7 +163,7 @@ export class PublishedFile {
     });
   }
 
-  /** Returns the error for a file that differs from the database. `mayLoad` adds advice on importing the file instead. */
+  /** Returns the error for a file that differs from the database. `suggestsImport` adds advice on importing the file instead. */
   #changedError(suggestsImport: boolean): FileChanged {
     const file = this.#file;
     const cause =

@@ -1,5 +1,6 @@
 /** The database with the files of one application (design rules, "Replicated files"). */
 
+import { FILES_PREFIX } from '../../../base/lib/internal-databases.ts';
 import type { BatchStatement, Client } from '../../../client/index.ts';
 import { messageOf } from '../../../base/lib/errors.ts';
 import type { Entry } from './disk.ts';
@@ -22,7 +23,7 @@ const IS_IMPORTING = 'EXISTS (SELECT 1 FROM offer WHERE address = ? AND NOT is_i
 const BATCH_BYTES = 4 * 2 ** 20;
 const BATCH_FILES = 200;
 
-export const databaseOf = (application: string): string => `dqlite-node-files-${application}`;
+export const databaseOf = (application: string): string => FILES_PREFIX + application;
 
 /** Thrown if the local files no longer match the cluster's. The instance must be restarted with the cluster's files. */
 export class FilesDiverged extends Error {
