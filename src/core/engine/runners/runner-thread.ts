@@ -16,6 +16,7 @@ const STOP_GRACE_MS = 3000;
 /** The watchdog terminates a runner that has not started its statement after this time. */
 const START_TIMEOUT_MS = 60_000;
 
+const DID_NOT_START = 'a worker thread did not start the statement within 60 s: check the load on the machine';
 const DID_NOT_STOP =
   'the statement exceeded its time limit (maxStatementMs) and did not stop, so its worker thread was terminated';
 
@@ -93,7 +94,8 @@ export abstract class RunnerThread<Request, Reply extends { readonly kind: strin
           ? this.#clock.monotonicMs() - requestedMs >= START_TIMEOUT_MS
           : computedMs - beganMs >= limitMs + STOP_GRACE_MS;
       const isResponsive = clockReads !== (clockReads = Atomics.load(this.control, CONTROL.clockReads));
-      if (isLate && !isExempt && !isResponsive) this.#terminate(new SqlError(SQLITE_INTERRUPT, DID_NOT_STOP));
+      const message = beganMs === undefined ? DID_NOT_START : DID_NOT_STOP;
+      if (isLate && !isExempt && !isResponsive) this.#terminate(new SqlError(SQLITE_INTERRUPT, message));
       else this.#watchdog = this.#clock.setTimer(WATCHDOG_INTERVAL_MS, check);
     };
     this.unwatch();
