@@ -9,7 +9,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 
-/** What a name stands for: its docstring, and its declaration as text. */
+/** The docstring and declaration text of a name. */
 interface Declaration {
   readonly name: string;
   readonly doc: string;
@@ -18,7 +18,7 @@ interface Declaration {
 
 interface Exported {
   readonly name: string;
-  /** In the file that declares it, below `dist/src`. */
+  /** Its name in the file that declares it, below `dist/src`. */
   readonly ownName: string;
   readonly file: string;
 }
@@ -135,7 +135,7 @@ function endOf(text: string, start: number): number {
   return text.length;
 }
 
-/** Whatever a member begins with: its comment, then its first line. */
+/** Matches the start of a member: its comment and its first line. */
 const MEMBER = /^ {4}(?:\/\*\*(?:[^*]|\*(?!\/))*\*\/\n {4})?[^\s}/][^\n]*(?:\n {5,}[^\n]*|\n {4}\}[^\n]*)*\n/gm;
 
 function withoutInternals(owner: string, code: string): string {
@@ -163,7 +163,7 @@ function declarationOf(dist: string, { name, ownName, file }: Exported): Declara
   const from = new RegExp(`^import [^;]*\\b${alias}\\b[^;]* from '([^']+)';`, 'm').exec(text)?.[1];
   if (alias === undefined || from === undefined) return { name, doc, code };
   const target = declarationFile(file, from);
-  // An exit of another folder passes it on.
+  // The index of another directory re-exports it.
   const exported = target.endsWith('index.d.ts') && exportsOf(dist, target).find(other => other.name === alias);
   const original = declarationOf(dist, { ...(exported || { ownName: alias, file: target }), name });
   return { ...original, doc: doc === '' ? original.doc : doc };
@@ -180,7 +180,7 @@ function exportsOf(dist: string, file: string): Exported[] {
   for (const [, names, from] of text.matchAll(/^export (?:type )?\{([^}]*)\} from '([^']+)';/gm)) {
     const target = declarationFile(file, from!);
     for (const [, ownName, name = ownName] of names!.matchAll(/(?:type )?(\w+)(?: as (\w+))?\s*(?:,|$)/g)) {
-      // An exit of another folder passes it on.
+      // The index of another directory re-exports it.
       const passedOn = target.endsWith('index.d.ts')
         ? exportsOf(dist, target).find(other => other.name === ownName)
         : undefined;

@@ -1,6 +1,6 @@
 /**
- * Real nodes in network namespaces, and everything that can happen to machines, from a seed (test/chaos). Prints a line
- * for each round. Exit code 1 if something was not as it must be: then the folder with all logs and directories is kept.
+ * Runs real nodes in network namespaces under seeded machine faults (test/chaos). Prints a line for each round. If a check
+ * fails, exits with code 1 and keeps all logs and data directories.
  */
 
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -48,7 +48,7 @@ const store = orUsage(USAGE, () =>
 const only = values.fault === undefined ? undefined : new RegExp(values.fault);
 const leases = values.leases === true;
 
-/** Names the folder for the program inside. */
+/** Passes the directory to the process inside the namespaces. */
 const FOLDER = 'DQLITE_NODE_CHAOS_FOLDER';
 
 async function outside(): Promise<void> {
@@ -70,7 +70,7 @@ async function inside(): Promise<void> {
   const { SupervisedChaos } = await import('../test/chaos/supervised.ts');
   const { PairChaos } = await import('../test/chaos/pair.ts');
   const { PairApplicationChaos } = await import('../test/chaos/pair-application.ts');
-  // The namespaces end with this process, and take everything in them along.
+  // The namespaces and everything in them are destroyed when this process exits.
   const scope = { after(): void {} };
   const common = { seconds, seed, folder: process.env[FOLDER]!, report: console.log };
   const isSupervised = values.supervisor === true;

@@ -1,4 +1,4 @@
-/** Options of the scripts, read and refused as the command line does it. */
+/** Parses and validates script options in the same way as the CLI. */
 
 import type { ParseArgsConfig } from 'node:util';
 import { HelpRequest, readArguments, UsageError } from '../src/cli/usage.ts';
@@ -10,7 +10,7 @@ export interface ScriptArguments<O extends Options> {
   readonly positionals: readonly string[];
 }
 
-/** Prints the usage and ends the process if it is asked for (code 0) or the arguments are wrong (code 2). */
+/** Prints the usage and exits if help is requested (code 0) or the arguments are invalid (code 2). */
 export function scriptArguments<O extends Options>(
   options: O,
   usage: string,

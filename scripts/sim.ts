@@ -82,7 +82,7 @@ function settings(): Settings {
   const runs = numberOption('runs', values.runs, [1, Number.MAX_SAFE_INTEGER]);
   return {
     runs: runs ?? 1,
-    // A seed alone is one run.
+    // A seed without a duration means a single run.
     seconds: numberOption('seconds', values.seconds, ANY_NUMBER) ?? ((seed ?? runs) === undefined ? 10 : 0),
     firstSeed: seed ?? freshSeed(),
     kinds: kind === undefined ? (Object.keys(KINDS) as Kind[]) : [kind as Kind],

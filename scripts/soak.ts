@@ -1,6 +1,6 @@
 /**
- * Three nodes at full load for minutes, one follower dead for most of it, then back: shows what each process holds
- * in memory meanwhile, and that the one that returns catches up while writing goes on.
+ * Runs three nodes at full load for minutes, with one follower down for most of that time. Shows the memory use of each
+ * process, and that the restarted follower catches up while writes continue.
  */
 
 import { spawn } from 'node:child_process';
@@ -82,7 +82,7 @@ await watch(after);
 const code = await ended;
 console.log(output.trim());
 
-// All three hold the same rows, however each of them came by them.
+// All three nodes must have the same rows, however they received them.
 const db = await connect({ servers: nodes.map(({ address }) => address), database: DATABASE });
 const rows = async (): Promise<number> => (await db.query<{ n: number }>('SELECT count(*) AS n FROM model').first())!.n;
 const expected = await rows();

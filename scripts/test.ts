@@ -29,9 +29,9 @@ npm run system too, if it is given a part.
 FILE_TIMEOUT_MS=N is how long a file may take (default 600000). KEEP_TEMPORARY=1 keeps the folders that tests make.`;
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
-/** On two processors: many files wait for other processes, the disk or an election. */
+/** For two cores: many test files wait for other processes, the disk or an election. */
 const CONCURRENCY = 3;
-/** A file that takes longer hangs: in a test, or because a test has left something open. */
+/** A file that takes longer is considered hung, either in a test or because a test has leaked a handle. */
 const FILE_TIMEOUT_MS = Number(process.env['FILE_TIMEOUT_MS'] ?? 600_000);
 
 function testFiles(suite: string, filters: readonly string[]): string[] {
@@ -83,7 +83,7 @@ if (files.length === 0) {
   const timeout = suite === 'stress' ? Infinity : FILE_TIMEOUT_MS;
   const progress = new Progress(files.length, path.join(ROOT, 'dist'), filters.length > 0);
   const waiting = files.values();
-  // One run a file: the events of a run come in the order of its files, so that one would hold back those after it.
+  // One run per file, because a run reports events in file order, so a slow file would delay the later ones.
   const worker = async (): Promise<void> => {
     for (const file of waiting) {
       const events = run({ files: [file], timeout });

@@ -1,4 +1,4 @@
-/** The scripts of the repository say how they are used, and what is wrong with their options. */
+/** The repository's scripts print their usage, and report invalid options. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

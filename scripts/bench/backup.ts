@@ -1,6 +1,6 @@
 /**
- * Measures what an archive costs a node, and compares it with Litestream's replica of the same writes. Both nodes take
- * turns, so that a change of the machine's speed meets both.
+ * Measures what an archive costs a node, and compares it with Litestream's replica of the same writes. The two nodes alternate,
+ * so that a change in the machine's speed affects both.
  */
 
 import { execFileSync, spawn } from 'node:child_process';
@@ -25,7 +25,7 @@ import { medianCell, ratioCell, type Table } from './tables.ts';
 
 const ROUND_SECONDS = 2;
 const CALLERS = 16;
-/** Each caller rests between two writes, so that the processor is not full. */
+/** Each caller pauses between writes, so that the CPU is not saturated. */
 const REST_MS = 20;
 const TABLE = 'CREATE TABLE visit (id INTEGER PRIMARY KEY, page TEXT, at TEXT)';
 const INDEXED = `${TABLE}; CREATE INDEX by_page ON visit (page); CREATE INDEX by_time ON visit (at)`;
@@ -176,7 +176,7 @@ async function measureLitestream(workload: Workload, program: string, settle: nu
     stdio: 'ignore',
   });
   const restoreMs = performance.now() - startMs;
-  // A file has the transactions from one number to another. One can go back to the end of each.
+  // Each file holds a range of transactions, and the end of each range is a restore point.
   const ends = filesIn(replica).flatMap(name => /-([\da-f]{16})\.ltx$/.exec(name)?.[1] ?? []);
   await report(workload, 'Litestream', replica, new Set(ends).size, restoreMs);
 }

@@ -9,7 +9,7 @@ import { freePort } from '../../test/support/ports.ts';
 import { stopProcess } from './processes.ts';
 
 const POLL_MS = 50;
-/** An option of V8 with which docs/operations/running-a-cluster.md starts nodes. */
+/** The V8 option that docs/operations/running-a-cluster.md uses to start nodes. */
 const HEAP_GROWTH = '--heap-growing-percent=300';
 
 export class NodeProcess {
@@ -19,7 +19,7 @@ export class NodeProcess {
   readonly bindAddress: string;
   readonly #args: readonly string[];
   child: ChildProcess | undefined = undefined;
-  /** Where it answers HTTP, if an option asks for that. */
+  /** The HTTP address, if HTTP is enabled. */
   httpAddress = '';
 
   constructor(
@@ -61,7 +61,7 @@ export class NodeProcess {
     });
   }
 
-  /** SIGKILL; resolves at once. */
+  /** Sends SIGKILL, and does not wait for the exit. */
   async kill(): Promise<void> {
     this.child?.kill('SIGKILL');
   }

@@ -1,6 +1,6 @@
 /**
- * What clients of three nodes notice while the program that embeds the leader computes. This process is that program.
- * Computing takes a processor away, whoever does it. So the same is measured while another process computes.
+ * Measures how clients of three nodes are affected while this process, which embeds the leader, is CPU-bound. Any busy process
+ * occupies a core, so the baseline is the same load while another process is CPU-bound.
  */
 
 import path from 'node:path';

@@ -1,7 +1,6 @@
 /**
- * How long a client cannot write when the leader of three nodes on this machine is killed (SIGKILL), and when it hands
- * leadership over as planned. A client writes one row after the other; an interruption is the longest time from one
- * acknowledgement to the next around the event.
+ * Measures how long a client cannot write when the leader of three local nodes is killed (SIGKILL) or transfers leadership. The
+ * client writes rows sequentially. An interruption is the longest gap between two acknowledgements around the event.
  */
 
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -11,7 +10,7 @@ import { startCluster, type NodeProcess } from './cluster.ts';
 import type { Benchmark, Plan } from './plan.ts';
 import { number, type Tables } from './tables.ts';
 
-/** Before each event: the cluster is at rest, and the node that was killed has come back. */
+/** The pause before each event, in which the cluster settles and the killed node rejoins. */
 const SETTLE_MS = 1000;
 const POLL_MS = 5;
 const ROWS_AFTER = 20;

@@ -1,7 +1,7 @@
 /**
- * A closed-loop load generator, in a process of its own: `load.js ADDRESS WORKLOAD CONNECTIONS SECONDS [one-writer]`.
- * Speaks the protocol as bytes, so that what is measured is the server; over TLS, if DQLITE_SECRET holds a secret. Prints
- * one line of JSON: `LoadResult`.
+ * A closed-loop load generator in a separate process: `load.js ADDRESS WORKLOAD CONNECTIONS SECONDS [one-writer]`. It sends raw
+ * protocol bytes, so that it measures only the server. It uses TLS if DQLITE_SECRET is set. Prints a `LoadResult` as one line
+ * of JSON.
  */
 
 import net from 'node:net';
@@ -24,7 +24,7 @@ import {
 export interface LoadResult {
   /** Completed units of work per second. */
   readonly rate: number;
-  /** Failed ones per second. */
+  /** Failed units per second. */
   readonly errorRate: number;
   readonly firstError: string;
   /** Latencies of completed units in microseconds. */
@@ -38,7 +38,7 @@ const HEADER = 8;
 const MORE_ROWS = 0xee;
 const CAPACITY = 1 << 18;
 
-/** Counts for the time between start and end. */
+/** Records results between the start and the end of a measurement. */
 class Recorder {
   readonly latencies: number[] = [];
   errors = 0;
@@ -94,7 +94,7 @@ class LoadConnection {
     return connection;
   }
 
-  /** Sends a request and waits; throws what a FAILURE says. */
+  /** Sends a request and waits for the response. Throws on FAILURE. */
   call(request: Buffer): Promise<Buffer> {
     this.socket.write(request);
     return new Promise((resolve, reject) => {
@@ -111,7 +111,7 @@ class LoadConnection {
     );
   }
 
-  /** One request after the other until the recorder says that it is over. */
+  /** Sends requests sequentially until the recorder ends the measurement. */
   async load(source: RequestSource, recorder: Recorder, writes: WriteQueue | undefined): Promise<void> {
     await new Promise<void>(resolve => {
       let begunMs = performance.now();

@@ -1,7 +1,7 @@
 /**
- * What one client gets while another one runs statements of seconds in a loop, in dqlite's protocol or over HTTP. Each
- * measurement has another one without these statements right beside it, because the machine may have other work. An
- * idle cluster with the same options shows which elections are the machine's fault.
+ * Measures one client while another runs multi-second statements in a loop, over the wire protocol or HTTP. Each measurement is
+ * paired with one without these statements, because the machine may have other load. An idle cluster with the same options
+ * shows which elections the machine causes.
  */
 
 import http from 'node:http';
@@ -18,14 +18,14 @@ import { medianCell, ratioCell, type Tables } from './tables.ts';
 
 const ROWS = 600_000;
 const CHUNK = 2000;
-/** The long statements have begun to compute after this time. */
+/** The long statements are running after this time. */
 const BEGIN_MS = 300;
 const ATTEMPTS = 10;
-/** For a network as fast as that of this machine. */
+/** Tuned for the loopback network. */
 const OPTIONS = ['--latency-ms', '10', '--http', '127.0.0.1:0'];
 const DATABASE = 'long.db';
 
-/** Each can run twice: on a busy machine the leader changes meanwhile. */
+/** Each statement is idempotent, because the leader can change during setup on a busy machine. */
 const SETUP = [
   'CREATE TABLE IF NOT EXISTS long (id INTEGER PRIMARY KEY, text TEXT)',
   'CREATE VIRTUAL TABLE IF NOT EXISTS words USING fts5 (text)',
@@ -43,7 +43,7 @@ const SETUP = [
 const LARGE = 'WITH large (text) AS MATERIALIZED (SELECT hex(zeroblob(15000000)))';
 const ENDLESS = 'WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n';
 
-/** What is run, and by how many clients. */
+/** Each statement, and the number of clients that run it. */
 const STATEMENTS: Readonly<Record<string, readonly [sql: string, clients: number]>> = {
   'count(DISTINCT)': ['SELECT count(DISTINCT text) FROM long', 1],
   'GROUP BY': ['SELECT substr(text, 1, 60), count(*) FROM long GROUP BY 1 ORDER BY 2 DESC LIMIT 1', 1],
@@ -116,7 +116,7 @@ export const long: Benchmark = {
   measure: measureBesideLong,
 };
 
-/** Tries again if the work fails, which it does if the leader changes. */
+/** Retries the work, which fails if the leader changes. */
 async function persistent<T>(work: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
@@ -143,7 +143,7 @@ async function repeat(run: Run, signal: AbortSignal): Promise<void> {
     try {
       await run(signal);
     } catch (error) {
-      // Some meet the limit of their time, or an election.
+      // Some statements fail because of their time limit or an election.
       if (!signal.aborted && !(error instanceof DqliteError) && !(error instanceof Error && 'code' in error))
         throw error;
     }
@@ -152,7 +152,7 @@ async function repeat(run: Run, signal: AbortSignal): Promise<void> {
 
 const isRead = (sql: string): boolean => /^(?:SELECT|WITH)/.test(sql);
 
-/** Runs the statements of a text, and reads all rows. */
+/** Runs the statements of an SQL string, and reads all rows. */
 const runAll =
   (db: Client, sql: string): Run =>
   async signal => {
@@ -160,7 +160,7 @@ const runAll =
     else for await (const _row of db.query(sql, [], { signal })) if (signal.aborted) return;
   };
 
-/** The same over HTTP. Rows come with a cursor, because there may be many. */
+/** The same over HTTP. Uses a cursor, because there may be many rows. */
 async function ask({ httpAddress }: NodeProcess, sql: string, signal: AbortSignal): Promise<void> {
   const [path, body] = isRead(sql) ? ['v3/cursor', { batch: { steps: [{ stmt: { sql } }] } }] : ['execute', { sql }];
   const request = http.request(`http://${httpAddress}/${DATABASE}/${path}`, { method: 'POST', signal });

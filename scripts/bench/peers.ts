@@ -183,7 +183,7 @@ async function warmUp(side: Side, stage: Stage, plan: Plan, warmUpCalls: number)
   if (workloads.includes('read') || workloads.includes('beside')) await side.run('read', 1, { calls: warmUpCalls });
   for (const workload of workloads) {
     const callers = Math.max(...callerCounts(workload, stage, plan));
-    // These have just been made.
+    // These calls have just been made above.
     if (side.callersOf(workload, callers) === 1 && ['insert', 'read'].includes(workload)) continue;
     // A single reader among the writers is slow, and runs only code that is already warm.
     const calls = workload === 'beside' ? warmUpCalls / 10 : warmUpCalls;

@@ -1,4 +1,4 @@
-/** What a benchmark is, its options, and the order in which its sides take turns. */
+/** The benchmark interface, its options, and the order in which its sides run. */
 
 import type { Tables } from './tables.ts';
 
@@ -63,7 +63,7 @@ export function selected<Name extends string>(all: readonly Name[], wanted: read
   return all.filter(name => wanted.includes(name));
 }
 
-/** Reverses every other round and rotates, so that no side always inherits the background work of the same other. */
+/** Reverses every other round and rotates, so that no side always inherits background work from the same predecessor. */
 export function inTurnOrder<Side>(sides: readonly Side[], round: number): Side[] {
   const first = (round >> 1) % sides.length;
   const rotated = [...sides.slice(first), ...sides.slice(0, first)];

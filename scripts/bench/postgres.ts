@@ -1,6 +1,6 @@
 /**
- * Debian's PostgreSQL as a primary with two standbys on 127.0.0.1, in a folder of its own. It runs as `nobody` if this
- * process is root's, because PostgreSQL refuses to run as root. The system's own clusters are not touched.
+ * Runs Debian's PostgreSQL as a primary with two standbys on 127.0.0.1, in a separate directory. If this process is root,
+ * PostgreSQL runs as `nobody`, because it refuses to run as root. The system's clusters are not touched.
  */
 
 import { execFile, execFileSync, spawn, type SpawnOptions } from 'node:child_process';
@@ -18,7 +18,7 @@ const STANDBYS = ['standby1', 'standby2'];
 
 const run = promisify(execFile);
 
-/** The folder with the programs of the newest installed version; undefined if there is none. */
+/** Returns the binary directory of the newest installed version, or undefined if none is installed. */
 export function postgresPrograms(): string | undefined {
   const versions = (existsSync(VERSIONS) ? readdirSync(VERSIONS) : []).sort((a, b) => Number(b) - Number(a));
   const found = versions
@@ -35,7 +35,7 @@ function unprivileged(): { readonly uid: number; readonly gid: number } | undefi
 }
 
 /**
- * Commits wait until one of the two standbys has the commit on its disk too. All else is as Debian ships it. The
+ * A commit waits until one of the two standbys has also written it to disk. All other settings are Debian's defaults. The
  * standbys reach the primary through `route`.
  */
 export async function startPostgres(programs: string, folder: string, route?: Route): Promise<Server> {

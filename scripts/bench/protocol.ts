@@ -32,7 +32,7 @@ const CASES: Cases = {
   transaction: ['transaction with two writes', 16],
 };
 const DQBENCH_KNOWS: readonly WorkloadName[] = ['write', 'small', 'read', 'scan'];
-/** New servers get so many turns of load before they are measured. C nodes have no JIT compiler, and get one. */
+/** The number of warm-up turns for new servers. C nodes have no JIT compiler, and get only one. */
 const WARM_UP_TURNS = 12;
 
 async function loadWithC(program: string, ...args: string[]): Promise<LoadResult> {

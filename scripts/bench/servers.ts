@@ -1,4 +1,4 @@
-/** What is measured, started and stopped: single nodes and clusters, of ours and of Debian's C nodes. */
+/** Starts and stops the measured servers: single nodes and clusters, of dqlite-node and of Debian's C dqlite. */
 
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
@@ -15,15 +15,15 @@ const START_MS = 20_000;
 const POLL_MS = 100;
 const CLUSTER_SIZE = 3;
 
-/** One node or the leader of a cluster, with the processes behind it. */
+/** A single node or a cluster's leader, and all server processes. */
 export interface Server {
   readonly address: string;
   readonly children: readonly ChildProcess[];
-  /** Its connections are encrypted; the password of PostgreSQL. */
+  /** The secret that encrypts its connections, or the PostgreSQL password. */
   readonly secret?: string;
   /** It rejects a write while another one is running. */
   readonly hasOneWriter?: boolean;
-  /** Asks it to end; SIGTERM by default. */
+  /** The signal that stops it. Default: SIGTERM. */
   readonly stopSignal?: NodeJS.Signals;
 }
 
@@ -63,7 +63,7 @@ export async function startEncrypted(folder: string): Promise<Server> {
   return { address: node.address, children: [node.child!], secret };
 }
 
-/** Three voters; the first one leads. */
+/** Starts three voters. The first is the leader. */
 export async function startOurCluster(
   folder: string,
   args: readonly string[],
@@ -82,14 +82,14 @@ async function startPeerNode(folder: string, join: readonly string[]): Promise<S
   return { address, children: [child], hasOneWriter: true };
 }
 
-/** Debian's C node, as soon as it says that it leads: a statement of setup works. */
+/** Starts Debian's C node, and waits until it is the leader and a setup statement succeeds. */
 export async function startPeer(folder: string): Promise<Server> {
   const server = await startPeerNode(folder, []);
   await eventually(() => load(server, 'read', 1, 0.01));
   return server;
 }
 
-/** Three C nodes, all voters; the first one leads. */
+/** Starts three C nodes as voters. The first is the leader. */
 export async function startPeerCluster(folder: string): Promise<Server> {
   const first = await startPeer(newFolder(folder, '1'));
   const children = [...first.children];
@@ -97,7 +97,7 @@ export async function startPeerCluster(folder: string): Promise<Server> {
   for (let number = 2; number <= CLUSTER_SIZE; number++) {
     const { address, children: more } = await startPeerNode(newFolder(folder, String(number)), [first.address]);
     children.push(...more);
-    // In a cluster of two it stays a spare by itself.
+    // In a cluster of two, it stays a spare unless it is promoted.
     await eventually(async () => {
       const server = (await admin.servers()).find(one => one.address === address);
       if (server === undefined) throw new Error(`${address} has not joined`);

@@ -14,7 +14,7 @@ export interface SyncRequest extends Limit {
   readonly verify?: boolean;
 }
 
-/** What all libraries have. */
+/** The API that all libraries share. */
 interface Database {
   exec(sql: string): unknown;
   prepare(sql: string): Readonly<Record<'run' | 'get' | 'all', (...values: readonly (number | string)[]) => unknown>>;

@@ -1,4 +1,4 @@
-/** Results: their cells, and tables as aligned text and as Markdown. */
+/** Formats results as table cells, and tables as aligned text or Markdown. */
 
 import { median } from '../../test/support/median.ts';
 import type { Interference } from './interference.ts';

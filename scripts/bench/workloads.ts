@@ -1,4 +1,4 @@
-/** The workloads of the benchmark: what a connection sends, as bytes. One request is in flight per connection. */
+/** The benchmark workloads, as encoded requests. Each connection has one request in flight. */
 
 import { encodeUtf8, Writer } from '../../src/base/lib/bytes.ts';
 import { encodeRequest, ParameterTuple, valueType, type WireRequest } from '../../src/protocol/wire/index.ts';
@@ -62,7 +62,7 @@ export function bytesOf(request: WireRequest): Buffer {
 const VALUE = 'v'.repeat(1024);
 const KEY_SIZE = 40;
 
-/** Requests of one connection. A transaction is over, and counted, with the last request of its steps. */
+/** Generates the requests of one connection. A transaction is counted when its last request completes. */
 export class RequestSource {
   readonly #templates = new Map<StatementName, Buffer>();
   readonly #workload: WorkloadName;
@@ -79,7 +79,7 @@ export class RequestSource {
     for (const [id, name] of PREPARED[workload].entries()) this.#templates.set(name, template(name, id));
   }
 
-  /** The next request, in a buffer that is used again for the one after it. */
+  /** Returns the next request. The following call reuses the buffer. */
   next(): Buffer {
     switch (this.#workload) {
       case 'mix':
@@ -97,12 +97,12 @@ export class RequestSource {
     }
   }
 
-  /** Whether the request that `next` gave last completes a unit of work. */
+  /** Whether the request that `next` returned last completes a unit of work. */
   get completes(): boolean {
     return this.#workload !== 'transaction' || this.#step === 0;
   }
 
-  /** After an error: begins again. True if a transaction may be open. */
+  /** Starts over after an error. Returns true if a transaction may be open. */
   restart(): boolean {
     const wasOpen = this.#workload === 'transaction' && this.#step !== 1;
     this.#step = 0;

@@ -1,6 +1,6 @@
 /**
- * Shows how far a run of tests is: on a terminal in one line that changes, elsewhere a line for each file that has ended.
- * A failed test is printed in full as soon as it ends, with what its file has printed.
+ * Shows test progress: one updating line on a terminal, otherwise one line per finished file. A failed test is printed in full
+ * as soon as it ends, with the output of its file.
  */
 
 import path from 'node:path';
@@ -21,7 +21,7 @@ interface TestFile {
   isTimedOut: boolean;
 }
 
-/** What `details` of the event `test:complete` has beyond its declared type. */
+/** The fields of `details` in a `test:complete` event that its declared type omits. */
 interface Details {
   readonly type?: string;
   readonly error?: Error & { readonly failureType?: string };
@@ -39,7 +39,7 @@ export class Progress {
   #tests = 0;
   #failed = 0;
 
-  /** `root` is left out of the names of files. With `details` what tests report is printed, also of those that pass. */
+  /** `root` is stripped from file names. With `details`, diagnostics are also printed for passing tests. */
   constructor(total: number, root: string, details: boolean) {
     this.#root = root;
     this.#total = total;
@@ -47,7 +47,7 @@ export class Progress {
     if (this.#isTerminal) this.#redraw = setInterval(() => this.#draw(), REDRAW_MS).unref();
   }
 
-  /** Shows the run of one file. Its events may name another one: that in which a function of the test's is. */
+  /** Shows the run of one file. Its events may name another file, in which a test's function is defined. */
   watch(file: string, events: TestsStream): void {
     events.on('test:dequeue', ({ name }) => this.#begin(name, file));
     events.on('test:complete', ({ name, details }) => this.#end(name, file, details));
@@ -63,7 +63,7 @@ export class Progress {
     if (this.#isTerminal) process.stdout.write(CLEAR_LINE);
   }
 
-  /** For each file that was ended by its limit: what it was at. */
+  /** Returns what each file that timed out was running. */
   hung(limitMs: number): string[] {
     return [...this.#files]
       .filter(([, { isTimedOut }]) => isTimedOut)
@@ -84,7 +84,7 @@ export class Progress {
       .join(', ');
   }
 
-  /** The process of a file is announced as a test that has the path as its name. */
+  /** A file's process is reported as a test whose name is the path. */
   #begin(name: string, file: string): void {
     if (name !== file) this.#files.get(file)?.underWay.add(name);
     else {
@@ -107,7 +107,7 @@ export class Progress {
     entry.endMs = performance.now();
     entry.isTimedOut = error?.failureType === 'testTimeoutFailure';
     this.#ended++;
-    // A process can fail without a failed test: by its exit code, or before its first one.
+    // A process can fail without a failed test: through its exit code, or before its first test.
     if (error !== undefined && entry.failed === 0) this.#fail(file, entry, 'the whole file', error);
     if (this.#isTerminal) return;
     const result = entry.failed === 0 ? `${entry.tests} passed` : `${entry.failed} of ${entry.tests} failed`;

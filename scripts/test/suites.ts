@@ -1,4 +1,4 @@
-/** Which suite a file of tests belongs to, and which files begin first. Files are named relative to the root of the repository. */
+/** Assigns test files to suites, and decides which start first. Paths are relative to the repository root. */
 
 import path from 'node:path';
 
@@ -45,7 +45,7 @@ const SLOW = [
   'src/base/simulation/host',
 ];
 
-/** These take longest. They begin first, so that no processor is idle at the end. */
+/** These take longest. They start first, so that no core is idle at the end. */
 const LONG = [
   'test/differential/',
   'test/core/durability/',
@@ -72,7 +72,7 @@ export function suiteOf(file: string): Suite {
   return isIn(file, ['src/', ...QUICK]) && !isIn(file, SLOW) ? 'unit' : 'system';
 }
 
-/** Sorts files by when they begin. */
+/** Sorts files in start order. */
 export function byLength(a: string, b: string): number {
   const [first, second] = [a, b].map(file => placeOf(file, LONG) ?? LONG.length) as [number, number];
   return first - second || (a < b ? -1 : 1);

@@ -1,4 +1,4 @@
-/** What the text says of encryption and time; the rest is in test/cli/status.txt. */
+/** How the status output reports encryption and time. test/cli/status.txt covers the rest. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -87,7 +87,7 @@ test('plaintext connections are closed at the deadline that the operator configu
   const { net } = encryption.host;
   const kinds: (string | undefined)[] = [];
   const listener = await net.listen('127.0.0.1:0', ({ kind }) => noted(`from ${kinds[kinds.push(kind) - 1]}`));
-  // It drops what does not speak its protocol, such as a TLS handshake.
+  // It drops connections that use another protocol, such as a TLS handshake.
   const old = await plain.net.listen('127.0.0.1:0', peer => ({ ...ignored, received: () => peer.destroy() }));
   t.after(() => Promise.all([listener.close(), old.close()]));
   const client = (await plain.net.connect(listener.address, 10_000))(ignored);

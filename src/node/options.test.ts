@@ -1,4 +1,4 @@
-/** Wrong options of `Node.start` are refused before anything is touched, by name. */
+/** `Node.start` rejects an invalid option by name, before it changes anything. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -56,7 +56,7 @@ test('peer addresses are trimmed, and a bare port number is rejected', () => {
   assert.equal(address, '10.0.0.1:9001');
   assert.deepEqual(join, ['10.0.0.1:9001', '10.0.0.2:9001']);
   assert.throws(() => checkedOptions({ ...RIGHT, join: ['9001'] }), /invalid server address "9001"/);
-  // LXD without a cluster calls itself 1.
+  // A standalone LXD uses the address 1.
   assert.equal(checkedOptions({ ...RIGHT, address: '1', bind: '127.0.0.1:9001' }).address, '1');
 });
 

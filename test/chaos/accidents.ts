@@ -16,7 +16,7 @@ import type { SteadyWriter } from '../support/cluster/steady-writer.ts';
 import type { Machine } from './machine.ts';
 
 export interface Scene {
-  /** Accidents happen to the first one, which must run `serve`. */
+  /** Accidents happen to the first machine, which must run `serve`. */
   readonly machines: readonly Machine[];
   readonly folder: string;
   readonly archive: string;

@@ -20,7 +20,7 @@ const ANSWER_MS = 180_000;
 /** An application that is blocked in a call cannot handle SIGTERM. A service manager kills it after a while. */
 const GRACE_MS = 5000;
 
-/** One thread of the application, in all processes that run it one after the other. */
+/** One thread of the application, across process restarts. */
 class Thread implements SyncApplication {
   life = 0;
   #pipe: { readonly input: Writable; readonly answers: AsyncIterator<string> } | undefined = undefined;

@@ -41,11 +41,11 @@ export interface ChaosOptions {
   readonly seed: number;
   readonly seconds: number;
   readonly nodes: number;
-  /** For directories and logs. */
+  /** Holds the data directories and logs. */
   readonly folder: string;
-  /** Gets a line about each round. */
+  /** Receives one line per round. */
   readonly report: (line: string) => void;
-  /** All nodes get older copies of their directories, instead of faults that can be survived. This must be found. */
+  /** Restores older copies of all nodes' directories instead of injecting survivable faults. The run must detect this. */
   readonly losesWrites: boolean;
   /** The second machine runs version 0.5.0, which has neither channels nor page deltas. */
   readonly isMixed: boolean;
@@ -56,7 +56,7 @@ export interface ChaosOptions {
   readonly hasCMember: boolean;
 }
 
-/** How long a cluster may take until all is well again. */
+/** How long a cluster may take to become healthy again. */
 const WHOLE_MS = 60_000;
 const ROUND_MS = 25_000;
 const LONG_RUN_SECONDS = 60;
@@ -64,14 +64,14 @@ const WRITER_DATABASE = 'client.db';
 const CLIENTS = 4;
 const VOTERS = 3;
 const APPLICATION_MACHINES = 2;
-/** For a write while a machine is down. */
+/** The deadline for a write while a machine is down. */
 const WRITTEN_MS = 5000;
 const VERIFIED_MS = 30_000;
 const POLL_MS = 100;
 const SNAPSHOT_THRESHOLD = 1000;
 const C_NAME = 'c';
 const WITH_DELTAS = 'members seen with page deltas';
-/** Short times, so that roles change within a round. A short log, so that new members need snapshots. */
+/** Short timeouts, so that roles change within a round, and a short log, so that new members need snapshots. */
 const ARGUMENTS = [
   ...['--insecure', '--replace-after-seconds', '4', '--remove-after-seconds', '12'],
   ...['--snapshot-trailing', '200'],
@@ -85,9 +85,9 @@ const NODE_OPTIONS = {
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
 
 export class Chaos extends AnyCluster {
-  /** How often each thing has happened. */
+  /** How often each event has occurred. */
   readonly counts: Record<string, number> = {};
-  /** How long the cluster took to be whole again after each round. */
+  /** How long the cluster took to recover after each round. */
   readonly wholeMs: number[] = [];
   readonly #options: ChaosOptions;
   readonly #random: SeededRandom;
@@ -96,7 +96,7 @@ export class Chaos extends AnyCluster {
   #cMachine: CMachine | undefined = undefined;
   readonly #histories: History[] = [];
   readonly #startMs = performance.now();
-  /** Rejects with what must not be. */
+  /** Rejects on a violation. */
   readonly #violation: Promise<never>;
   #violated: (error: Error) => void = () => {};
   #identity: string | undefined = undefined;
@@ -113,7 +113,7 @@ export class Chaos extends AnyCluster {
     return this.#machines;
   }
 
-  /** Rejects with what must not be. */
+  /** Rejects on a violation. */
   async run(): Promise<void> {
     await Promise.race([this.#live(), this.#violation]);
   }
@@ -147,7 +147,7 @@ export class Chaos extends AnyCluster {
   async #live(): Promise<void> {
     const { seconds, seed, losesWrites, hasCMember } = this.#options;
     const lan = await this.#create();
-    // The client has the first addresses only, as long as it lives.
+    // The client is only ever given the initial addresses.
     const db = await this.client(WRITER_DATABASE);
     const writer = await SteadyWriter.start(db);
     await writer.more(10);
@@ -241,7 +241,7 @@ export class Chaos extends AnyCluster {
     await Promise.all(this.#machines.map(work));
   }
 
-  /** The faults are over: the cluster becomes whole by itself, and writes go on. */
+  /** After the faults end, the cluster must recover by itself, and writes must continue. */
   async #recover(writer: SteadyWriter): Promise<void> {
     this.#note('the faults are over');
     const startMs = performance.now();
@@ -252,7 +252,7 @@ export class Chaos extends AnyCluster {
     await this.#countDeltas();
   }
 
-  /** Waits until all members are well, three of them vote, and no node belongs to another cluster. */
+  /** Waits until all members are healthy, three of them are voters, and no node belongs to another cluster. */
   async #whole(): Promise<ClusterStatus> {
     let status: ClusterStatus | undefined;
     try {
@@ -284,7 +284,7 @@ export class Chaos extends AnyCluster {
     return history;
   }
 
-  /** Everything that clients were told about a database is true, and all members have the same. */
+  /** Checks a database against all responses that clients received, and checks that all members have the same data. */
   async #verify(history: History): Promise<void> {
     await withLeader(this.admin, history.name, client => history.verify(client));
     await this.same(history.name);
@@ -316,7 +316,7 @@ export class Chaos extends AnyCluster {
     this.#count('comparisons with the C member');
   }
 
-  /** The product's own client sees what it has written before. */
+  /** Checks read-your-writes consistency with the product's client. */
   async #read(db: Client, writer: SteadyWriter): Promise<void> {
     const newest = writer.acknowledged.at(-1)!;
     const row = await db.query<{ n: number }>('SELECT max(number) AS n FROM row').first();
@@ -351,7 +351,7 @@ export class Chaos extends AnyCluster {
     await this.#each(machine => machine.start());
   }
 
-  /** The last thing that can happen to a cluster. */
+  /** The final fault: the loss of all machines. */
   async #loseAll(): Promise<void> {
     const { folder, report } = this.#options;
     this.#note('all machines are lost');

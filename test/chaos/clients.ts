@@ -1,4 +1,4 @@
-/** The clients of the simulation on a real network, where a connection may be silent for as long as a machine is away. */
+/** The simulation's clients on a real network, where a connection can be silent for as long as a machine is unreachable. */
 
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DqliteError, type Cluster } from '../../src/client/index.ts';
@@ -12,11 +12,11 @@ import { Worker } from '../simulation/worker.ts';
 import { CuttableNet } from '../support/cluster/cluster.ts';
 import { within } from '../support/wait.ts';
 
-/** Clients break a connection on which they have waited so long. */
+/** Clients drop a connection after waiting this long. */
 const PATIENCE_MS = 4000;
-/** An answer has come by then, or the error of a broken connection. */
+/** A response or a connection error must arrive within this time. */
 const ANSWER_MS = 30_000;
-/** Between requests clients rest longer than in the simulation, but never keep a transaction open for long. */
+/** Clients pause longer between requests than in the simulation, but never keep a transaction open for long. */
 const PACE = 4;
 const MAX_REST_MS = 40;
 const MAX_IDLE_MS = 8000;
@@ -61,7 +61,7 @@ export class Clients {
             clearTimeout(patience);
           }
         },
-        // Nodes stop and others lead. Disks do not fail, and no read takes long.
+        // Nodes stop and leaders change. Disks do not fail, and no read is slow.
         explains: (what: string) => what === 'failover' || what === 'closing',
       };
       return new Worker(`client ${number}`, history, surroundings, new SeededRandom(seed + number));
@@ -72,7 +72,7 @@ export class Clients {
     this.#ended = Promise.all([...this.#workers, ...this.#syncWorkers].map(worker => worker.run()));
   }
 
-  /** Rejects with what a client must not be told. */
+  /** Rejects if a client receives an incorrect response. */
   get ended(): Promise<unknown> {
     return this.#ended;
   }
@@ -84,7 +84,7 @@ export class Clients {
   }
 }
 
-/** Retries the work until the leader does not change meanwhile. */
+/** Retries the work until it completes without a leader change. */
 export async function withLeader(
   admin: Cluster,
   database: string,

@@ -1,6 +1,6 @@
 /**
- * What happens to the machines of a cluster, several things at once, chosen from a seed. Nothing that happens destroys
- * what the cluster promises to keep: at any time, at most one voter has lost acknowledged entries.
+ * Concurrent faults on the machines of a cluster, chosen from a seed. They stay within the cluster's durability guarantee: at
+ * any time, at most one voter has lost acknowledged entries.
  */
 
 import { administer, DqliteError, type Cluster } from '../../src/client/index.ts';
@@ -16,15 +16,15 @@ export interface FaultsOptions {
   readonly random: SeededRandom;
   readonly note: (line: string) => void;
   readonly count: (what: string) => void;
-  /** Resolves when a write is acknowledged that was sent after this call; rejects if that takes too long. */
+  /** Resolves when a write sent after this call is acknowledged. Rejects on timeout. */
   readonly written: () => Promise<void>;
 }
 
 const ADMIN_MS = 2000;
 const LEADER_MS = 500;
-/** The others have replaced a silent leader by then. */
+/** The other nodes replace a silent leader within this time. */
 const ELECTION_MS = 7000;
-/** Voters that must have their data before the disk of one may be lost. */
+/** How many voters must have their data before one of them may lose its disk. */
 const VOTERS = 3;
 
 const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(resolve, ms));
@@ -32,9 +32,9 @@ const sleep = (ms: number): Promise<void> => new Promise(resolve => setTimeout(r
 export class Faults {
   readonly #options: FaultsOptions;
   readonly #underWay = new Set<Promise<void>>();
-  /** Nothing happens to the processes of more machines than this at the same time. */
+  /** The maximum number of machines with a process fault at the same time. */
   #maxBusy = 0;
-  /** The machine whose node has lost data or its place in the cluster last, until it has both again. */
+  /** The last machine whose node lost its data or its membership, until it has regained both. */
   #unsettled: { readonly machine: Machine; readonly needsCalm: boolean } | undefined = undefined;
   #failure: Error | undefined = undefined;
 
@@ -43,8 +43,8 @@ export class Faults {
   }
 
   /**
-   * Lets things happen for some time. Resolves when they are over: then all machines run and reach each other. Rejects
-   * with what must not be.
+   * Injects faults for a while. Resolves when they have ended, and all machines are running and connected. Rejects on a
+   * violation.
    */
   async storm(durationMs: number): Promise<void> {
     const { machines, random } = this.#options;
@@ -54,11 +54,11 @@ export class Faults {
     const losses = [this.#wipe, this.#wipe, this.#move, this.#move, this.#restore];
     kinds.push(...losses);
     const endMs = performance.now() + durationMs;
-    // Mostly a majority runs: then clients can write.
+    // Usually keep a majority running, so that clients can write.
     const few = Math.floor((machines.length - 1) / 2);
     this.#maxBusy = random.pick([few, few, few, machines.length]);
     const maxPauseMs = random.pick([1000, 2500, 5000]);
-    // At first the cluster is whole. Later it can rarely do without a disk.
+    // Begin with a loss while the cluster is healthy. Later it can rarely afford to lose a disk.
     let choice = losses;
     while (performance.now() < endMs && this.#failure === undefined) {
       const work = random.pick(choice).call(this);
@@ -72,12 +72,12 @@ export class Faults {
     if (this.#failure !== undefined) throw this.#failure;
   }
 
-  /** Everything is whole again: what was lost is there, by the account of the cluster. */
+  /** Called when the cluster reports that it has recovered from all losses. */
   settled(): void {
     this.#unsettled = undefined;
   }
 
-  /** Does something to a machine to which nothing else happens; nothing if there is none. */
+  /** Applies a fault to a machine that has no other fault. Does nothing if there is no such machine. */
   async #with(what: string, work: (machine: Machine) => Promise<void>, chosen?: Machine): Promise<void> {
     const { machines, note, count } = this.#options;
     const machine = chosen ?? (await this.#someone());
@@ -90,7 +90,7 @@ export class Faults {
     machine.isBusy = false;
   }
 
-  /** Often the leader. */
+  /** Picks a machine, often the leader. */
   async #someone(): Promise<Machine> {
     const { machines, random } = this.#options;
     const other = random.pick(machines);
@@ -120,7 +120,7 @@ export class Faults {
     return random.pick(machines.filter(machine => machine instanceof ApplicationMachine));
   }
 
-  /** One process of an application ends. If it had the node, the other one takes over the directory. */
+  /** Kills one process of an application. If it ran the node, the other process takes over the directory. */
   #killProcess(): Promise<void> {
     const { random } = this.#options;
     const machine = this.#application;
@@ -164,7 +164,7 @@ export class Faults {
     await this.#handOver(former.id);
   }
 
-  /** The machine loses its power: nobody learns of it. */
+  /** The machine loses power, so its peers are not notified. */
   #powerOff(): Promise<void> {
     const { lan } = this.#options;
     return this.#with('without power', async machine => {
@@ -176,7 +176,7 @@ export class Faults {
     });
   }
 
-  /** Away for so long that others take over its role, and it may be removed. */
+  /** The machine is down long enough that others take over its role, and it may be removed. */
   #beAway(): Promise<void> {
     return this.#with('away', async machine => {
       await machine.kill();
@@ -221,7 +221,10 @@ export class Faults {
     });
   }
 
-  /** The node gets an older copy of its directory. What it had acknowledged since must be on a majority without it. */
+  /**
+   * Restores an older copy of the node's directory. The entries that it has acknowledged since must be on a majority that
+   * excludes it.
+   */
   #restore(): Promise<void> {
     const { written, note } = this.#options;
     return this.#lose('restored', true, async machine => {
@@ -238,13 +241,13 @@ export class Faults {
     });
   }
 
-  /** Does something to a machine that costs it data or its vote, if the others can do without. */
+  /** Applies a fault that costs a machine its data or its vote, if the cluster can tolerate that. */
   async #lose(what: string, needsCalm: boolean, work: (machine: Machine) => Promise<void>): Promise<void> {
     if (this.#unsettled?.needsCalm === true || !(await this.#areIntact())) return;
     const chosen = await this.#someone();
     if (chosen instanceof CMachine) return;
     const lose = async (machine: Machine): Promise<void> => {
-      // Two of these may have waited for the same answer.
+      // Two concurrent calls may have waited for the same response.
       if (this.#unsettled !== undefined) return;
       this.#unsettled = { machine, needsCalm };
       await work(machine);
@@ -253,8 +256,8 @@ export class Faults {
   }
 
   /**
-   * Whether enough voters have the data of members, and the machine that lost its own is a member again. The list may
-   * be that of a leader that was just replaced. It is never older than the last loss, because it names the new member.
+   * Whether enough voters have their data, and the machine that lost its data is a member again. The member list may come from
+   * a leader that was just replaced. It is never older than the last loss, because it includes the new member.
    */
   async #areIntact(): Promise<boolean> {
     const { machines } = this.#options;
@@ -277,7 +280,7 @@ export class Faults {
     return administer({ servers: this.#options.machines.map(({ address }) => address) });
   }
 
-  /** A machine does not reach the others, or they do not reach it, or both. */
+  /** Partitions a machine from the others, in one direction or both. */
   async #isolate(): Promise<void> {
     const { machines, random, count } = this.#options;
     const { name } = await this.#someone();

@@ -12,7 +12,7 @@ export const CLIENTS = 'clients';
 const CLIENTS_ADDRESS = '10.0.0.1';
 /** No machine has this hardware address. */
 const NOWHERE = '02:00:00:00:ff:ff';
-/** Addresses that no machine has at the beginning. So few that a machine soon gets one that another had before. */
+/** The number of initially unassigned addresses. It is small, so that a machine soon reuses another one's address. */
 const SPARE_ADDRESSES = 2;
 
 /** One direction between two machines. */
@@ -29,11 +29,11 @@ interface Machine {
 
 export class Lan {
   readonly #machines = new Map<string, Machine>();
-  /** Addresses that nobody has, longest unused first. */
+  /** Unassigned addresses, least recently used first. */
   readonly #free: string[];
-  /** Each list has links that lose everything. A link can be in several. */
+  /** Each list contains links that drop all packets. A link can be in several lists. */
   readonly #cuts = new Set<readonly Link[]>();
-  /** The hardware address that a machine has for an address, as far as it was set, by `from address`. */
+  /** The hardware addresses set so far in each machine's neighbor table, keyed by `from address`. */
   readonly #known = new Map<string, string>();
   #applied: Promise<unknown> = Promise.resolve();
 
@@ -75,12 +75,12 @@ export class Lan {
     return this.#machine(name).address;
   }
 
-  /** Arguments of the program `ip`, before a command that is to run on a machine. */
+  /** The arguments for `ip` that run the following command on a machine. */
   place(name: string): readonly string[] {
     return ['netns', 'exec', name];
   }
 
-  /** Gives a machine another address: the one that was unused for the longest time. */
+  /** Moves a machine to the least recently used address. */
   async move(name: string): Promise<void> {
     const machine = this.#machine(name);
     const former = machine.address;
@@ -90,7 +90,7 @@ export class Lan {
     await this.#apply();
   }
 
-  /** From now on everything that is sent on these links is lost, until `mend` gets the same list. */
+  /** Drops all packets on these links until `mend` is called with the same list. */
   async cut(links: readonly Link[]): Promise<void> {
     this.#cuts.add(links);
     await this.#apply();
@@ -101,7 +101,7 @@ export class Lan {
     await this.#apply();
   }
 
-  /** Whether others reach the machine at all, and it them. */
+  /** Connects or disconnects the machine in both directions. */
   async power(name: string, isOn: boolean): Promise<void> {
     this.#machine(name).hasPower = isOn;
     await this.#apply();
@@ -117,7 +117,7 @@ export class Lan {
     return machine?.hasPower === true && this.#machine(from).hasPower && !isCut ? machine.hardware : NOWHERE;
   }
 
-  /** Tells each machine what has changed, one change after the other. */
+  /** Applies the changes to each machine, one at a time. */
   #apply(): Promise<unknown> {
     this.#applied = this.#applied.then(() => Promise.all([...this.#machines.keys()].map(name => this.#teach(name))));
     return this.#applied;

@@ -1,6 +1,6 @@
 /**
- * All machines are lost for good while a client writes. The archive brings everything back, except at most the last second:
- * on one machine, which the others join with empty directories. What comes back equals what the nodes had at that entry.
+ * All machines are permanently lost while a client writes. The archive restores all but at most the last second to one machine,
+ * which the others join with empty directories. The restored data must equal what the nodes had at that entry.
  */
 
 import { renameSync } from 'node:fs';
@@ -24,17 +24,17 @@ const WRITES = 200;
 
 export interface LostCluster {
   readonly machines: readonly Machine[];
-  /** Of the machines' directories, and of the archive. */
+  /** Contains the machines' directories and the archive. */
   readonly folder: string;
   readonly archive: string;
   readonly cluster: string;
   /** Opens a database on the leader. */
   readonly client: (database: string) => Promise<Client>;
-  /** Resolves when all machines are members and well. */
+  /** Resolves when all machines are healthy members. */
   readonly whole: () => Promise<unknown>;
 }
 
-/** Returns what was lost and what is back, as a sentence. Rejects with what must not be. */
+/** Returns a sentence that describes what was lost and what was restored. Rejects on a violation. */
 export async function loseCluster(lost: LostCluster): Promise<string> {
   const { machines, folder, archive, cluster, client, whole } = lost;
   const db = await client('lost.db');
@@ -78,8 +78,8 @@ export async function loseCluster(lost: LostCluster): Promise<string> {
 }
 
 /**
- * Compares a restored directory with the first lost one that still knows the databases at this entry. None does if all
- * nodes took a snapshot in their last second. The caller then has only the rows to check.
+ * Compares a restored directory with the first lost one that can still reconstruct the databases at this entry. None can if all
+ * nodes took a snapshot in their last second. The caller can then check only the rows.
  */
 async function differenceAt(entry: number, restored: string, lost: readonly string[]): Promise<string | undefined> {
   const open = (directory: string): Promise<ReadOnlyLog> =>

@@ -1,4 +1,4 @@
-/** A machine with a node on it, started with the same command at every start, as the quick start says. */
+/** A machine that always starts its node with the same command, as in the quick start. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
 import { closeSync, cpSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs';
@@ -8,20 +8,20 @@ import type { Lan } from './lan.ts';
 
 const PORT = 9001;
 const START_MS = 60_000;
-/** docs/operations/deployment.md promises that a node ends within this time. */
+/** docs/operations/deployment.md promises that a node exits within this time. */
 const STOP_MS = 30_000;
 
 export interface MachineOptions {
   readonly lan: Lan;
   readonly name: string;
-  /** The folder for the node's directory, the copy of it, and the log. */
+  /** Contains the node's directory, its copy, and the log. */
   readonly folder: string;
-  /** The script of the command line. */
+  /** The CLI's entry script. */
   readonly main: string;
   readonly args: readonly string[];
   /** The addresses of all nodes. */
   readonly servers: () => readonly string[];
-  /** Called when the process has ended without being asked to. */
+  /** Called when the process exits unexpectedly. */
   readonly died: (error: Error) => void;
 }
 
@@ -33,9 +33,9 @@ export class Machine {
   readonly #copy: string;
   #child: ChildProcess | undefined = undefined;
   #ended: Promise<unknown> = Promise.resolve();
-  /** Something happens to the process: nothing else may, until it is over. */
+  /** Set while a fault affects the process. No other fault may start until it ends. */
   isBusy = false;
-  /** Changes the command line at the following starts. */
+  /** Changes the command line for subsequent starts. */
   editCommand: (command: string[]) => string[] = command => command;
 
   constructor(options: MachineOptions) {
@@ -89,7 +89,7 @@ export class Machine {
     await within(Promise.race([ready, this.#ended]), `${name} is ready`, START_MS);
   }
 
-  /** Ends it as a service manager does. Rejects unless it ends with code 0. */
+  /** Stops the node as a service manager does. Rejects unless it exits with code 0. */
   async stop(): Promise<void> {
     const child = this.#release();
     child.kill('SIGTERM');
@@ -104,7 +104,7 @@ export class Machine {
     await this.#ended;
   }
 
-  /** Stops the process as a debugger does: its connections stay open. */
+  /** Suspends the process as a debugger does. Its connections stay open. */
   pause(): void {
     this.#child!.kill('SIGSTOP');
   }
@@ -113,12 +113,12 @@ export class Machine {
     this.#child!.kill('SIGCONT');
   }
 
-  /** The node must not run. */
+  /** The node must be stopped. */
   wipe(): void {
     rmSync(this.directory, { recursive: true, force: true });
   }
 
-  /** Copies the directory. The node must not run. */
+  /** Copies the directory. The node must be stopped. */
   backUp(): void {
     rmSync(this.#copy, { recursive: true, force: true });
     // An application may have been stopped before it made the directory.
@@ -129,7 +129,7 @@ export class Machine {
     return existsSync(this.#copy);
   }
 
-  /** Replaces the directory by its copy. The node must not run. */
+  /** Replaces the directory with its copy. The node must be stopped. */
   restore(): void {
     this.wipe();
     cpSync(this.#copy, this.directory, { recursive: true });

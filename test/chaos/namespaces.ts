@@ -1,11 +1,11 @@
 /**
- * Runs a program again in namespaces of its own: network, mounts, processes, and users unless it runs as root. Whatever
- * it starts and creates there ends with it, also after Ctrl-C or `kill -9`: processes, network namespaces, bridges.
+ * Reruns a program in new network, mount and PID namespaces, and in a user namespace unless it runs as root. The processes,
+ * network namespaces and bridges that it creates end with it, even after Ctrl-C or `kill -9`.
  */
 
 import { spawn, spawnSync } from 'node:child_process';
 
-/** Set in the program inside. */
+/** Set in the process that runs inside the namespaces. */
 const INSIDE = 'DQLITE_NODE_INSIDE_NAMESPACES';
 
 /** Whether this process runs in namespaces that `inNamespaces` has made. */
@@ -18,7 +18,7 @@ function unshareArguments(): string[] {
   return [...users, '--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
 }
 
-/** Why this system cannot have such namespaces; undefined: it can. */
+/** Returns why this system cannot create these namespaces, or undefined if it can. */
 export function namespacesMissing(): string | undefined {
   if (process.platform !== 'linux') return 'this needs network namespaces, which only Linux has';
   const { error, status, stderr } = spawnSync('unshare', [...unshareArguments(), 'ip', 'link'], { encoding: 'utf8' });
@@ -26,12 +26,12 @@ export function namespacesMissing(): string | undefined {
   return `this needs network namespaces, and the programs unshare and ip (packages util-linux and iproute2). Run it as root if users may not create namespaces here\n${error?.message ?? stderr.trim()}`;
 }
 
-/** Runs this program again inside. Resolves with its exit code. */
+/** Reruns this program inside the namespaces. Resolves with its exit code. */
 export async function inNamespaces(environment: Readonly<Record<string, string>>): Promise<number> {
-  // `ip netns` keeps its names in /run. The others must not see them.
+  // `ip netns` keeps its names in /run. They must not be visible outside.
   const shell = ['sh', '-c', 'mount -t tmpfs tmpfs /run && exec "$@"', 'sh'];
   const program = [process.execPath, ...process.argv.slice(1)];
-  // The program inside ends when its input does: so it does not survive this process.
+  // The inner process exits when its stdin closes, so it cannot outlive this process.
   const child = spawn('unshare', [...unshareArguments(), ...shell, ...program], {
     stdio: ['pipe', 'inherit', 'inherit'],
     env: { ...process.env, ...environment, [INSIDE]: '1' },
@@ -44,7 +44,7 @@ export async function inNamespaces(environment: Readonly<Record<string, string>>
   return ended;
 }
 
-/** Ends the process when the one outside is gone, or wants it. `interrupted` runs before. */
+/** Calls `interrupted` and exits when the outer process exits or requests a stop. */
 export function endWithOutside(interrupted: () => void): void {
   const end = (): void => {
     interrupted();

@@ -87,7 +87,7 @@ async function cut(site: Site, links: readonly Link[]): Promise<void> {
   await site.lan.mend(links);
 }
 
-/** Neither node gets the time to notice the other's end. */
+/** Neither node has time to notice that the other has died. */
 async function killBoth(a: Machine, b: Machine): Promise<void> {
   for (const machine of [a, b]) machine.pause();
   await Promise.all([a.kill(), b.kill()]);

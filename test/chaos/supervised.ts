@@ -55,7 +55,7 @@ function signal(name: NodeJS.Signals, ...pids: number[]): void {
     try {
       process.kill(pid, name);
     } catch {
-      // The guard or the fence has ended it.
+      // The guard or the fence has terminated it.
     }
   }
 }
@@ -170,7 +170,7 @@ export class SupervisedChaos {
     else await until(() => next() !== undefined, `a new instance after: ${name}`, RECOVERY_MS);
     const outcome = next() === undefined ? 'no failover' : `a new instance was started after ${next()! - startMs} ms`;
     this.#options.report(`${name} on ${active.machine.name}: ${outcome}`);
-    // The old instance must meet one that is already writing.
+    // The old instance must return while a new one is already writing.
     if (end !== undefined) await this.#written();
     await end?.();
     for (const machine of this.#machines) {

@@ -1,4 +1,4 @@
-/** The way back to a moment, with the command line and an archive in a folder. */
+/** Point-in-time recovery with the CLI and an archive directory. */
 
 import assert from 'node:assert/strict';
 import { cpSync, writeFileSync } from 'node:fs';
@@ -60,7 +60,7 @@ test('undo --missing keeps all existing rows and lists the rows whose keys are a
 
   const now =
     "SELECT group_concat(id || code, ' ' ORDER BY id) FROM payment; SELECT group_concat(name, ' ') FROM tea; SELECT * FROM price";
-  // Once more, it finds nothing to do.
+  // The second run finds nothing to do.
   for (let i = 0; i < 2; i++) {
     const { stdout, stderr } = await dqliteNode(...undo, '--missing', '--yes');
     assert.match(

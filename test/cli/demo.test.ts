@@ -1,4 +1,4 @@
-/** The first thing that people run, `npm run demo` (from a fresh clone in `.ci/run`), and what it tells to try next. */
+/** `npm run demo`, the first thing that users run (from a fresh clone in `.ci/run`), and the next steps that it suggests. */
 
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -15,7 +15,7 @@ import { until } from '../support/wait.ts';
 
 const RUN_MS = 60_000;
 
-/** The same for every run: the ports, the folder, who leads, how long it took. */
+/** Normalizes what varies between runs: the ports, the directory, the leader and the durations. */
 function withoutAccidents(output: string, port: number): string {
   return output
     .replaceAll(String(port), '<port>')
@@ -81,7 +81,7 @@ async function tryUndo(scope: Scope, stdout: string): Promise<void> {
   assert.equal(await succeed([...remove!.slice(0, -1), 'SELECT count(*) > 0 FROM visit']), '1\n');
 }
 
-/** Runs the program that the demo prints, as it stands there. */
+/** Runs the program that the demo prints, verbatim. */
 async function tryProgram(scope: Scope, stdout: string): Promise<void> {
   const program = /or from a program:\n\n([\s\S]*?)\n\n/.exec(stdout)?.[1];
   assert.ok(program !== undefined, stdout);

@@ -1,4 +1,4 @@
-/** Starts that must fail: exit code 1, what is wrong and what to do about it on stderr, and nothing made worse. */
+/** Starts that must fail. Each exits with code 1, prints the problem and its fix on stderr, and causes no further damage. */
 
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
@@ -17,7 +17,7 @@ import { Connection } from '../support/client/connection.ts';
 
 const commandLine = new CommandLine({ after });
 
-/** Starts a node that must refuse. Gives what it said, without log lines. */
+/** Starts a node that must fail to start. Returns its output without log lines. */
 async function refusal(options: ServeOptions): Promise<string> {
   return messageOf(await commandLine.run(serveArguments(options)));
 }
@@ -32,12 +32,12 @@ function messageOf({ code, stdout, stderr }: Finished): string {
   return lines.join('\n');
 }
 
-/** Every file of a folder. */
+/** Every file in a directory. */
 function contents(directory: string): Map<string, string> {
   return new Map(readdirSync(directory).map(name => [name, readFileSync(path.join(directory, name), 'latin1')]));
 }
 
-/** A directory in which a node has lived and written. */
+/** A directory in which a node has run and written data. */
 async function usedDirectory(scope: Scope, ...args: string[]): Promise<string> {
   const directory = temporaryDirectory(scope);
   const node = await serve(scope, { directory, args });
@@ -55,7 +55,7 @@ test('serve fails if the address is in use, and leaves a new directory reusable'
   const message = messageOf(await serveAndFail(t, { directory, address }));
   assert.match(message, new RegExp(`cannot listen on ${address}: .*EADDRINUSE`));
   assert.match(message, /hint: choose another address, or stop the process that is using this one/);
-  // The advice can be followed.
+  // The suggested fix works.
   const other = await serve(t, { directory, address: `127.0.0.1:${await freePort()}` });
   await other.stop();
   await first.stop();
@@ -124,7 +124,7 @@ test('serve takes over the lock of a killed process, even before the process is 
   const second = await serve(t, { directory });
   await second.stop();
 
-  // `sleep` takes the place of the shell, and never asks for its child: after the kill that is a zombie.
+  // `sleep` replaces the shell and never waits for its child, so the killed child becomes a zombie.
   const command = [process.execPath, MAIN, 'serve', '--id', '1', '--address', 'node.test:1', '--bind', '127.0.0.1:0'];
   const parent = spawn('sh', ['-c', '"$@" & exec sleep 60', 'sh', ...command, '--dir', directory], {
     stdio: ['ignore', 'pipe', 'ignore'],
@@ -153,7 +153,7 @@ test('exactly one of many concurrent starts takes over the lock of a dead proces
 
 test('serve reports the file and offset of damage and changes nothing', async t => {
   const good = await usedDirectory(t, '--snapshot-threshold', '10', '--snapshot-trailing', '4');
-  // A slow snapshot can include the last entry, and damage in a segment that is not needed prevents no start.
+  // A slow snapshot can include the last entry, and damage in an unneeded segment does not prevent startup.
   const node = await serve(t, { directory: good });
   await (await Connection.open(node.address, 'x.db')).exec('CREATE TABLE later (a)');
   await node.stop();

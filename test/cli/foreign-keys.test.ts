@@ -1,4 +1,4 @@
-/** Foreign keys in scripts of the shell. Each script must do the same as an argument, on standard input and in `.read`. */
+/** Foreign keys in SQL shell scripts. Each script must behave the same as an argument, on standard input and in `.read`. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';

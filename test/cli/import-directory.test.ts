@@ -1,4 +1,4 @@
-/** `dqlite-node import --dir`: a file becomes the database of a program that does not run. */
+/** `dqlite-node import --dir` imports a file as the database of a stopped application. */
 
 import assert from 'node:assert/strict';
 import { copyFileSync, writeFileSync } from 'node:fs';
@@ -36,7 +36,7 @@ test("a file can be loaded into an application's embedded node, whether the node
   const [, command] = /"npx dqlite-node (.*?)"/.exec(message)!;
   const beside = await dqliteNode(...command!.split(' '));
   assert.equal(beside.code, 0, beside.stderr);
-  // The program could be one that has refused its file, and ends soon.
+  // The import waits, because the application may have rejected its file and be about to exit.
   assert.match(beside.stderr, /^waiting up to 5s for the application that is using .*\n$/);
   assert.equal(new Database(second, options).prepare('SELECT b FROM a').pluck().get(), 42);
 });

@@ -1,4 +1,4 @@
-/** `dqlite-node inspect`: what it shows of whole and of damaged directories, and that it changes nothing. */
+/** `dqlite-node inspect` reports on intact and damaged directories, and changes nothing. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
@@ -14,7 +14,7 @@ import { Connection } from '../support/client/connection.ts';
 
 const { dqliteNode } = new CommandLine({ after });
 
-/** Every file of a folder, with what changes when it is written to. */
+/** Every file in a directory, with the properties that a write would change. */
 function contents(directory: string): Map<string, string> {
   const state = (name: string): string => {
     const { size, mtimeNs, ino, mode } = statSync(path.join(directory, name), { bigint: true });
@@ -23,7 +23,7 @@ function contents(directory: string): Map<string, string> {
   return new Map(readdirSync(directory).map(name => [name, state(name)]));
 }
 
-/** Runs a command on a directory, which must stay as it is. */
+/** Runs a command on a directory, which must remain unchanged. */
 async function inspect(
   t: TestContext,
   directory: string,
@@ -127,7 +127,7 @@ async function dumpOf(address: string, database: string): Promise<Buffer> {
   return Buffer.from(response.files[0]!.content);
 }
 
-/** A database file, with the two bytes set that say in which mode it is. */
+/** A database file with its two journal mode bytes set to rollback mode. */
 function inRollbackMode(file: Buffer): Buffer {
   file.fill(1, 18, 20);
   return file;

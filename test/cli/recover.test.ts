@@ -1,4 +1,4 @@
-/** `dqlite-node recover`: a member of a cluster that has lost its majority goes on alone. */
+/** `dqlite-node recover`: a member of a cluster that has lost its quorum continues alone. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -24,7 +24,7 @@ function contents(directory: string): Map<string, string> {
 
 test('recover turns one of three nodes into a single-node cluster, and only after confirmation', async t => {
   const directory = copyOf(t, 'three-node-clean/node1');
-  // It names the address of before.
+  // This file contains the old address.
   rmSync(path.join(directory, 'info.yaml'));
   const before = contents(directory);
   const refused = await dqliteNode('recover', '--dir', directory, '--member', MEMBER);

@@ -1,4 +1,7 @@
-/** `.import` of one table as spreadsheets, Windows and people save it: loaded rightly, or refused with the option that helps. */
+/**
+ * `.import` of one table as saved by spreadsheets, on Windows or by hand. Each file loads correctly, or the error names the
+ * option to use.
+ */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';

@@ -14,7 +14,7 @@ import { Connection } from '../support/client/connection.ts';
 
 const NODE_MAJOR = Number(process.versions.node.split('.')[0]);
 
-/** key=value, the value bare or a JSON string: what log collectors parse. */
+/** The format that log collectors parse: key=value, where the value is bare or a JSON string. */
 const LOGFMT =
   /^time=\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z level=(debug|info|warn|error|fatal) msg=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*")(?: [\w]+=(?:[\w.:/@+-]+|"(?:[^"\\]|\\.)*"))*$/;
 
@@ -95,7 +95,7 @@ test('a node keeps running after the reader of its log output exits', async t =>
   node.child.process.stdout.destroy();
   const client = await Connection.open(node.address, 'x.db');
   await client.exec('CREATE TABLE t (id INTEGER PRIMARY KEY)');
-  // Each snapshot is a line that cannot be written.
+  // Each snapshot produces a log line that cannot be written.
   for (let row = 0; row < 20; row++) await client.exec('INSERT INTO t DEFAULT VALUES');
   assert.deepEqual(await client.values('SELECT count(*) FROM t'), [[20n]]);
   await node.stop();
@@ -121,7 +121,7 @@ test(
     const name = `dqlite-node-test-${process.pid}`;
     const options = { directory: temporaryDirectory(t), bind: `@${name}` };
     if (NODE_MAJOR < 22) {
-      // Node pads the name there, so that nobody who knows it would find the socket.
+      // These Node versions pad the name, so clients could not find the socket by that name.
       const { code, stderr } = await serveAndFail(t, options);
       assert.equal(code, 1);
       assert.match(

@@ -1,4 +1,4 @@
-/** The shell as somebody at a terminal has it: `sql-typed.txt`. */
+/** The shell in an interactive terminal: `sql-typed.txt`. */
 
 import assert from 'node:assert/strict';
 import { Writable } from 'node:stream';
@@ -13,7 +13,7 @@ import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { playTranscript } from '../support/cli/transcript.ts';
 
-/** Keeps what a terminal would be sent. */
+/** Records the output sent to the terminal. */
 class Terminal extends Writable {
   readonly isTTY = true;
   readonly columns = 80;

@@ -1,4 +1,4 @@
-/** The shell and the administration commands: `sql.txt`, and what takes time or signals. */
+/** The shell and the administration commands: `sql.txt`, and cases that involve timing or signals. */
 
 import assert from 'node:assert/strict';
 import { createServer } from 'node:net';
@@ -13,7 +13,7 @@ import { within } from '../support/wait.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 import { playTranscript } from '../support/cli/transcript.ts';
 
-/** Go-dqlite's founder: so that the transcript is the same on a C node. */
+/** The bootstrap id of go-dqlite, so that the transcript is the same on a C node. */
 const ID = 0x2dc171858c3155ben;
 
 async function node(scope: Scope): Promise<string> {
@@ -22,7 +22,7 @@ async function node(scope: Scope): Promise<string> {
   return address;
 }
 
-/** For tests that leave the server as it is. */
+/** For tests that do not modify the server. */
 const shared = node({ after });
 shared.catch(() => {});
 
@@ -103,11 +103,11 @@ test('the shell reconnects to a restarted server', async t => {
 
 test("sql exits with 1 and lists each server's response if there is no leader, and exits with 2 on a usage error", async t => {
   const port = await freePort();
-  // The time counts, but not that of starting a process.
+  // This test is timed, but process startup must not count.
   const { dqliteNode } = new CommandLine(t);
   await dqliteNode('--version');
   const silence = dqliteNode('sql', '-s', `127.0.0.1:${port}`, 'x.db', 'SELECT 1');
-  // Who answers nothing will hardly be elected soon.
+  // A server that does not respond is unlikely to be elected soon.
   const nobody = await within(silence, 'nobody answers: no wait for an election', 5000);
   assert.equal(nobody.code, 1);
   assert.match(nobody.stderr, new RegExp(`no leader found: 127\\.0\\.0\\.1:${port}: .*ECONNREFUSED.*\\n {2}hint: `));

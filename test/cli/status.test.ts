@@ -10,7 +10,7 @@ import { until } from '../support/wait.ts';
 
 const DEADLINE_MS = 60_000;
 
-/** What differs from run to run. Texts keep their lengths where columns depend on them. */
+/** Normalizes what varies between runs. Strings keep their lengths where column widths depend on them. */
 function withoutChance(text: string, addresses: readonly string[]): string {
   const named = addresses.reduce((result, address, i) => result.replaceAll(address, `127.0.0.1:0000${i + 1}`), text);
   return named
@@ -20,7 +20,7 @@ function withoutChance(text: string, addresses: readonly string[]): string {
 }
 
 test('status reflects killed and stopped nodes in its text and exit code', async t => {
-  // An election timeout of 3 s: the first node goes on to lead on a busy machine.
+  // With an election timeout of 3 s, the first node stays the leader on a busy machine.
   const cluster = await ServedCluster.start(t, 3, ['--latency-ms', '200']);
   const db = await cluster.client('x.db');
   await db.exec('CREATE TABLE t (v)');

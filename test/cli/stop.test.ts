@@ -1,4 +1,4 @@
-/** Stopping a node by signal, with clients in every state: nothing that was answered is lost, nothing is left over. */
+/** Stopping a node by signal, with clients in every state. No acknowledged write is lost, and nothing is left behind. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
@@ -10,12 +10,12 @@ import { temporaryDirectory } from '../support/temporary.ts';
 import { Connection, Ended, requests } from '../support/client/connection.ts';
 
 const DATABASE = 'stop.db';
-/** A stopped node does not wait for the minute that a client may wait for another one. */
+/** Shutdown must not take the full minute for which one client may wait for another. */
 const STOP_MS = 30_000;
 const ROWS_ONLY_SLOW =
   'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i, hex(zeroblob(2000)) FROM n';
 
-/** Inserts one row after the other until the connection ends. Gives the rows that were acknowledged. */
+/** Inserts rows one at a time until the connection closes. Returns the acknowledged rows. */
 async function insertUntilClosed(client: Connection, first: number): Promise<number[]> {
   const acknowledged: number[] = [];
   try {
@@ -30,7 +30,7 @@ async function insertUntilClosed(client: Connection, first: number): Promise<num
   return acknowledged;
 }
 
-/** One client in each state that matters. Gives what resolves when all of them were disconnected. */
+/** Puts one client in each relevant state. Returns a way to wait until all of them are disconnected. */
 async function occupy(t: TestContext, { address }: ServedNode): Promise<() => Promise<number[]>> {
   const silent = await Connection.connect(address, { version: undefined });
   t.after(() => silent.close());
@@ -38,7 +38,7 @@ async function occupy(t: TestContext, { address }: ServedNode): Promise<() => Pr
   const idle = await Connection.open(address, DATABASE);
   await idle.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v TEXT); CREATE TABLE other (id)');
 
-  // A result without end, of which nothing is read.
+  // An endless result that is never read.
   const stalled = await Connection.open(address, DATABASE);
   stalled.socket.pause();
   stalled.send(requests.querySql(ROWS_ONLY_SLOW));
@@ -50,7 +50,7 @@ async function occupy(t: TestContext, { address }: ServedNode): Promise<() => Pr
   const inserted = insertUntilClosed(writer, 1);
   await enough;
 
-  // Another database: in the first one the transaction would stop the writer.
+  // Use another database, because this transaction would block the writer in the first one.
   const inTransaction = await Connection.open(address, 'other.db');
   await inTransaction.exec('CREATE TABLE t (id)');
   await inTransaction.exec('BEGIN; INSERT INTO t VALUES (1)');
@@ -68,7 +68,7 @@ async function occupy(t: TestContext, { address }: ServedNode): Promise<() => Pr
   };
 }
 
-/** The signals that a process has a handler for. */
+/** Whether a process has a handler for the signal. */
 function handles(pid: number, signal: number): boolean {
   const mask = /^SigCgt:\s+([0-9a-f]+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1];
   return mask !== undefined && (BigInt(`0x${mask}`) & (1n << BigInt(signal - 1))) !== 0n;
@@ -101,7 +101,7 @@ for (const signal of ['SIGTERM', 'SIGINT'] as const) {
     const second = await serve(t, { directory, address });
     const reader = await Connection.open(address, DATABASE);
     const ids = (await reader.values('SELECT id FROM t ORDER BY id')).map(([id]) => Number(id));
-    // The last insert may be there although its answer never arrived; nothing else.
+    // The only extra row allowed is the last insert, whose response may have been lost.
     assert.deepEqual(ids.slice(0, acknowledged.length), acknowledged);
     assert.ok(ids.length <= acknowledged.length + 1);
     const other = await Connection.open(address, 'other.db');

@@ -1,4 +1,4 @@
-/** What `undo` and its relatives print: times, refusals and exit codes. */
+/** What `undo` and related commands print: times, errors and exit codes. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -37,7 +37,7 @@ test('undo prints the time it parsed, and phrases its errors in terms of command
   assert.equal(forced.code, 0, forced.stderr);
   assert.match(forced.stdout, /note: the undo was forced even though 1 row of invoice[^]*except as noted/);
 
-  // The entry does not exist, so this refusal comes before the archive is read.
+  // The entry does not exist, so this error comes before the archive is read.
   const taken = await dqliteNode('fork', '-s', address, 'shop', '--as', 'shop', '--at', '999');
   assert.match(taken.stderr, /shop: the database is not empty\n {2}hint: choose a new name/);
   const instant = await dqliteNode('fork', '-s', address, 'shop', '--as', 'now');

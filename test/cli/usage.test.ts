@@ -1,4 +1,4 @@
-/** Command lines that are wrong, and the ones that ask how it is right: `usage.txt`. */
+/** Invalid command lines and requests for help: `usage.txt`. */
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Servers that clients reach at other addresses than those that the cluster knows: published ports of containers, tunnels, an LXD without
- * a cluster, which is called "1".
+ * Servers that clients reach at addresses that differ from the cluster's: published container ports, tunnels, and a standalone
+ * LXD, whose address is "1".
  */
 
 import assert from 'node:assert/strict';
@@ -31,7 +31,7 @@ test('the client uses the leader even if the leader advertises a different addre
   server.members = ['1'];
   const db = await servers.run(servers.connect({ checkIntervalMs: 20 }));
   assert.equal(db.server, server.address);
-  // Neither the checks of idle connections nor a statement that takes long make the client believe that it has lost the leader.
+  // Neither idle connection checks nor a slow statement make the client assume that it has lost the leader.
   server.react = ({ kind }) => (kind === 'execSql' ? 'silence' : 'default');
   await servers.run(rejects(db.exec('DELETE FROM t', [], { timeoutMs: 500 }), { code: 'TIMEOUT', committed: false }));
   await servers.scheduler.runFor(500);

@@ -1,4 +1,4 @@
-/** The client against a node of ours, in this process. */
+/** The client against an in-process dqlite-node server. */
 
 import { mkdtemp, rm } from 'node:fs/promises';
 import os from 'node:os';

@@ -1,4 +1,4 @@
-/** Transactions of the client that hold no lock while the function runs. */
+/** Optimistic client transactions, which hold no lock while the callback runs. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
@@ -55,7 +55,7 @@ test('an optimistic transaction does not wait for other transactions, and is ret
 test('concurrent increments of one row each take effect exactly once', async () => {
   await Promise.all(Array.from({ length: 60 }, () => add(2, { retries: 3 })));
   assert.deepEqual(await db.query('SELECT n FROM account WHERE id = 2'), [{ n: 60 }]);
-  // Without retries the caller learns of the conflict.
+  // Without retries, the caller gets the conflict error.
   const results = await Promise.allSettled([add(2, { mode: 'concurrent' }), add(2, { mode: 'concurrent' })]);
   const failed = results.filter(({ status }) => status === 'rejected') as PromiseRejectedResult[];
   for (const { reason } of failed) assert.equal(reason.sqliteName, 'SQLITE_BUSY_SNAPSHOT');

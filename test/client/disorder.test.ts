@@ -1,7 +1,7 @@
 /**
- * A client and three servers in a simulated world where everything comes at random, from a seed: calls that are cancelled while they wait
- * or run, leaders that change, servers that refuse connections, accept them and never answer, or hang up during a statement. Afterwards no
- * call hangs, no connection is lost or counted twice, and what the client said about each write is true.
+ * Simulates a client and three servers under seeded random events: calls canceled while they wait or run, leader changes, and
+ * servers that refuse connections, never respond, or disconnect during a statement. Checks that no call hangs, no connection is
+ * leaked or counted twice, and the client reports each write's outcome correctly.
  */
 
 import assert from 'node:assert/strict';
@@ -19,15 +19,15 @@ const PATIENCE_MS = 20_000;
 const MAX_CONNECTIONS = 4;
 const ACQUIRE_MS = 1000;
 const CONNECT_MS = 300;
-/** To close a client without calls, and to notice that connections are gone. */
+/** Enough time to close an idle client, and to detect closed connections. */
 const SOON_MS = 100;
 
-/** A transaction that makes one write, among other things that must not disturb it. */
+/** A transaction with one write, and other operations that must not affect it. */
 function work(random: SeededRandom, sql: string): (transaction: Transaction) => Promise<void> {
   const read = sql.replace('INSERT', 'SELECT');
   return async transaction => {
     if (random.chance(0.3)) {
-      // Undone, whatever becomes of the transaction.
+      // This is rolled back even if the transaction commits.
       const undone = transaction.transaction(async inner => {
         await inner.exec(`${sql} undone`);
         throw new Error('own');
@@ -38,14 +38,14 @@ function work(random: SeededRandom, sql: string): (transaction: Transaction) => 
     }
     const rows = random.chance(0.3) ? transaction.query(`${read} endless`)[Symbol.asyncIterator]() : undefined;
     await rows?.next();
-    // The error of one statement may be ignored: what is in effect afterwards is all or nothing.
+    // The transaction stays atomic even if a statement's error is ignored.
     if (random.chance(0.3)) await transaction.exec(`UPDATE ${sql}`).catch(() => {});
     if (random.chance(0.5)) await rows?.return?.();
     await transaction.exec(sql);
   };
 }
 
-/** One call of a random kind. Rejects with what the client says about it. */
+/** Makes one call of a random kind. Rejects with the client's error. */
 function call(db: Client, random: SeededRandom, sql: string, options: object): Promise<unknown> {
   const read = sql.replace('INSERT', 'SELECT');
   const calls = [
@@ -86,7 +86,7 @@ async function run(seed: number): Promise<void> {
     cancelGraceMs: 50,
   };
   const db = await servers.run(servers.connect(settings));
-  /** Whether each call came after the client was told to close. */
+  /** Whether each call was made after the client began to close. */
   const tooLate = new Map<string, boolean>();
   const outcomes = new Map<string, unknown>();
   const closeMs = random.chance(0.3) ? random.float() * DURATION_MS : Infinity;

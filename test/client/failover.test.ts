@@ -1,4 +1,4 @@
-/** Changes of leader, retries and cancellation, against servers that do what the test says. */
+/** Leader changes, retries and cancellation, against fake servers. */
 
 import assert from 'node:assert/strict';
 import diagnostics from 'node:diagnostics_channel';
@@ -40,7 +40,7 @@ async function client(
   return db;
 }
 
-/** Events of a channel from now on. */
+/** Records a channel's events from now on. */
 function events(t: TestContext, name: string): Record<string, unknown>[] {
   const list: Record<string, unknown>[] = [];
   const listener = (event: unknown): void => void list.push(event as Record<string, unknown>);
@@ -123,7 +123,7 @@ test('if promoting a newly added server fails, the error states that it is alrea
 test('the client closes the connection if the server does not stop a stream, even in a transaction', async () => {
   const simulated = await SimulatedServers.start(1);
   const [server] = simulated.list as [FakeServer];
-  // As C dqlite, which sends all rows before it answers an INTERRUPT.
+  // Like C dqlite, which sends all rows before it responds to an INTERRUPT.
   server.react = ({ kind }, sql) =>
     kind === 'interrupt' ? 'silence' : sql.includes('endless') ? 'first rows' : 'default';
   const db = await simulated.run(simulated.connect({}));
@@ -188,7 +188,7 @@ test('after a leader change, requests that had no effect are retried on the new 
   assert.ok(retries.length > 0 && retries.every(({ error }) => (error as DqliteError).code === 'NOT_LEADER'));
   assert.equal(queries.filter(({ error }) => error === undefined).length, 16);
   await until(() => a.connections === 0, 'no connection to the old leader is kept', DEADLINE_MS);
-  // And when that one dies, idle connections go, and the members that the leader has named are asked.
+  // When that leader dies, the client drops idle connections and tries the members that the leader reported.
   a.leader = a.address;
   a.react = () => 'default';
   await b.stop();
@@ -223,7 +223,7 @@ test('unconsumed rows apply backpressure to the server', async t => {
   const rows = db.sql`SELECT x FROM endless`[Symbol.asyncIterator]();
   await rows.next();
   let before = -1;
-  // The kernel's buffers fill, and then nothing moves any more.
+  // The kernel's buffers fill up, and the stream stalls.
   await until(
     async () => {
       const stands = a.streamedBytes === before;
@@ -313,13 +313,13 @@ test('a failed transaction reports whether it committed, and is retried only whe
   await rejects(work(1), { code: 'CONNECTION', committed: false });
   assert.equal(runs, 2);
   await work(5);
-  // Beginning is always tried again: the function has not run.
+  // BEGIN is always retried, because the callback has not run.
   runs = 0;
   let begins = 0;
   a.react = (_, sql) => (sql.startsWith('BEGIN') && begins++ < 3 ? busy : 'default');
   await work(0);
   assert.deepEqual([begins, runs], [4, 1]);
-  // A ROLLBACK that fails takes the connection with it.
+  // A failed ROLLBACK closes the connection.
   a.react = (_, sql) => (sql === 'ROLLBACK' ? leadershipLost : 'default');
   const before = a.requests.filter(({ kind }) => kind === 'open').length;
   await assert.rejects(
@@ -417,7 +417,7 @@ test('the client rejects calls with invalid arguments', async t => {
     [() => statement.run([]), /1 parameters, but 0 values/],
   ];
   for (const [call, message] of wrong) {
-    // What a call throws instead, `catch` would not see.
+    // `catch` would not see a synchronous throw.
     const error = await (call() as Promise<unknown>).catch((caught: unknown) => caught);
     assert.ok(error instanceof DqliteError && error.code === 'USAGE', String(message));
     assert.match(error.message, message);
@@ -440,7 +440,7 @@ test('a hung leader does not keep the client from finding a leader elected durin
   let asked = 0;
   next.react = request => {
     if (request.kind !== 'leader') return 'default';
-    // The election is over when it was asked for the third time.
+    // The election ends at the third request.
     next.leader = ++asked < 3 ? '' : next.address;
     return 'default';
   };
@@ -460,7 +460,7 @@ test('a call waiting on a partitioned server fails once another server becomes t
   next.leader = next.address;
   const error = await within(write, 'the error of the write');
   assert.match(error.message, new RegExp(`${cut.address} is not responding, and ${next.address} is now the leader`));
-  // It has no effect, so it goes to the new leader by itself.
+  // A read has no side effects, so the client retries it on the new leader.
   assert.deepEqual(await within(read, 'the rows'), [{ x: 1 }]);
 });
 
@@ -476,7 +476,7 @@ test('calls sent during a network outage settle soon after it ends, even if the 
   const endMs = simulated.scheduler.nowMs;
   const error = await simulated.run(write);
   assert.match(error.message, new RegExp(`${server.address} was temporarily unreachable`));
-  // It has no effect, so the client sends it again.
+  // A read has no side effects, so the client retries it.
   assert.deepEqual(await simulated.run(read), [{ x: 1 }]);
   const ms = simulated.scheduler.nowMs - endMs;
   assert.ok(ms < 10_000, `${ms} ms`);
@@ -497,7 +497,7 @@ test('the client waits for a slow statement as long as its server remains the le
   await rejects(write, { code: 'CONNECTION', committed: 'unknown' });
 });
 
-/** The requests at the end of a transaction that the client has run itself. */
+/** The requests that end a client-side transaction. */
 const LOST_ANSWERS = ['changes', 'execSql'] as const;
 
 for (const kind of LOST_ANSWERS) {

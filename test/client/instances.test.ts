@@ -1,4 +1,4 @@
-/** What several instances of a program need from their database: `once` and `lock`. */
+/** Coordination between application instances: `once` and `lock`. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
@@ -62,7 +62,7 @@ test('idempotency keys expire after their retention period', async () => {
   assert.equal(await db.once('old', async () => 1, { keepMs: -1000 }), 1);
   assert.equal(await db.once('new', async () => 2), 2);
   assert.equal(await db.once('old', async () => 3), 3);
-  // Also if no other key has come since.
+  // A key also expires if no other key has been used since.
   assert.equal(await db.once('quiet', async () => 4), 4);
   await db.exec("UPDATE dqlite_once SET until = 1 WHERE key = 'quiet'");
   assert.equal(await db.once('quiet', async () => 5), 5);

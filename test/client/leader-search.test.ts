@@ -1,4 +1,4 @@
-/** The search for the leader among servers that lead astray: it ends. */
+/** The leader search terminates even if servers report wrong leaders. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

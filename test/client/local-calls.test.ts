@@ -1,4 +1,4 @@
-/** With `reads: 'local'`, short reads run in the program's thread. Nobody notices, except by the time that they take. */
+/** With `reads: 'local'`, short reads run in the application's thread. Only their latency differs. */
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
@@ -8,7 +8,7 @@ import { freePort } from '../support/ports.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 import { until } from '../support/wait.ts';
 
-/** 300 parameters. A text with more than 16 KiB always runs on the node. */
+/** 300 parameters. SQL longer than 16 KiB always runs on the node. */
 const MANY = Array.from({ length: 300 }, (_, i) => i);
 const sumOfMany = (comment: string): string => `SELECT ${comment} ${MANY.map(() => '?').join(' + ')} AS sum`;
 
@@ -20,7 +20,7 @@ const node = await Node.start({
 });
 after(() => node.close());
 
-/** Returns a client that reads here, and one whose reads the leader runs. */
+/** Returns a client that reads locally, and one that reads from the leader. */
 async function connect(database: string): Promise<{ near: Client; far: Client }> {
   const options = { acquireTimeoutMs: DEADLINE_MS } as const;
   const near = await node.connect(database, { ...options, reads: 'local' });
@@ -30,7 +30,7 @@ async function connect(database: string): Promise<{ near: Client; far: Client }>
   return { near, far };
 }
 
-/** Whether a read ends without a message: while this thread runs only callbacks of promises. */
+/** Whether a read completes without a message, that is, while this thread runs only microtasks. */
 async function runsHere(db: Client, sql: string, parameters: readonly Parameter[] = []): Promise<boolean> {
   let isDone = false;
   const query = db.query(sql, parameters).then(() => (isDone = true));

@@ -1,4 +1,4 @@
-/** Clients do not follow a leader into another cluster: their reads would find other data there, and their writes would get lost. */
+/** Clients do not follow a leader into another cluster, where they would read different data and lose their writes. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,7 +12,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 const MINE = 'a'.repeat(32);
 const OTHER = 'b'.repeat(32);
-/** Until a client has noticed that its connections are closed. */
+/** Time for a client to detect that its connections are closed. */
 const NOTICED_MS = 10;
 
 test('the client rejects a node of another cluster at a known address', async t => {

@@ -1,7 +1,4 @@
-/**
- * The pool of connections, against servers that do what the test says, on simulated time. `disorder.test.ts` plays the orders that nobody
- * thinks of.
- */
+/** The connection pool, against fake servers on simulated time. `disorder.test.ts` covers random interleavings. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,7 +9,7 @@ import { notLeader, type FakeServer } from '../support/client/fake-server.ts';
 import { SimulatedServers } from '../support/client/simulated-servers.ts';
 
 const DEADLINE_MS = 10_000;
-/** Some messages there and back. */
+/** A few round trips. */
 const PROMPT_MS = 50;
 
 function count(server: FakeServer, kind: string): number {
@@ -62,7 +59,7 @@ test('a connection that returns to the pool in a transaction is rolled back befo
   const servers = await SimulatedServers.start(1);
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect({ maxConnections: 1 }));
-  // The callback's session begins another transaction right behind the COMMIT.
+  // The callback's session begins another transaction immediately after the COMMIT.
   const straggle = async ({ session }: Transaction): Promise<void> => {
     const commit = session.commit.bind(session);
     session.commit = () => commit().then(async () => void (await session.execute(BEGIN, STORED_FORMAT)));
@@ -214,7 +211,7 @@ test("a transaction's timeout also covers its COMMIT", async () => {
   const [a] = servers.list as [FakeServer];
   const db = await servers.run(servers.connect({ cancelGraceMs: 20 }));
   const work = async (transaction: Transaction): Promise<void> => void (await transaction.exec('DELETE FROM t'));
-  // A server that stops answering at the COMMIT, and one that stops the COMMIT when it is told to.
+  // One server hangs at the COMMIT, and the other cancels the COMMIT on request.
   for (const isHanging of [true, false]) {
     a.react = ({ kind }, sql) => (sql === 'COMMIT' || (isHanging && kind === 'interrupt') ? 'silence' : 'default');
     const late = rejects(db.transaction(work, { timeoutMs: 100 }), {

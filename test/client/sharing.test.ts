@@ -1,4 +1,4 @@
-/** Quick reads that share a connection, against servers that do what the test says, on simulated time. */
+/** Quick reads that share a connection, against fake servers on simulated time. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -12,7 +12,7 @@ const noDatabase: Reaction = { kind: 'failure', code: 12, message: 'no database 
 
 const isRead = ({ kind }: WireRequest): boolean => kind === 'querySql';
 
-/** Servers that read ahead, and a client that knows `SELECT 1` to `SELECT 10` as quick. */
+/** Starts servers that read ahead, and a client that has classified `SELECT 1` to `SELECT 10` as quick. */
 async function start(count: number, features: number = feature.readsAhead, maxConnections = 16) {
   const servers = await SimulatedServers.start(count);
   for (const server of servers.list) {
@@ -77,7 +77,7 @@ test('after a leader change, all reads pipelined on the old connection go to the
   const [first, second] = servers.list as [FakeServer, FakeServer];
   const usual = first.react;
   let refused = 0;
-  // It leads again at once, but has closed the database.
+  // It regains leadership immediately, but has closed the database.
   first.react = (request, sql, connection) =>
     isRead(request) ? (refused++ === 0 ? notLeader : noDatabase) : usual(request, sql, connection);
   servers.elect(second.address);

@@ -1,4 +1,4 @@
-/** The stack of an error shows the line of the program that made the call. Only then can one find the wrong statement. */
+/** An error's stack trace includes the application's call site, so that users can find the failing statement. */
 
 import assert from 'node:assert/strict';
 import { tracingChannel } from 'node:diagnostics_channel';

@@ -1,4 +1,4 @@
-/** Templates: whatever is put in, values stay values. */
+/** Values interpolated into templates never become SQL. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -18,7 +18,7 @@ const value: fc.Arbitrary<Parameter> = fc.oneof(
   fc.boolean(),
 );
 
-/** A template: pieces of text around values and further templates. */
+/** A template consists of strings around values and nested templates. */
 const { template } = fc.letrec<{ template: Fragment }>(tie => ({
   template: fc
     .array(
@@ -48,7 +48,7 @@ test('each template value becomes one placeholder and one parameter, in order', 
         const { plan, parameters } = new PlanCache().ofFragment(fragment);
         assert.equal(plan.statements.length, 1);
         assert.deepEqual(parameters, fragment.parameters);
-        // The values leave no trace in the text: other ones give the same.
+        // The SQL does not depend on the values.
         const others = buildFragment(['', ''], [fragment]);
         assert.equal(others.sql, fragment.sql);
       },
@@ -78,7 +78,7 @@ test('sql.identifier quotes any name as a single identifier', () => {
         const { statements } = scanSql(text);
         assert.equal(statements.length, 1);
         assert.equal(statements[0]!.parameterCount, 0);
-        // Between the quotes: the name, its own quotes doubled.
+        // The name is quoted, and quotes inside it are doubled.
         assert.equal(text.slice('SELECT `'.length, -'` FROM t'.length).replaceAll('``', '`'), name);
       },
     ),

@@ -1,4 +1,4 @@
-/** Traces of the client, as `diagnostics_channel` of Node gives them to subscribers. */
+/** Client traces, as Node's `diagnostics_channel` delivers them to subscribers. */
 
 import assert from 'node:assert/strict';
 import { AsyncLocalStorage } from 'node:async_hooks';
@@ -12,13 +12,13 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 interface Seen {
   readonly name: string;
-  /** The name of the trace around this one. */
+  /** The name of the parent trace. */
   readonly within: string | undefined;
-  /** At the end. */
+  /** Set when the trace ends. */
   attributes?: Trace['attributes'];
 }
 
-/** Records all traces from now on, with what is around them. */
+/** Records all traces from now on, with their parents. */
 function record(t: TestContext): Seen[] {
   const seen: Seen[] = [];
   const around = new AsyncLocalStorage<Seen>();
@@ -89,7 +89,7 @@ test('traces record their parent transaction or call', async t => {
   const { db } = await startNode(t);
   const seen = record(t);
   await db.transaction(async tx => {
-    // A connection of its own, because the transaction has the other one.
+    // This needs a second connection, because the transaction holds the first.
     await Promise.all([tx.sql`SELECT 1 FROM seat`, db.sql`SELECT 2`]);
     for await (const row of tx.sql`SELECT number FROM seat`) assert.fail(JSON.stringify(row));
   });

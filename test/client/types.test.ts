@@ -1,4 +1,4 @@
-/** The public types, as the compiler sees them: this file compiles, or the API has changed. */
+/** Compile-time tests of the public types. If this file does not compile, the API has changed. */
 
 import { test } from 'node:test';
 import type { Logger, NodeEvent, NodeMetrics, NodeOptions } from 'dqlite-node';
@@ -67,7 +67,7 @@ const compiled = {
     const pair: [number, string] = await db.once('key', async tx => [1, tx.server]);
     void [pair, inferred, passed, stored, date, literal, generic, bounded, explicit];
 
-    // What JSON changes has another type.
+    // A value that JSON converts gets the converted type.
     expectType<string>()(await db.once('key', async () => new Date()));
     expectType<{ at: string | null; id: number }[]>()(
       await db.once('key', async tx => tx.sql<{ at: Date | null; id: number }>`SELECT 1`),
@@ -118,7 +118,7 @@ const compiled = {
     expectType<Value[][]>()(await db.query('SELECT ?', [1], { rows: 'array' }));
     expectType<Value[][]>()(await db.query('SELECT ?', [1], { rows: 'array', integers: 'bigint' }));
     expectType<QueryResult<Value[]>>()(await db.query('SELECT 1', [], { rows: 'array' }).result());
-    // What an integer is read as changes no type: who asks for bigints declares them.
+    // The integer mode does not affect types: callers that request bigints declare them.
     expectType<{ n: bigint }[]>()(await db.query<{ n: bigint }>('SELECT 1 AS n', [], { integers: 'bigint' }));
     expectType<Query<User>>()(db.sql<User>`SELECT 1`.with({ timeoutMs: 1, signal: new AbortController().signal }));
     expectType<Value[][]>()(await db.sql<User>`SELECT 1`.with({ rows: 'array' }));

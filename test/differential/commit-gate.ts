@@ -3,7 +3,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { Engine } from '../../src/core/engine/index.ts';
 
-/** An answer that takes longer is taken to wait for the commit. If it was only slow, it is checked less strictly. */
+/** A slower response is assumed to be waiting for the commit. If it was only slow, it is checked less strictly. */
 const PATIENCE_MS = 20;
 
 export class CommitGate {
@@ -47,7 +47,7 @@ export class CommitGate {
     return { written };
   }
 
-  /** `isEarly` is true only if the answer has arrived while the gate was closed. */
+  /** `isEarly` is true only if the response arrived while the gate was closed. */
   async openUnlessAnswered<T>(request: Promise<T>): Promise<{ readonly answer: T; readonly isEarly: boolean }> {
     const timer = setTimeout(() => this.open(), PATIENCE_MS);
     const answer = await request.finally(() => clearTimeout(timer));

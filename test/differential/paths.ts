@@ -5,7 +5,7 @@
 
 export interface ExecutionPath {
   readonly route: string;
-  /** Below `src`, without the extension. */
+  /** Relative to `src`, without the extension. */
   readonly file: string;
   /** A function in that file that runs only on this path. */
   readonly witness: string;

@@ -1,4 +1,4 @@
-/** Plays the workload of one seed on a route and on plain SQLite, and compares every answer and the final content. */
+/** Runs the workload of one seed on a route and on plain SQLite, and compares every result and the final content. */
 
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
@@ -16,7 +16,7 @@ export interface Stage {
   readonly other: Subject;
   readonly transactions: 'locked' | 'lazy' | 'one text' | 'optimistic';
   readonly hasFunctions: boolean;
-  /** Nothing counts as long here, so an optimistic transaction of plain statements must not take the lock. */
+  /** No statement counts as slow here, so an optimistic transaction of plain statements must not take the lock. */
   readonly hasTime: boolean;
   /** If set, each transaction gets the lock while another client's write is not committed. `reader` is a third client. */
   readonly uncommitted?: { readonly gate: CommitGate; readonly reader: Subject };
@@ -30,7 +30,7 @@ export interface Counts {
   /** Optimistic transactions that were replayed after another client's commit, and those that conflicted. */
   replays: number;
   conflicts: number;
-  /** Answers that arrived while an earlier write was not committed. */
+  /** Responses that arrived while an earlier write was uncommitted. */
   early: number;
 }
 
@@ -181,12 +181,12 @@ class Player {
   }
 
   /**
-   * All answers must be those that SQLite gives after the rival's write. Those that arrive while its commit is held back
-   * must also be the ones that SQLite gives without it. A third client's read must see the write.
+   * All results must match SQLite's after the rival's write. Those that arrive while its commit is held back must also match
+   * SQLite's without it. A third client's read must see the write.
    */
   async #afterUncommitted(unit: TransactionUnit, { gate, reader }: NonNullable<Stage['uncommitted']>): Promise<void> {
     const { steps, commits } = unit;
-    // A rival that does the same as the transaction often changes its answers.
+    // A rival that runs the same statement as the transaction often changes the transaction's results.
     const twin = steps.find(({ sql, isPlain }) => isPlain && /^(?:INSERT|UPDATE|DELETE)/.test(sql));
     const rival = (unit.readsIds ? twin : undefined) ?? unit.rival;
     const { subject, other } = this.#stage;
@@ -211,7 +211,7 @@ class Player {
     if (mine.inTransaction) await this.#step(plain('ROLLBACK'));
   }
 
-  /** Returns SQLite's answers to the steps before the first one that a rollback would not undo. */
+  /** Returns SQLite's results for the steps before the first one that a rollback would not undo. */
   #tryOut(steps: readonly Step[]): Answer[] {
     const mine = this.#mine;
     const { lastInsertId } = mine;
@@ -237,7 +237,7 @@ class Player {
     );
   }
 
-  /** A text has no rows, and ends at its first error. The client then rolls back. */
+  /** A script returns no rows, and stops at its first error. The client then rolls back. */
   async #oneText({ begin, steps, commits }: TransactionUnit): Promise<void> {
     const writes = steps.filter(({ sql }) => !/^(?:SELECT|WITH r)|RETURNING|^PRAGMA [^=]*$/.test(sql));
     const all = [plain(begin), ...writes, plain(commits ? endOf(begin) : 'ROLLBACK')];
@@ -255,8 +255,8 @@ class Player {
   }
 
   /**
-   * Another client writes just before the COMMIT. If the transaction commits all the same, and has written, its answers
-   * must be those that SQLite gives when it runs after that write.
+   * Another client writes just before the COMMIT. If the transaction has written and still commits, its results must match
+   * SQLite's when it runs after that write.
    */
   async #optimistic({ steps, commits, rival, readsIds, blocked }: TransactionUnit): Promise<void> {
     const { subject, other, hasTime } = this.#stage;

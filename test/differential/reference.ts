@@ -1,4 +1,4 @@
-/** Plain SQLite, through the API of its own package. No code of this project takes part. */
+/** Plain SQLite, through the API of its own package. It uses no code from this project. */
 
 import init from '@sqlite.org/sqlite-wasm';
 import { EDIT, type Step, type Value } from './workload.ts';
@@ -8,14 +8,14 @@ Object.assign(globalThis, { sqlite3ApiConfig: { warn() {} } });
 const sqlite = await init();
 const { capi, oo1, wasm } = sqlite;
 
-/** What an application learns from a statement. */
+/** The result of a statement as an application sees it. */
 export type Answer =
   | { readonly error: string; readonly code: string }
   | { readonly columns: readonly string[]; readonly rows: readonly (readonly Value[])[] }
   /** Only statements that change rows have `changes`, and only those that insert some have `lastInsertId`. */
   | { readonly changes?: number; readonly lastInsertId?: bigint };
 
-/** Returns the answer to a statement without rows. `lastInsertId` is called only if the statement has one. */
+/** Returns the result of a statement without rows. `lastInsertId` is called only if the statement has one. */
 export function counted(sql: string, changes: number, lastInsertId: () => bigint): Answer {
   if (!/^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)/.test(sql)) return {};
   if (!/^(?:INSERT|REPLACE)/.test(sql) || changes === 0) return { changes };
@@ -94,7 +94,7 @@ export class Reference {
 
   #run({ sql, parameters }: Step): Answer {
     let statement: ReturnType<InstanceType<typeof oo1.DB>['prepare']> | undefined;
-    // Otherwise FTS5 checks what it remembers from before another connection's write, and reports damage.
+    // Otherwise FTS5 checks data that it cached before another connection's write, and reports corruption.
     if (sql === 'PRAGMA integrity_check') this.exec("SELECT 1 FROM note('x'); SELECT 1 FROM doc_index('x')");
     try {
       statement = this.#db.prepare(sql);
@@ -129,7 +129,7 @@ export class Reference {
     return type === capi.SQLITE_BLOB ? bytes : new TextDecoder().decode(bytes);
   }
 
-  /** Returns the schema and all rows, those of the shadow tables of virtual tables excepted, and what checks find. */
+  /** Returns the schema, all rows except those in the shadow tables of virtual tables, and the results of the checks. */
   dump(): Record<string, Answer> {
     const ask = (sql: string): Answer => this.run({ sql, parameters: [], isPlain: false });
     const tables = this.#db.selectValues(

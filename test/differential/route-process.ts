@@ -1,4 +1,4 @@
-/** Plays seeds on one route, and prints the counts as JSON: `route-process.js ROUTE FIRST_SEED SEEDS`. */
+/** Runs seeds on one route, and prints the counts as JSON: `route-process.js ROUTE FIRST_SEED SEEDS`. */
 
 import { takeCoverage } from 'node:v8';
 import { temporaryDirectory } from '../support/temporary.ts';

@@ -28,7 +28,7 @@ type Engine = NonNullable<NodeOptions['engine']>;
 const INLINE: Engine = { maxFastMs: 60_000, maxFastWriteMs: 60_000, maxStepMs: 0 };
 /** Every statement that can move to a runner does, and has its journals and other temporary files on disk. */
 const RUNNERS: Engine = { maxFastMs: 0, maxFastWriteMs: 0, maxStepMs: 0, tempSpillBytes: 0 };
-/** Statements start on the main thread, and are stopped when SQLite first looks at the clock. */
+/** Statements start on the main thread, and are interrupted at SQLite's first clock check. */
 const HANDOVER: Engine = { maxFastMs: 1, maxFastWriteMs: 1, maxStepMs: 0 };
 const READ_HANDOVER: Engine = { ...INLINE, maxFastMs: 1 };
 
@@ -45,7 +45,7 @@ const PAGED: Engine = {
 const snapshotsOf = ({ flushBytes }: Engine): Pick<NodeOptions, 'snapshotThreshold'> =>
   flushBytes === undefined ? {} : { snapshotThreshold: 5 };
 
-/** Options take whole milliseconds. This makes a limit of 1 ms end at once, also where a transaction multiplies it. */
+/** Options take whole milliseconds. This makes a limit of 1 ms expire immediately, even where a transaction multiplies it. */
 const NO_TIME: Patch = {
   file: 'core/sqlite/sqlite',
   find: 'this.#grantedMs = ms;',
@@ -203,7 +203,10 @@ function syncRoute(
   return { start, patches: process === 'secondary without mirror' ? [NO_MIRROR] : [] };
 }
 
-/** The node refuses every mirror, as one before 0.5.0 does for a large database, so the leader runs all statements of a secondary process. */
+/**
+ * The node rejects every mirror, as versions before 0.5.0 do for a large database, so the leader runs all statements of a
+ * secondary process.
+ */
 const NO_MIRROR: Patch = {
   file: 'drivers/sync/thread/mirror',
   find: 'maxBytes: this.#source.maxBytes, acceptsPartial: true',

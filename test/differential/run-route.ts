@@ -17,7 +17,7 @@ export interface RouteRun {
   readonly coverage?: string | undefined;
 }
 
-/** `difference`: the statements of the seed that failed, and the two answers. */
+/** `difference`: the statements of the seed that failed, and the two results. */
 export type RouteOutcome = { readonly counts: Counts } | { readonly difference: string };
 
 export async function runRoute(scope: Scope, run: RouteRun): Promise<RouteOutcome> {

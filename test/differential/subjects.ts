@@ -18,7 +18,7 @@ export interface Subject {
   /** Rows are objects, and integers are numbers. */
   readonly hasObjects?: boolean;
   run(step: Step): Promise<Answer>;
-  /** Runs several statements as one text, up to the first error. */
+  /** Runs several statements as one SQL string, up to the first error. */
   script?(sql: string, parameters: readonly Value[]): Promise<Answer>;
   /** Runs `work` in a transaction of the client, and commits it if `work` returns true. */
   transaction?(mode: 'concurrent' | 'lazy', work: (run: Subject['run']) => Promise<boolean>): Promise<Answer>;
@@ -51,7 +51,7 @@ const storedValue = (value: unknown): Value =>
 
 const ROLLED_BACK = new Error('rolled back');
 
-/** `db` must have one connection, which is reserved during transactions. Every other text is a prepared statement. */
+/** `db` must have one connection, which is reserved during transactions. Every other SQL string runs as a prepared statement. */
 export function clientSubject(db: Client): Subject {
   const plans = new Map<string, Plan>();
   const planOf = (sql: string): Plan => {
@@ -140,7 +140,7 @@ export function syncSubject(db: Database): Subject {
   };
 }
 
-/** Reduces an answer to what the API of the `sqlite3` package can show. */
+/** Reduces a result to what the API of the `sqlite3` package exposes. */
 export function withObjects(answer: Answer): Answer {
   if (!('rows' in answer)) return answer;
   const { columns, rows } = answer;
@@ -153,7 +153,7 @@ const objectsAnswer = (rows: readonly object[]): Answer => ({
   rows: rows.map(row => Object.values(row).map(storedValue)),
 });
 
-/** Takes turns with `all` and `each`, and with prepared and one-off statements. */
+/** Alternates between `all` and `each`, and between prepared and one-off statements. */
 export function sqlite3Subject(db: sqlite3.Database): Subject {
   let turn = 0;
   const run = ({ sql, parameters }: Step, resolve: (answer: Answer) => void): void => {
@@ -207,7 +207,7 @@ function fromHrana({ type, value, base64 }: HranaValue): Value {
   return type === 'null' ? null : type === 'integer' ? BigInt(value!) : value!;
 }
 
-/** One Hrana stream. `url`: that of the database. */
+/** One Hrana stream. `url` is the database's URL. */
 export function httpSubject(url: string): Subject {
   let baton: string | null = null;
   const send = async (

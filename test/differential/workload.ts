@@ -60,7 +60,7 @@ export const SCHEMA = `
   INSERT INTO a (x, y) VALUES (1, 'v1'), (2, 'V2'), (3, 'v3'), (4, 'v4'), (5, 'V5'), (6, 'v6');
   INSERT INTO c (x, y) SELECT id, 'child' FROM a`;
 
-/** Runs long enough for SQLite to look at the clock, so a statement with it misses a time limit of zero halfway. */
+/** Runs long enough for SQLite to check the clock, so a statement that includes it hits a time limit of zero partway through. */
 const SLOW = '(WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300) SELECT min(i) FROM n)';
 
 /** How the workload's schema edits begin. */
@@ -99,7 +99,7 @@ export class Workload {
     this.#hasFunctions = hasFunctions;
   }
 
-  /** Whether temporary tables or triggers may hide behind any statement. */
+  /** Whether any statement may involve temporary tables or triggers. */
   get hasTemporary(): boolean {
     return this.#state === 'temporary';
   }
@@ -153,9 +153,9 @@ export class Workload {
       ({ sql }, i, all) =>
         !sql.includes('case_sensitive_like') || !all.slice(0, i).some(step => /\bbox\b/.test(step.sql)),
     );
-    // A write that is stopped halfway must not cost the transaction its earlier writes.
+    // A write that is interrupted partway must not undo the transaction's earlier writes.
     if (random.chance(0.1)) steps.push(this.#slowWrite(), this.#read(), this.#read());
-    // A replay verifies a result of many chunks, and skips a write that has failed for its size.
+    // A replay verifies a result of many chunks, and skips a write that failed because of its size.
     if (random.chance(0.1)) steps.push(this.#write(), this.#write(), this.#oversized(), this.#write(), this.#read());
     const begin = this.#pick('BEGIN', 'BEGIN IMMEDIATE', 'SAVEPOINT outermost');
     const rival = random.chance(0.5)

@@ -1,4 +1,4 @@
-/** docs/reference/api.md is what the declarations say: every export, with its docstring. */
+/** docs/reference/api.md matches the declarations: every export, with its docstring. */
 
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** The commands of this program that any document names, in a block or within a sentence, exist with their options. */
+/** Every CLI command and option that the docs mention, in a code block or inline, exists. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';

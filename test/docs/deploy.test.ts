@@ -1,4 +1,4 @@
-/** The commands in deploy/ have only options that `serve` has, and are safe at every start. */
+/** The commands in deploy/ use only options that `serve` supports, and are safe at every start. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';

@@ -63,7 +63,7 @@ function examples(document: string): Example[] {
   return found;
 }
 
-/** The bytes of lines with an offset and up to 16 bytes; what stands behind those is for people. */
+/** Parses lines with an offset and up to 16 bytes. The rest of each line is a comment. */
 function bytesOf(lines: readonly string[], where: string): Buffer {
   const bytes: number[] = [];
   for (const line of lines) {
@@ -114,7 +114,7 @@ function encodeRows(writer: Writer, body: Uint8Array): void {
   endMessage(writer, start);
 }
 
-/** In the one of its forms that gives the same bytes: which it is, only the request tells. */
+/** Re-encodes a response in each variant, because only the request determines which one applies. One must produce the same bytes. */
 function encodedAgain({ type, schema, body }: Frame): string[] {
   return ([undefined, 'legacyServer', 'serversV0'] as const).map(variant => {
     const writer = new Writer();
@@ -137,7 +137,7 @@ function messageOf({ type, schema, body }: Frame): string {
   return Buffer.concat([header, body]).toString('hex');
 }
 
-/** A tuple made of the values that are in it. */
+/** Rebuilds a tuple from its values. */
 function again(tuple: ParameterTuple): ParameterTuple {
   const cursor = new ParameterCursor(tuple);
   const values: ParameterValue[] = [];
@@ -167,7 +167,7 @@ test('the example messages in docs/internals/wire-protocol.md decode and re-enco
     }
     checkRequests(client, where);
     for (const frame of framesOf(server, where)) {
-      // What is only ever read: a failure behind the rows that C servers had begun to write.
+      // This form is decoded but never encoded: a failure after the rows that a C server had begun to write.
       if (kind === 'read') {
         const failure = decodeResponse(frame.type, frame.schema, frame.body);
         assert.deepEqual(failure, { kind: 'failure', code: 1, message: 'malformed JSON' }, where);
@@ -179,7 +179,7 @@ test('the example messages in docs/internals/wire-protocol.md decode and re-enco
   }
 });
 
-/** Padding of a configuration is whatever lay in C's memory. */
+/** C pads a configuration with uninitialized memory. */
 function withoutPadding(bytes: Uint8Array, size: number): string {
   return Buffer.from(bytes).fill(0, size).toString('hex');
 }

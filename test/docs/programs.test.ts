@@ -1,4 +1,4 @@
-/** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as they are printed there. */
+/** The programs in docs/guides/lxd.md and docs/guides/embedding.md work as printed. */
 
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -28,7 +28,7 @@ const programs = ['guides/lxd.md', 'guides/embedding.md', 'HTTPS.md', 'EMBEDDING
   .flatMap(name => blocksOf(`docs/${name}`, GUIDES))
   .filter(({ language }) => language === 'js');
 
-/** Writes a program of a document to a file, with some of its texts replaced. */
+/** Writes a program from a document to a file, with some strings replaced. */
 function program(t: TestContext, name: string, replacements: Readonly<Record<string, string>> = {}): string {
   let text = programs.find(block => block.text.startsWith(`// ${name}\n`))?.text;
   assert.ok(text !== undefined, name);
@@ -36,7 +36,7 @@ function program(t: TestContext, name: string, replacements: Readonly<Record<str
     assert.ok(text.includes(from), from);
     text = text.replace(from, () => to);
   }
-  // Inside `dist`, so that the package's name means the package.
+  // Inside `dist`, so that the package name resolves to this package.
   const folder = path.join(ROOT, 'dist/programs');
   mkdirSync(folder, { recursive: true });
   const file = path.join(folder, name);
@@ -101,8 +101,8 @@ test('the example service with three embedded nodes bootstraps and survives a ro
 });
 
 /**
- * Answers as a member of an LXD cluster does at its API address: `/internal/database` wants the certificate of a member and
- * the protocol's version, tells the leader for GET, and becomes a connection to the database for POST.
+ * Emulates the API of an LXD cluster member. `/internal/database` requires a member's certificate and the protocol version. GET
+ * returns the leader, and POST upgrades to a database connection.
  */
 async function serveAsLxd(t: Scope, cluster: KeyPair, member: KeyPair, database: () => string): Promise<string> {
   const server = tls.createServer({ ...cluster, requestCert: true, rejectUnauthorized: false }, stream => {

@@ -1,6 +1,6 @@
 /**
- * The README and the pages that go on from it, played from top to bottom: their nodes are started, their commands run in a new
- * folder, their programs compiled against the package as others see it and run; what they print is compared with what the pages say.
+ * Runs the README and its follow-up pages from top to bottom. The test starts their nodes, runs their commands in a new
+ * directory, and compiles and runs their programs against the package's public API. The output must match the pages.
  */
 
 import assert from 'node:assert/strict';
@@ -14,7 +14,7 @@ import { playDisasters } from '../support/docs/disasters.ts';
 import { play } from '../support/docs/play.ts';
 import { blocksOf, commandsOf } from '../support/docs/readme.ts';
 
-/** These use the nodes and the database of those before them. */
+/** Each page uses the nodes and the database of the previous ones. */
 const PLAYED = [
   'README.md',
   ...[
@@ -35,7 +35,7 @@ const PLAYED = [
   ].map(name => `docs/${name}.md`),
 ];
 const blocks = PLAYED.flatMap(name => blocksOf(name));
-/** Their commands cannot run in a test, but exist. */
+/** The commands on these pages cannot run in a test, but must exist. */
 const CHECKED = ['operations/running-a-cluster', 'operations/monitoring', 'guides/switching'].map(
   name => `docs/${name}.md`,
 );
@@ -45,7 +45,7 @@ const MIGRATIONS = {
   'migrations/2_email.sql': 'ALTER TABLE customer ADD COLUMN email TEXT;',
 };
 
-/** Programs of others that are named, with the options that they are given. */
+/** Third-party programs that the pages mention, with the options used. */
 const OTHERS: Readonly<Record<string, readonly string[]>> = {
   cd: [],
   dqlite: ['-s'],
@@ -165,7 +165,7 @@ test('all links between documents resolve', () => {
   assert.ok(count > 10, `${count} links were found`);
 });
 
-/** As GitHub makes them. */
+/** Generates an anchor as GitHub does. */
 function anchorOf(heading: string): string {
   return heading
     .toLowerCase()

@@ -62,7 +62,7 @@ async function restart(): Promise<void> {
   node = await Node.start({ address, directory });
 }
 
-/** What a query of Drizzle failed with. */
+/** Returns the error of a failed Drizzle query. */
 const failure = async (query: PromiseLike<unknown>): Promise<DqliteError> => {
   const error = await Promise.resolve(query).then(
     () => undefined,

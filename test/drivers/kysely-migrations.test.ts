@@ -1,4 +1,4 @@
-/** Kysely's migrations, where several instances of a program start together. */
+/** Kysely's migrations when several instances of an application start together. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';

@@ -1,4 +1,4 @@
-/** Kysely on the client: what Kysely promises about connections and transactions holds on a pool that fails over. */
+/** Kysely on the client: its guarantees for connections and transactions hold on a pool that fails over. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -158,7 +158,7 @@ test('the settings of a Kysely connection apply inside its transactions, even wi
   await sql`CREATE TABLE pet (name TEXT, owner REFERENCES owner ON DELETE CASCADE)`.execute(single);
   await sql`INSERT INTO owner VALUES (1)`.execute(single);
   await sql`INSERT INTO pet VALUES ('Rex', 1)`.execute(single);
-  // How migrations change a table of SQLite.
+  // This is how migrations alter an SQLite table.
   await single.connection().execute(async one => {
     await sql`PRAGMA foreign_keys = OFF`.execute(one);
     await one.transaction().execute(async tx => {

@@ -1,4 +1,4 @@
-/** The adapter without Prisma's client, which test/interop/prisma.test.ts has: errors, savepoints, forms of values. */
+/** The adapter's errors, savepoints and value formats. test/interop/prisma.test.ts tests it with Prisma's client. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';

@@ -1,4 +1,4 @@
-/** A cluster that C dqlite bootstrapped and leads has no identity. Its dqlite-node members archive it all the same. */
+/** A cluster that C dqlite bootstrapped and leads has no identity. Its dqlite-node members still archive it. */
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Debian's `dqlite-benchmark` against our node. The program insists on a node of its own, which does nothing here: it
- * is told that it belongs to a cluster whose only voter is ours, and so everything is sent to us.
+ * Debian's `dqlite-benchmark` against our node. The benchmark always starts its own node, which stays idle here: it is
+ * configured for a cluster whose only voter is our node, so that node receives all requests.
  */
 
 import assert from 'node:assert/strict';
@@ -48,13 +48,13 @@ test('the kvreadwrite benchmark with four workers has no errors and stores every
     errorsOf.set(worker, (errorsOf.get(worker) ?? 0) + Number(errors));
     counts[kind] += Number(count);
   }
-  // The end of the time cuts off what a worker is doing, which it counts as an error.
+  // The end of the run interrupts a worker's current operation, which it counts as an error.
   for (const [worker, errors] of errorsOf) assert.ok(errors <= 1, `worker ${worker} had ${errors} errors`);
   t.diagnostic(`${counts.exec / SECONDS} writes and ${counts.query / SECONDS} reads per second, ${WORKERS} workers`);
   assert.ok(counts.exec > 100 && counts.query > 100);
   const client = await Connection.open(address, 'benchmark');
   const [[rows]] = (await client.values('SELECT count(*) FROM model')) as [[bigint]];
-  // The last write of each worker may have been cut off by the end of its time.
+  // The end of the run may have interrupted the last write of each worker.
   assert.ok(rows >= counts.exec && rows <= counts.exec + WORKERS, `${rows} rows, ${counts.exec} writes`);
   await node.stop();
 });

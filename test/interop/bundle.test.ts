@@ -1,4 +1,4 @@
-/** A program with a node, bundled by the command in docs/guides/embedding.md, runs without the packages. */
+/** An application with an embedded node, bundled by the command in docs/guides/embedding.md, runs without installed packages. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ const PROGRAM = `
   import { Node } from 'dqlite-node';
   const node = await Node.start({ address: 'node.test:1', bind: '127.0.0.1:0', directory: 'data' });
   const db = await node.connect('app.db');
-  // This takes so long that it needs another thread.
+  // This query is slow enough to move to another thread.
   const numbers = 'WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c WHERE n < 1000000)';
   console.log(await db.query(numbers + ' SELECT count(*) AS count FROM c').first());
   await node.close();`;
@@ -58,7 +58,7 @@ const SYNC_PROGRAM = `
   db.prepare('INSERT INTO visit VALUES (?)').run('home');
   console.log(db.prepare('SELECT * FROM visit').get(), new Database(':memory:').prepare('SELECT 1').pluck().get());`;
 
-/** Bundles a program with the command in docs/guides/embedding.md. Returns its folder, which has no packages any more. */
+/** Bundles a program with the command in docs/guides/embedding.md. Returns its directory, with the packages removed. */
 async function bundled(t: TestContext, program: string): Promise<string> {
   const project = temporaryDirectory(t);
   const modules = path.join(project, 'node_modules');

@@ -1,4 +1,4 @@
-/** The client against the real dqlite. */
+/** The client against C dqlite. */
 
 import { before } from 'node:test';
 import { mkdtempSync, rmSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** The web console in Chromium, at nodes of a real cluster. PICTURES=FOLDER writes what it looks like. */
+/** The web console in Chromium, against a real cluster. PICTURES=DIRECTORY writes screenshots. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -186,7 +186,7 @@ test(
     await choose(page, 'Restore all of shop');
     await page.shows(/All tables will be restored to their state just before [^]*tea 1 changed row will be reverted/);
     await page.press('Escape');
-    // The field has the focus, and begins with the present.
+    // The field has the focus, and defaults to the current time.
     await page.evaluate(
       `const then = document.querySelector('#then'); then.value = 'other'; then.dispatchEvent(new Event('change'))`,
     );

@@ -10,7 +10,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 before(() => needPrograms('sqlite3'));
 
-/** DIFFERENTIAL_SECONDS makes it longer, SEED repeats one batch. */
+/** DIFFERENTIAL_SECONDS extends the run, and SEED repeats one batch. */
 const SECONDS = Number(process.env['DIFFERENTIAL_SECONDS'] ?? 10);
 const ONLY = process.env['SEED'];
 /** The share of failed statements varies too much between single batches. */

@@ -1,4 +1,4 @@
-/** One data directory, in turn in the hands of our node and of C dqlite: each finds what the other has written. */
+/** Our node and C dqlite take turns on one data directory. Each reads what the other has written. */
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
@@ -29,7 +29,7 @@ async function place(t: TestContext): Promise<Place> {
   return { base, address, directory: dataFolder(base, address) };
 }
 
-/** One node's turn. Gives what the databases hold at its end. */
+/** One node's turn. Records the contents of the databases at its end. */
 type Turn = (address: string) => Promise<void>;
 
 /** Each turn checks what the previous one has left, and then writes more. */
@@ -126,7 +126,7 @@ test('loads a C dqlite snapshot and the log entries after it', async t => {
 });
 
 test('dqlite-node and C dqlite both read a database that VACUUM has shrunk', async t => {
-  // C 1.11.1 keeps the larger file, and says so nowhere (raft and disk spec section 4.4): reading it must be right.
+  // C 1.11.1 silently keeps the larger file (raft and disk spec section 4.4). It must still be read correctly.
   const where = await place(t);
   let contents: Map<string, Content> | undefined;
   await ours(t, where, 'stop', [], async address => {

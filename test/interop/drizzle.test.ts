@@ -1,4 +1,4 @@
-/** `dqlite-node/drizzle` and its types with each line of Drizzle that it supports. */
+/** `dqlite-node/drizzle` and its types with each supported release line of Drizzle. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';

@@ -1,6 +1,6 @@
 /**
- * Data directories that C dqlite 1.11.1 wrote, and the SQL state that their README states. A sole voter's is opened by
- * our node; the others, which need a majority, are replayed. Debian's `sqlite3` reads what comes out.
+ * Data directories that C dqlite 1.11.1 wrote, and the SQL state that their README documents. Our node opens those of a sole
+ * voter. The others need a quorum, so they are replayed. Debian's `sqlite3` reads the result.
  */
 
 import assert from 'node:assert/strict';
@@ -82,7 +82,7 @@ for (const [fixture, { database, schema, queries }] of Object.entries(FIXTURES))
     const found = await sqlite3(t, file, "SELECT sql FROM sqlite_schema WHERE type = 'table'");
     assert.deepEqual(found.split('\n').map(withoutBlanks), schema.map(withoutBlanks));
     for (const [sql, expected] of Object.entries(queries)) assert.equal(await sqlite3(t, file, sql), expected, sql);
-    // What was opened once opens again: no torn tail is left, and nothing was lost on the way.
+    // The directory opens a second time: no torn tail remains, and no data was lost.
     assert.deepEqual(await replay(directory, target), [database]);
     for (const [sql, expected] of Object.entries(queries)) assert.equal(await sqlite3(t, file, sql), expected, sql);
   });

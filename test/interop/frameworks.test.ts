@@ -17,7 +17,7 @@ const VITE = path.join(CLIENTS, 'node_modules/vite/bin/vite.js');
 /** Next.js would look for a newer version of itself. */
 const OFFLINE = "--import=data:text/javascript,globalThis.fetch=()=>Promise.reject(Error('offline'))";
 
-/** Makes the project, and a node behind a proxy that counts the open connections. */
+/** Creates the project, and a node behind a proxy that counts the open connections. */
 async function setUp(t: TestContext) {
   const db = await createTestDatabase(t);
   const sockets = new Set<net.Socket>();
@@ -31,7 +31,7 @@ async function setUp(t: TestContext) {
   });
   await new Promise<void>(resolve => proxy.listen(0, '127.0.0.1', resolve));
   t.after(() => void proxy.close());
-  // The servers must end before their directory is removed.
+  // The servers must exit before their directory is removed.
   const cleanUps: (() => void | Promise<void>)[] = [];
   t.after(async () => {
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
@@ -57,7 +57,7 @@ async function setUp(t: TestContext) {
   const serve = async (command: 'dev' | 'start'): Promise<(page: string) => Promise<string>> => {
     const port = await freePort();
     const server = start(NEXT, command, '-H', '127.0.0.1', '-p', String(port));
-    // After SIGKILL, the development server's child process would stay.
+    // The development server's child process would survive a SIGKILL of its parent.
     scope.after(async () => {
       server.signal('SIGTERM');
       await server.end(DEADLINE_MS);

@@ -1,4 +1,4 @@
-/** Clusters of our nodes and Go programs that use go-dqlite's `app` package, encrypted as such programs do it. */
+/** Clusters of our nodes and Go programs that use go-dqlite's `app` package, with the encryption that such programs use. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, readFileSync } from 'node:fs';
@@ -30,7 +30,7 @@ const program = path.join(temporaryDirectory(scope), 'go-member');
 before(async () => {
   needPrograms('go');
   const source = path.join(ROOT, 'test/interop/go-member.go');
-  // Debian's package names a flag of the linker that Go does not know.
+  // Debian's package uses a linker flag that Go does not recognize.
   const env = { ...process.env, GO111MODULE: 'off', GOPATH: '/usr/share/gocode', CGO_LDFLAGS_ALLOW: '-Wl,-z,now' };
   const { code, stderr } = await run(scope, 'go', ['build', '-o', program, source], { env, deadlineMs: BUILD_MS });
   assert.equal(code, 0, stderr);
@@ -62,7 +62,7 @@ async function notes(db: Client): Promise<string[]> {
   return (await db.query<{ text: string }>('SELECT text FROM note')).map(({ text }) => text).sort();
 }
 
-/** Three members, one after the other; each kind leads once, and the second leader is killed. */
+/** Starts three members in turn. Each kind is the leader once, and the second leader is killed. */
 async function play(t: Scope, mode: Mode, kinds: readonly [Kind, Kind, Kind]): Promise<void> {
   const folder = temporaryDirectory(t);
   const addresses: string[] = [];
@@ -76,13 +76,13 @@ async function play(t: Scope, mode: Mode, kinds: readonly [Kind, Kind, Kind]): P
   }
   const protection = mode === 'tls' ? { tls: CERTIFIED } : { dial: dialAs(CERTIFIED) };
   const cluster = administer({ servers: addresses, ...protection });
-  // Of two members a Go program is a spare, and nobody but the Go programs' own leader promotes it.
+  // In a cluster of two, a Go program is a spare, and only a Go leader promotes it automatically.
   const hasVoters = async (): Promise<boolean> => {
     const servers = await cluster.servers();
     const others = servers.filter(({ role }) => role !== 'voter');
-    // Another change may be in progress, because a node of ours becomes a voter by itself.
+    // Another change may be in progress, because our nodes become voters automatically.
     if (kinds[0] === 'ours') await Promise.allSettled(others.map(({ id }) => cluster.assign(id, 'voter')));
-    // A node that is embedded is ready before it has joined.
+    // An embedded node is ready before it has joined.
     return others.length === 0 && servers.length === kinds.length;
   };
   await until(hasVoters, 'three voters', START_MS);
@@ -99,7 +99,7 @@ async function play(t: Scope, mode: Mode, kinds: readonly [Kind, Kind, Kind]): P
   assert.equal((await cluster.leader()).address, second);
   members[1]!.signal('SIGKILL');
   await members[1]!.exited;
-  // Unlike a write, a read is repeated if its connection turns out to be dead.
+  // Unlike a write, a read is retried if its connection turns out to be dead.
   await notes(db);
   await db.exec("INSERT INTO note VALUES ('the second is dead')", [], { timeoutMs: START_MS });
   assert.notEqual((await cluster.leader()).address, second);

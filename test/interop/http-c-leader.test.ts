@@ -1,4 +1,4 @@
-/** HTTP on a node of ours while a C node leads, which cannot answer forwarded requests. */
+/** HTTP on our node while the leader is a C node, which cannot serve forwarded requests. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,7 +1,7 @@
 /**
- * A program that embeds a node behind its own HTTPS server, beside programs in Go: these ask for and grant an upgrade without
- * `Connection: Upgrade`, which Node's HTTP needs, so the few lines are spoken here. Arguments: address, directory, certificate,
- * authority, and the servers to join.
+ * An application that embeds a node behind its own HTTPS server, in a cluster with Go programs. Those request and accept an
+ * upgrade without `Connection: Upgrade`, which Node's HTTP requires, so this file implements the handshake itself. Arguments:
+ * address, directory, certificate, authority, and the servers to join.
  */
 
 import { readFileSync } from 'node:fs';
@@ -30,7 +30,7 @@ export function dialAs(certified: Certified) {
       });
       signal.addEventListener('abort', () => stream.destroy(), { once: true });
       stream.once('error', reject);
-      // dqlite's servers never speak first, so nothing follows the answer.
+      // dqlite servers never send first, so no data follows the response.
       stream.once('data', (answer: Buffer) => {
         stream.pause();
         const text = answer.toString('latin1');

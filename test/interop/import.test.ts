@@ -24,7 +24,7 @@ async function sqlite3(scope: Scope, file: string, sql: string): Promise<string>
   return stdout;
 }
 
-/** What is in a database, to the last value: its dump and what a dump does not show, in no particular order. */
+/** The complete contents of a database, in no particular order: its dump, and what a dump omits. */
 async function contentOf(scope: Scope, file: string): Promise<string[]> {
   assert.equal(await sqlite3(scope, file, 'PRAGMA integrity_check;'), 'ok\n');
   const dump = await sqlite3(scope, file, '.dump\n');

@@ -87,8 +87,8 @@ describe('@libsql/client on three nodes', { timeout: 120_000 }, () => {
     const leader = await cluster.leader();
     await leader.server.kill();
     gone.add((await httpAddresses(cluster))[cluster.members.indexOf(leader)]!);
-    // Once there is another leader, the nodes know that their connections to the old one are closed. On one of these, nobody
-    // could know the outcome of a request.
+    // Once there is a new leader, the nodes know that their connections to the old one are closed. A request on one of those
+    // would have an unknown outcome.
     await cluster.leader();
     await assert.rejects(transaction.execute('INSERT INTO t VALUES (1)'), error => codeOf(error) === 'STREAM_EXPIRED');
     await db.execute('INSERT INTO t VALUES (2)');
@@ -134,7 +134,7 @@ test("a custom fetch lets a client read from any node's replica with read-your-w
 /** Nodes that the balancer knows to be dead. */
 const gone = new Set<string>();
 
-/** A client each of whose requests goes to the next node. */
+/** A client that sends its requests to the nodes in round-robin order. */
 async function balanced(t: TestContext, cluster: ServedCluster): Promise<LibsqlClient> {
   const addresses = await httpAddresses(cluster);
   let turn = 0;

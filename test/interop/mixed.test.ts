@@ -1,4 +1,4 @@
-/** Clusters of C nodes and nodes of ours: whoever leads, whoever joins, all hold the same. */
+/** Mixed clusters of C nodes and our nodes. All members have the same data, whichever kind leads or joins. */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
@@ -22,7 +22,7 @@ import { until, within } from '../support/wait.ts';
 
 before(() => needPrograms('dqlite', 'dqlite-demo', 'sqlite3'));
 
-/** Adds a row that says who led. */
+/** Adds a row that names the leader. */
 async function write(db: Client, note: string): Promise<void> {
   await db.exec('INSERT INTO note (text) VALUES (?)', [note]);
 }
@@ -33,7 +33,7 @@ async function noted(db: Client): Promise<unknown[]> {
 
 /** The election timeouts of the C nodes are 3 s. */
 const JOIN_MS = 60_000;
-/** Small, so that members that come later need one. */
+/** Small values, so that members that join later need a snapshot. */
 const SNAPSHOTS = ['--snapshot-threshold', '32', '--snapshot-trailing', '16'];
 const NOTE = 'CREATE TABLE note (id INTEGER PRIMARY KEY, text TEXT)';
 
@@ -78,7 +78,7 @@ test('in a mixed cluster, only dqlite-node members get page deltas, and all memb
   await writeTo(second);
   await cluster.transfer(second);
   await writeTo(first);
-  // A C node takes the place of a member that has received deltas.
+  // A C node replaces a member that has received deltas.
   await cluster.exchange(first);
   await write(db, 'two C nodes follow');
   await cluster.sameEverywhere('x.db');
@@ -196,7 +196,7 @@ test('a C node that joins after databases have shrunk gets intact data and keeps
   await db.exec('DELETE FROM t WHERE id > 2');
   await db.exec('VACUUM');
   await db.exec('PRAGMA user_version = 7');
-  // Once as the leader that did it, and once as one that finds it in its log.
+  // Once with the leader that shrank the database, and once with a leader that finds that entry in its log.
   const first = await cluster.join('c');
   assert.match(leader.process.child.stderr, /a snapshot is being sent/);
   await cluster.sameEverywhere('x.db');
@@ -211,7 +211,7 @@ test('a C node that joins after databases have shrunk gets intact data and keeps
     /cannot shrink databases/,
   );
   await cluster.sameEverywhere('x.db');
-  // Its checkpoint comes, and its snapshot, which it would refuse if the file did not have the size that page 1 says.
+  // The C node checkpoints and takes a snapshot, which would fail if the file size did not match page 1.
   await cluster.transfer(c);
   for (let row = 0; row < 1100; row++) await db.exec('UPDATE t SET bytes = randomblob(5000) WHERE id = 1');
   const late = await cluster.join('ours');
@@ -230,14 +230,14 @@ test('a leader that is unaware it was deposed does not answer reads', async t =>
   await db.exec('INSERT INTO t VALUES (1)');
   await cluster.sameEverywhere('x.db');
 
-  // Past the proxy: what follows is about the other members.
+  // Bypass the proxy, so that the following fault affects only the other members.
   const near = (ours.process as ServedNode).address;
   const reader = await Connection.open(near, 'x.db');
   assert.deepEqual(await reader.query('SELECT v FROM t'), [[1]]);
   const witness = await Connection.connect(near);
   const request: WireRequest = { kind: 'transfer', id: await cluster.idOf(c) };
 
-  // It asks C to take over, and hears nothing of what comes of it.
+  // Our node transfers leadership to the C node, and does not learn the outcome.
   proxy.hold();
   witness.send(request);
   const others = await cluster.client('x.db', [c.address]);
@@ -267,7 +267,7 @@ test('leases are disabled with C nodes, so a leader that cannot reach them does 
   const near = (ours.process as ServedNode).address;
   const reader = await Connection.open(near, 'x.db');
   const watcher = await Connection.connect(near);
-  // A lease would still be fresh.
+  // A lease would still be valid.
   for (let i = 0; i < 3; i++) assert.deepEqual(await reader.query('SELECT v FROM t'), []);
   proxy.hold();
   let isAnswered = false;
@@ -313,7 +313,7 @@ test("in a cluster, C dqlite and dqlite-node can each take over the other's data
   const nowOurs = await cluster.exchange(c!);
   await write(db, 'after');
   await cluster.sameEverywhere('x.db');
-  // Both are whole members: they lead as well.
+  // Both are full members, so they can also become the leader.
   await cluster.transfer(nowC);
   await write(db, 'C leads');
   await cluster.transfer(nowOurs);

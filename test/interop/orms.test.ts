@@ -10,7 +10,7 @@ import { blocksOf } from '../support/docs/readme.ts';
 import { temporaryDirectory } from '../support/temporary.ts';
 
 const DEADLINE_MS = 120_000;
-/** After this time over HTTP, the node has forgotten idle streams. */
+/** After this time, the node has dropped idle HTTP streams. */
 const SILENCE_MS = 11_000;
 
 describe('ORMs on three nodes', { timeout: 300_000 }, () => {

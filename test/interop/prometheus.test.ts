@@ -1,4 +1,4 @@
-/** Prometheus and its tool understand the figures of a node, the alerts and the queries of the dashboard. */
+/** Prometheus and promtool accept a node's metrics, the alerts and the dashboard's queries. */
 
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';

@@ -18,7 +18,7 @@ test('one of three C nodes is recovered as a single-node cluster, under C dqlite
   const address = `127.0.0.1:${await freePort()}`;
   const directory = dataFolder(base, address);
   cpSync(copyOf(t, 'three-node-clean/node1'), directory, { recursive: true });
-  // The application layer's own files: whoever moves a node to another address changes them too.
+  // These files belong to the application layer. An operator who moves a node to another address updates them too.
   const info = path.join(directory, 'info.yaml');
   writeFileSync(info, readFileSync(info, 'utf8').replace('127.0.0.1:29001', address));
   writeFileSync(path.join(directory, 'cluster.yaml'), `- Address: ${address}\n  ID: ${FOUNDER_ID}\n  Role: 0\n`);

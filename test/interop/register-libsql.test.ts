@@ -1,4 +1,4 @@
-/** `@libsql/client` on a `file:` URL gives the same results for a replicated file as for a local one. */
+/** `@libsql/client` on a `file:` URL returns the same results for a replicated file as for a local one. */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';

@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../support/temporary.ts';
 
 const DEADLINE_MS = 120_000;
 
-/** The packages `bun` and `deno` bring their programs in a package for this platform. */
+/** The packages `bun` and `deno` ship their binaries in platform-specific packages. */
 const RUNTIMES = {
   Bun: { scope: '@oven', program: 'bin/bun', args: ['--no-install'] },
   Deno: { scope: '@deno', program: 'deno', args: ['run', '--allow-all', '--no-remote'] },

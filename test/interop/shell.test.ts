@@ -14,7 +14,7 @@ import { Connection } from '../support/client/connection.ts';
 
 before(() => needPrograms('dqlite', 'dqlite-demo', 'sqlite3'));
 
-/** One cluster and one folder, in which the dumps arrive. */
+/** One cluster, and one directory for the dumps. */
 class Desk {
   readonly #scope: Scope;
   readonly #address: string;
@@ -26,7 +26,7 @@ class Desk {
     this.#folder = temporaryDirectory(scope);
   }
 
-  /** Plays a case: the command, then its input. */
+  /** Runs a case: the command, then its input. */
   async play([command = '', ...input]: readonly string[]): Promise<string> {
     const lines = input.map(line => `${line.replaceAll('<address>', this.#address)}\n`).join('');
     const [program, ...rest] = command.split(' ');
@@ -40,7 +40,7 @@ class Desk {
   }
 }
 
-/** Options one by one, the database, and what follows as one argument. */
+/** Returns each option, the database, and the remaining words as one argument. */
 function shellArguments(words: readonly string[]): string[] {
   const database = words.findIndex(word => word.endsWith('.db'));
   const command = words.slice(database + 1).join(' ');
@@ -80,7 +80,7 @@ test('.reconfigure changes the address in a dqlite-node data directory', async t
   const { stdout } = await dqliteShell(t, ['-s', after, 'x.db'], `.reconfigure ${directory} ${file}\n`);
   assert.match(stdout, /OK/);
 
-  // The configuration that it appends has term 1, whatever came before (raft and disk spec section 6.14).
+  // The configuration that it appends has term 1, regardless of earlier terms (raft and disk spec section 6.14).
   const second = await serve(t, { directory, id: FOUNDER_ID, address: after });
   const again = await Connection.open(after, 'x.db');
   assert.deepEqual(await again.values('SELECT count(*) FROM t'), [[20n]]);

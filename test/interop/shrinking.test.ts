@@ -23,7 +23,7 @@ const PAGES = 'INSERT INTO t (b) VALUES (zeroblob(400000))';
 
 before(() => needPrograms('gcc'));
 
-/** What makes a database smaller, each in a database of its own, after `PAGES` was run. */
+/** Ways to shrink a database. Each runs in a separate database, after `PAGES`. */
 const WAYS: Readonly<Record<string, { readonly first?: readonly string[]; readonly last: readonly string[] }>> = {
   vacuum: { last: ['DELETE FROM t', 'VACUUM'] },
   'auto-vacuum': { first: ['PRAGMA auto_vacuum = 1', 'VACUUM'], last: ['DELETE FROM t'] },
@@ -60,7 +60,7 @@ function newestSnapshot(directory: string): number {
   return Math.max(0, ...names.map(name => (name?.kind === 'snapshot' ? name.index : 0)));
 }
 
-/** Whether `inspect` lets C dqlite have the directory. */
+/** Whether `inspect` reports that C dqlite can use the directory. */
 async function mayReturn(t: TestContext, directory: string): Promise<boolean> {
   const { code, stdout } = await dqliteNode(t, 'inspect', directory);
   assert.equal(code, 0, stdout);
@@ -103,7 +103,7 @@ test('C dqlite runs on a directory after dqlite-node logged a multi-part transac
   await killed.kill();
   assert.ok(!(await mayReturn(t, directory)));
 
-  // C dqlite does not take the parts for something else: it refuses to start, and leaves the log as it is.
+  // C dqlite does not misinterpret the parts: it fails to start, and leaves the log unchanged.
   const refusing = new Child(t, program, [directory, '1', address, String(THRESHOLD)]);
   assert.equal((await refusing.end(DEADLINE_MS)).code, 1);
   await (await serve(t, { directory, address })).stop();

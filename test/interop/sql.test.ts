@@ -1,4 +1,4 @@
-/** Our shell on a C node: the transcript of test/cli, and at a terminal, which `script` gives it. */
+/** Our shell against a C node: the transcript of test/cli, and an interactive session in a terminal that `script` provides. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -34,7 +34,7 @@ test('the SQL shell produces the same output against C dqlite and dqlite-node', 
   });
 });
 
-/** The shell at a terminal. What it prints has the terminal's control sequences in it. */
+/** The shell in a terminal. Its output includes control sequences. */
 class Terminal {
   readonly #child: Child;
   #seen = 0;
@@ -50,7 +50,7 @@ class Terminal {
     this.#child.process.stdin.write(keys);
   }
 
-  /** Waits for a text in what was printed since the last one that was waited for. */
+  /** Waits for a string in the output that follows the previous match. */
   async sees(text: string): Promise<void> {
     await until(
       () => this.#child.stdout.includes(text, this.#seen),
@@ -77,7 +77,7 @@ test('the interactive shell supports prompts, multi-line statements, history, Ct
   first.type("'two' AS b;\r");
   await first.sees('│ one');
   await first.sees('dqlite> ');
-  // While a statement runs, Ctrl-C stops it, and the connection is as it was.
+  // Ctrl-C cancels a running statement, and leaves the connection's state unchanged.
   first.type('BEGIN; CREATE TABLE t (a);\r');
   await first.sees('dqlite*> ');
   first.type('ROLLBACK; CREATE TABLE t (a);\r');
@@ -90,7 +90,7 @@ test('the interactive shell supports prompts, multi-line statements, history, Ct
   first.type('INSERT INTO t VALUES (1), (2);\r');
   await first.sees('(2 rows changed)');
   await first.sees('dqlite> ');
-  // At the prompt it drops what was typed.
+  // At the prompt, Ctrl-C discards the input.
   first.type('SELECT nonsense\r');
   await first.sees('...> ');
   first.type('more nonsense\x03');
@@ -99,12 +99,12 @@ test('the interactive shell supports prompts, multi-line statements, history, Ct
   first.type('SELECT a FROM t WHERE a > 2;\r');
   await first.sees('(no rows)');
   await first.sees('dqlite> ');
-  // An error points at its place and ends nothing; what would colour the screen is shown.
+  // An error shows its position and does not end the session. Color escape sequences are displayed, not interpreted.
   first.type("SELEC 1; SELECT char(27) || '[31m';\r");
   await first.sees('^^^^^');
   first.type("SELECT char(27) || '[31m' AS c;\r");
   await first.sees('│ ^[[31m │');
-  // The server restarts: a transaction is gone, and the shell goes on with a new connection.
+  // The server restarts. The transaction is lost, and the shell continues with a new connection.
   first.type('BEGIN; SELECT count(*) AS before FROM t;\r');
   await first.sees('dqlite*> ');
   await node.kill();

@@ -1,4 +1,4 @@
-/** `dqlite-node status` of clusters with C nodes, which do not tell how far they are. */
+/** `dqlite-node status` for clusters with C nodes, which do not report their replication progress. */
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';

@@ -1,4 +1,4 @@
-/** A C leader has another version of SQLite and takes no files, so even a whole database is restored by SQL. */
+/** A C leader has a different SQLite version and accepts no file uploads, so even a whole database is restored with SQL. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

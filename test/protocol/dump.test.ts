@@ -14,14 +14,14 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start();
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => server.host.files.release());
 after(() => server.close());
 
 const dump = (name: string | Uint8Array) =>
   ({ kind: 'dump', name: typeof name === 'string' ? encodeUtf8(name) : name }) as const;
 
-/** The next answer, which is to a DUMP. */
+/** Reads the next response, which belongs to a DUMP. */
 async function received(connection: Connection): Promise<readonly DumpedFile[]> {
   const response = await connection.response();
   assert.ok(response.kind === 'files');
@@ -36,7 +36,7 @@ function files(connection: Connection, name: string | Uint8Array): Promise<reado
   return received(connection);
 }
 
-/** Rows of a query on a database file, by SQLite as its authors ship it. */
+/** Runs a query on a database file with stock SQLite, and returns the rows. */
 async function queryFile(content: Uint8Array, sql: string): Promise<unknown[]> {
   const { oo1, capi, wasm } = await init();
   const bytes = Uint8Array.from(content);
@@ -104,7 +104,7 @@ test('dumps an empty database and unusual names, and rejects unknown names', asy
   assert.equal(second!.name.length, 515);
 });
 
-/** A database that a connection does not take at once. */
+/** Creates a database that is larger than a connection's buffers. */
 async function large(name: string): Promise<Connection> {
   const connection = await server.connect(name);
   await connection.exec('CREATE TABLE t (a)');
@@ -112,13 +112,13 @@ async function large(name: string): Promise<Connection> {
   return connection;
 }
 
-/** Asks for a dump and takes nothing of it. Resolves when the server cannot send more. */
+/** Requests a dump without reading it. Resolves when the server cannot send more. */
 async function startDump(name: string): Promise<Connection> {
   const reader = await server.raw();
   reader.pause();
   reader.send(dump(name));
   const { store } = server.database(name);
-  // Something is sent, but not all: the pages are pinned.
+  // Only part of the dump has been sent, so the pages are pinned.
   await turns(50);
   assert.ok(store.size * 4096 > 8_000_000);
   return reader;
@@ -171,7 +171,7 @@ test('an unread dump is aborted when old versions use too much memory', async t 
   await connection.exec('DELETE FROM t; VACUUM');
   const { store } = own.database('app');
   assert.ok(store.retainedImages > 1000);
-  // One read is ended a second.
+  // The node terminates one read per second.
   for (let i = 0; i < 3; i++) own.host.clock.leap(5000);
   await until(() => store.retainedImages === 0, 'old versions recycled');
   reader.resume();
@@ -188,7 +188,7 @@ test('a dump completes even if its database is deleted and closed meanwhile', as
   await connection.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
   connection.close();
   await until(() => !server.engine.databases.has('deleted') || server.database('deleted').sessions.size === 0, 'left');
-  // Somebody else's pages must not show up in the dump.
+  // Pages of another database must not appear in the dump.
   const other = await server.connect('others');
   await other.exec('CREATE TABLE secret (a)');
   for (let i = 0; i < 8; i++) await other.exec('INSERT INTO secret VALUES (randomblob(1000000))');

@@ -1,4 +1,4 @@
-/** FOLLOW: a copy of a database for another process of the machine, and each change of it. */
+/** FOLLOW sends a database and each of its changes to another process on the same machine. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -20,7 +20,7 @@ before(async () => {
 
 after(() => node.close());
 
-/** The pages as they have arrived. */
+/** The pages received so far. */
 class Copy {
   readonly pages = new Map<number, string>();
   size = 0;
@@ -48,7 +48,7 @@ class Copy {
     this.hasEnded = true;
   };
 
-  /** Whether it has what is committed. */
+  /** Whether it matches the committed database. */
   isSame(): boolean {
     const { store } = node.database('app');
     if (this.size !== store.size) return false;

@@ -1,4 +1,4 @@
-/** Hostile clients by seed (`../support/fuzzer.ts`): the same every time, and others each time. */
+/** Hostile clients (`../support/fuzzer.ts`), with both fixed and fresh seeds. */
 
 import { test } from 'node:test';
 import { freshSeed } from '../support/fresh-seed.ts';

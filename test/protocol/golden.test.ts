@@ -1,6 +1,6 @@
 /**
- * The worked examples of the wire spec (section 8), asked again of a running node: the answers are the reference's,
- * byte for byte, but where the reference garbles them.
+ * Replays the worked examples of the wire spec (section 8) against a running node. The responses match the reference byte for
+ * byte, except where the reference garbles them.
  */
 
 import assert from 'node:assert/strict';
@@ -12,12 +12,12 @@ import { NODE_ADDRESS, NODE_ID, TestNode } from '../support/cluster/node.ts';
 let server: TestNode;
 before(async () => {
   server = await TestNode.start();
-  // Rows that take long are sent in smaller parts.
+  // Slow rows would be sent in smaller parts.
   server.host.clock.freeze();
 });
 after(() => server.close());
 
-/** Examples that are shown elsewhere. */
+/** Examples that other test files cover. */
 const elsewhere: Readonly<Record<string, string>> = {
   connect: 'peers.test.ts',
   'failure-behind-rows': 'query.test.ts: ours is clean',
@@ -43,7 +43,7 @@ async function expectShown(connection: Connection, dump: Dump): Promise<void> {
   }
 }
 
-/** Sends what the client of an example sent, and compares what comes back. `count`: as many dumps as are asked. */
+/** Sends an example's requests, and compares the responses. `count` limits the number of dumps to replay. */
 async function replay(connection: Connection, name: string, count = Infinity): Promise<void> {
   for (const dump of readDumps(name).slice(0, count)) {
     if (dump.fromClient) connection.write(bytesOf(dump));
@@ -51,7 +51,7 @@ async function replay(connection: Connection, name: string, count = Infinity): P
   }
 }
 
-/** One connection lives through the examples as the captured one did; others need a database of their own. */
+/** One connection runs through the examples, as in the capture. Others need a separate database. */
 test('LEADER, CLIENT, OPEN, PREPARE, EXEC, QUERY, FINALIZE and EXEC_SQL match the captured session', async () => {
   const connection = await server.raw();
   await replay(connection, 'leader', 2);

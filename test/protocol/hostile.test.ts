@@ -1,7 +1,4 @@
-/**
- * Clients that mean no good: bytes that are no protocol, requests without measure (wire spec sections 1.5 and 10.1,
- * design rules, "Limits").
- */
+/** Malicious clients: malformed bytes and excessive requests (wire spec sections 1.5 and 10.1, design rules, "Limits"). */
 
 import assert from 'node:assert/strict';
 import net from 'node:net';
@@ -36,7 +33,7 @@ afterEach(() => {
 });
 after(() => server.close());
 
-/** Somebody who has nothing to do with it is served. */
+/** Checks that an unrelated client is still served. */
 async function expectUnharmed(node = server): Promise<void> {
   const other = await node.connect('unharmed', { deadlineMs: 3000 });
   await other.exec('CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)');
@@ -97,7 +94,7 @@ test('garbage input closes its connection without harming the node', async () =>
       const connection = await server.raw({ version });
       connection.write(input);
       connection.half();
-      // Whatever it says: it ends, soon.
+      // Whatever the server sends, it must close the connection soon.
       for (;;) {
         try {
           await connection.next(3000);
@@ -144,7 +141,7 @@ test('a connection survives all of the requests that are unsafe to send to C dql
   await refused({ kind: 'assign', id: 1n, role: 7 });
   await refused({ kind: 'remove', id: 0x2dc171858c3155ben });
   for (const role of [1, 2]) await refused({ kind: 'assign', id: 0x2dc171858c3155ben, role });
-  // Names that are beginnings of each other.
+  // Names that are prefixes of each other.
   for (const [index, name] of ['n', 'ne', 'nev', 'neve'].entries()) {
     const other = await server.connect(name);
     await other.exec('CREATE TABLE own (a)');
@@ -161,13 +158,13 @@ test('unfinished requests use bounded memory and do not block small requests', a
   const hogs = [await own.raw(), await own.raw()];
   hogs[0]!.write(partial);
   hogs[1]!.write(partial);
-  // One of them is told; the other one keeps what it has.
+  // One of them gets an error, and the other keeps its memory.
   await until(() => hogs.some(({ arrived }) => arrived > 0), 'a refusal');
   const refused = hogs.find(({ arrived }) => arrived > 0)!;
   await fails(refused.response(), 18, /exceed the memory limit/);
   await refused.ended();
   for (let i = 0; i < 20; i++) await expectUnharmed(own);
-  // Whoever needs the memory gets it from a client that has sent next to nothing for ten seconds.
+  // When memory is needed, the node reclaims it from a client that has sent almost nothing for ten seconds.
   own.host.clock.leap(10_000);
   const whole = message(requestType.querySql, Buffer.concat([words(0), text(`SELECT 1 --${'x'.repeat(1.5 * MIB)}`)]));
   const connection = await own.connect('after');
@@ -188,7 +185,7 @@ test('large requests hold memory until their responses are read, but a stalled c
   await until(() => own.host.net.pendingBytes > 0, 'a full socket');
   refused!.send(requests.querySql(`SELECT 1 ${padding}`));
   await fails(refused!.response(), 18, /exceed the memory limit/);
-  // At first the kernel may still take bytes for the slow client: then its ten seconds begin anew.
+  // At first the kernel may still accept bytes for the slow client, which restarts its ten seconds.
   await until(async () => {
     own.host.clock.leap(10_000);
     const client = await own.connect('memory');
@@ -207,7 +204,7 @@ test('connections over the limit get an error, and a disconnect frees a slot', a
   await own.connectionCount(5);
   served[0]!.close();
   await own.connectionCount(4);
-  // Those that were refused and stay do not count.
+  // Rejected connections that stay open do not count.
   const next = await own.connect('limit');
   assert.equal(await next.value('SELECT 1'), 1);
   await fails((await own.raw()).call(requests.leader), 5, /maxConnections/);
@@ -257,7 +254,7 @@ test('the node closes a lingering connection once its responses are delivered, b
     await new Promise<void>(resolve => socket.write(Buffer.concat([words(1), bytes]), () => resolve()));
     return socket;
   };
-  // More than it may send, and rows that nobody takes behind the end of a stream.
+  // One client sends an oversized request. The other half-closes and never reads its rows.
   const tooMuch = await open(message(requestType.querySql, Buffer.alloc(0), { words: MIB }));
   const deaf = await open(encoded(requests.open('linger'), requests.querySql('SELECT zeroblob(20000000)')));
   deaf.end();
@@ -303,7 +300,7 @@ test('a peer connection is accepted at the client limit without displacing a cli
 });
 
 test('a client that sends requests without reading responses is paused, and memory stays bounded', async () => {
-  // On a busy machine a time slice could end before the end of a result, which would then come in a message of its own.
+  // On a busy machine, a time slice could expire before the end of a result, which would then arrive in a separate message.
   server.host.clock.freeze();
   const connection = await server.connect('deaf');
   const other = await server.connect('deaf');
@@ -312,7 +309,7 @@ test('a client that sends requests without reading responses is paused, and memo
   const count = 20_000;
   const burst = Buffer.concat(Array.from({ length: count }, () => encoded(requests.querySql('SELECT zeroblob(2000)'))));
   connection.write(burst);
-  // 40 MB of answers were asked for.
+  // The client has requested 40 MB of responses.
   const { net: watched } = server.host;
   let most = 0;
   for (let i = 0; i < 300; i++) {
@@ -362,7 +359,7 @@ test('a slow reader of a large result buffers only one chunk and blocks no write
 test('a stalled reader of small chunks gets the rest when it resumes', async () => {
   const connection = await server.connect('pieces');
   connection.pause();
-  // Rows seem to take so long that each piece is a few kilobytes.
+  // The fast clock makes rows seem so slow that each part has only a few kilobytes.
   server.host.clock.hurry(20);
   const count = 15_000;
   const sql = `WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT ${count}) SELECT x, zeroblob(500) FROM c`;

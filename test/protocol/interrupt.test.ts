@@ -1,4 +1,4 @@
-/** INTERRUPT: one EMPTY for each, in place of an answer that was stopped or after one that was not (wire spec section 5.9). */
+/** Each INTERRUPT gets one EMPTY, which replaces an interrupted response or follows a completed one (wire spec section 5.9). */
 
 import assert from 'node:assert/strict';
 import { after, afterEach, before, test } from 'node:test';
@@ -11,7 +11,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ engine: { busyTimeoutMs: 1e9 } });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => server.host.files.release());
 after(() => server.close());
 
@@ -29,7 +29,7 @@ const values = async (connection: Connection): Promise<unknown[]> =>
 const MANY =
   'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c LIMIT 200000) SELECT x, zeroblob(200) FROM c';
 
-/** The connection is in step: the next answer is to the next request. */
+/** Checks that the connection is in sync: the next response belongs to the next request. */
 async function expectInStep(client: Connection): Promise<void> {
   const server = await client.call(requests.leader);
   assert.ok(server.kind === 'server' && server.id === NODE_ID);
@@ -63,7 +63,7 @@ test('INTERRUPT removes a write that waits for the lock', async () => {
     requests.execSql('BEGIN IMMEDIATE'),
   ];
   for (const request of queued) {
-    // In one write, and later.
+    // Send INTERRUPT in the same write as the request, and then separately.
     client.send(request, requests.interrupt);
     await client.empty();
     client.send(request);

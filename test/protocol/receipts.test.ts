@@ -1,4 +1,4 @@
-/** SESSION, TAG and OUTCOME on one node. `test/simulation/lost-responses.test.ts` has changes of the leader. */
+/** SESSION, TAG and OUTCOME on one node. `test/simulation/lost-responses.test.ts` covers leader changes. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -35,7 +35,7 @@ test('a request that a receipt lookup reports as absent cannot commit afterwards
   const owner = await node.connect('fenced');
   await owner.call({ kind: 'session', options: sessionOption.keepsIdleLock, lastInsertId: 0n, changes: 0 });
   assert.equal(await stateOf(), outcomeState.absent);
-  // The request was still in the network.
+  // The request was still in flight.
   await fails(client.exec('INSERT INTO t VALUES (1)'), 12, /no database opened/);
   assert.deepEqual(await owner.query('SELECT * FROM t'), []);
 });

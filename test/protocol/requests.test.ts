@@ -12,7 +12,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ failureDomain: 42n });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => server.host.files.release());
 after(() => server.close());
 
@@ -101,7 +101,7 @@ test('a database name can consist of any bytes and be up to 511 bytes long', asy
   ];
   const connection = await server.raw();
   for (const [name, why] of refused) await fails(connection.open(name), 14, why);
-  // Nothing was opened: the connection can still have its database.
+  // Nothing was opened, so the connection can still open a database.
   await connection.open('after refusals');
 });
 
@@ -123,7 +123,7 @@ test('database requests require an open database with ID 0', async () => {
     await fails(connection.call({ ...request, database: 1 } as WireRequest), 12, 'no database opened');
     await fails(connection.call({ ...request, database: 0xffffffff } as WireRequest), 12, 'no database opened');
   }
-  // Numbers of 64 bits are not cut to 32.
+  // 64-bit numbers are not truncated to 32 bits.
   connection.write(message(requestType.querySql, Buffer.concat([words(2n ** 32n), text('SELECT 1')])));
   await fails(connection.response(), 12, 'no database opened');
 });
@@ -168,7 +168,7 @@ test('invalid membership requests return the expected errors and change nothing'
     [{ kind: 'add', id: 0n, address: 'zero:1' }, 1, 'server ID is not valid'],
     [{ kind: 'assign', id: 99n, role: 1 }, 1, 'Resource not found'],
     [{ kind: 'assign', id: NODE_ID, role: 0 }, 1, 'server role is not valid'],
-    // The old PROMOTE: voter.
+    // The legacy PROMOTE request implies the voter role.
     [{ kind: 'assign', id: NODE_ID, role: undefined }, 1, 'server role is not valid'],
     [{ kind: 'assign', id: NODE_ID, role: 3 }, 1, 'server role is not valid'],
     [{ kind: 'assign', id: NODE_ID, role: 2 ** 40 }, 1, 'server role is not valid'],
@@ -177,7 +177,7 @@ test('invalid membership requests return the expected errors and change nothing'
     [{ kind: 'transfer', id: 0n }, 1, 'Resource not found'],
     [{ kind: 'transfer', id: NODE_ID }, 1, 'server ID is not valid'],
     [{ kind: 'transfer', id: 99n }, 1, 'server ID is not valid'],
-    // C dqlite lets this pass, and the cluster is dead.
+    // C dqlite allows this, which makes the cluster unusable.
     [{ kind: 'remove', id: NODE_ID }, 1, /the last voter/],
     [{ kind: 'assign', id: NODE_ID, role: 1 }, 1, /the last voter/],
     [{ kind: 'assign', id: NODE_ID, role: 2 }, 1, /the last voter/],

@@ -12,7 +12,7 @@ let server: TestNode;
 let connection: Connection;
 before(async () => {
   server = await TestNode.start();
-  // Rows that take long are sent in smaller parts: how long does not matter here.
+  // Slow rows would be sent in smaller parts, and timing is not tested here.
   server.host.clock.freeze();
   connection = await server.connect('rows');
 });
@@ -27,7 +27,7 @@ async function parts(sql: string): Promise<Message[]> {
   return connection.parts();
 }
 
-/** What is checked in every result: header, preamble, one marker at the end, the right one. */
+/** Checks a result's headers and preambles, and that each message ends with exactly one correct marker. */
 function check(messages: readonly Message[]): void {
   const preambles = new Set<string>();
   for (const [index, { type, schema, extra, body }] of messages.entries()) {
@@ -40,7 +40,7 @@ function check(messages: readonly Message[]): void {
   assert.equal(preambles.size, 1, 'every part repeats the columns');
 }
 
-/** Sizes of the messages that the C server makes of `count` rows of `rowSize` bytes after a preamble. */
+/** Returns the sizes of the messages that the C server sends for a preamble and `count` rows of `rowSize` bytes. */
 function sizesInC(count: number, preambleSize: number, rowSize: number): number[] {
   const sizes: number[] = [];
   let size = 8 + preambleSize;
@@ -108,7 +108,7 @@ test('a row that exceeds the usual ROWS message size is sent in one message', as
 });
 
 test('a ROWS message holds at least one row, even if the column names alone fill it', async () => {
-  // C servers send parts without rows for ever.
+  // C servers send empty parts forever.
   const name = 'n'.repeat(4200);
   const messages = await parts(counting(3, `x AS "${name}"`));
   check(messages);
@@ -164,7 +164,7 @@ test('rows larger than the limit end the result with a failure', async () => {
   await fails(limited.query('SELECT zeroblob(20000)'), 18, /larger than 10000 bytes/);
   await limited.exec('CREATE TABLE t (a); BEGIN; INSERT INTO t VALUES (zeroblob(20000))');
   await fails(limited.query('SELECT a FROM t'), 18, /larger than 10000 bytes/);
-  // The transaction goes on.
+  // The transaction stays open.
   await limited.exec('COMMIT');
   assert.equal(await limited.value('SELECT length(a) FROM t'), 20_000);
   await own.close();

@@ -1,4 +1,4 @@
-/** What pragmas report and what is refused (wire spec sections 6.1, 6.2 and 5.12). */
+/** What pragmas report, and what is rejected (wire spec sections 6.1, 6.2 and 5.12). */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -151,7 +151,7 @@ test('temporary tables are private and do not block other writers', async () => 
   assert.equal(await connection.value('SELECT count(*) FROM x'), 2);
   await fails(other.query('SELECT * FROM x'), 1, 'no such table: x');
   assert.equal(server.node.metrics().commitIndex, before + 1, 'only the replicated table was replicated');
-  // What such a client reads is committed state as for everybody.
+  // Such a client reads committed state, like any other.
   assert.deepEqual(await connection.query('SELECT t.a, count(*) FROM t, x'), [[1, 2]]);
 });
 
@@ -262,7 +262,7 @@ test('PRAGMA delete_database empties the database for everyone', async () => {
   await reader.exec('COMMIT');
   await fails(reader.query('SELECT * FROM t'), 1, 'no such table: t');
 
-  // The database can be used on.
+  // The database is still usable.
   await other.exec('CREATE TABLE u (b); INSERT INTO u VALUES (7)');
   assert.equal(await connection.value('SELECT b FROM u'), 7);
   assert.equal(await connection.value('PRAGMA integrity_check'), 'ok');

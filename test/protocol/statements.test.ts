@@ -122,7 +122,7 @@ test('in schema 1, the STMT response contains the offset of the next statement',
     ['PRAGMA user_version; SELECT 1', 20],
   ];
   for (const [sql, tail] of cases) assert.equal(await tailOf(connection, sql), tail, sql);
-  // A script is walked by preparing it again from there.
+  // A client steps through a script by preparing again from that offset.
   const script = 'SELECT 1; INSERT INTO t VALUES (2);; SELECT 3 -- end';
   const statements: string[] = [];
   let offset = 0;
@@ -219,12 +219,12 @@ test('EXEC rejects a write with RETURNING and rolls it back', async () => {
     assert.equal(server.database(name).lock.owner, undefined);
     assert.deepEqual(await connection.query('SELECT a FROM t'), [[1]]);
   }
-  // In a transaction, only the statement is taken back.
+  // In a transaction, only the statement is rolled back.
   await connection.exec('BEGIN; INSERT INTO t VALUES (3)');
   for (const sql of refused) await fails(connection.exec(sql), 1, ROWS_FROM_EXEC);
   await connection.exec('COMMIT');
   assert.deepEqual(await connection.query('SELECT a FROM t'), [[1], [3]]);
-  // No row is returned: nothing to refuse.
+  // No row is returned, so the statement is not rejected.
   await connection.exec('DELETE FROM t WHERE a > 100 RETURNING a');
 });
 
@@ -268,7 +268,7 @@ test('a deferred foreign key violation fails a statement with RETURNING like any
   );
   await fails(connection.exec('INSERT INTO c VALUES (1)'), 787, 'FOREIGN KEY constraint failed');
   await fails(connection.query('INSERT INTO c VALUES (1) RETURNING a'), 787, 'FOREIGN KEY constraint failed');
-  // OR FAIL commits what came before the row that failed: it is the commit that fails in the end.
+  // OR FAIL commits the rows before the failing one, so the final error comes from the commit.
   await connection.exec('CREATE TABLE d (a NOT NULL REFERENCES p DEFERRABLE INITIALLY DEFERRED)');
   for (const sql of [
     'INSERT OR FAIL INTO d VALUES (1), (NULL)',
@@ -325,7 +325,7 @@ test('a 64-bit rowid is not rounded', async () => {
 
 test('a prepared read that has become a write runs as a write', async () => {
   const [client, other] = (await server.connectMany('kinds', 2)) as [Connection, Connection];
-  // State of its own, so that all of its statements are compiled on its own connection.
+  // Connection state forces all of its statements onto a dedicated connection.
   await client.query('PRAGMA case_sensitive_like=1');
   const create = 'CREATE TABLE IF NOT EXISTS t (a)';
   const counters = 'SELECT changes(), total_changes()';
@@ -340,7 +340,7 @@ test('a prepared read that has become a write runs as a write', async () => {
   await client.exec(create);
   await client.exec(create);
   await client.exec('INSERT INTO t VALUES (1), (2)');
-  // What fails to compile leaves the counters alone, also when it was compiled with success before.
+  // A statement that fails to compile leaves the counters unchanged, even if it compiled earlier.
   await client.exec('UPDATE t SET a = 0');
   await client.exec('ROLLBACK TO s');
   await client.exec('ALTER TABLE t RENAME TO u');
@@ -396,7 +396,7 @@ test('a query that fails while it runs is answered with a clean FAILURE', async 
   connection.send(requests.querySql("SELECT json('{') AS j"));
   const { body } = await connection.next();
   assert.deepEqual(body, Buffer.concat([words(1), text('malformed JSON')]));
-  // After rows: the parts that were complete, then the failure.
+  // If a query fails after some rows, the client gets the complete parts and then the failure.
   const sql = `WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < 400)
     SELECT x, CASE WHEN x = 300 THEN json('{') ELSE 'x' END FROM c`;
   connection.send(requests.querySql(sql));
@@ -404,7 +404,7 @@ test('a query that fails while it runs is answered with a clean FAILURE', async 
   const failure = parts.pop();
   assert.equal(failure?.type, responseType.failure);
   assert.deepEqual(failure?.body, Buffer.concat([words(1), text('malformed JSON')]));
-  // One, or more on a machine that is slow: a part also ends when it took long.
+  // A slow machine may send more than one, because parts also have a time limit.
   assert.ok(parts.length > 0);
   let row = 0n;
   for (const { type, body: part } of parts) {

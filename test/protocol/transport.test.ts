@@ -163,7 +163,7 @@ test('unknown request types and schemas are rejected, and the connection stays o
     await fails(connection.response(), code, what);
   };
   for (const type of [2, 20, 21, 100, 255]) await refused(type, 0, 1005, 'unrecognized request type');
-  // An unknown type is looked at before its schema.
+  // The request type is checked before its schema.
   await refused(77, 9, 1005, 'unrecognized request type');
   const both: number[] = [
     requestType.prepare,
@@ -232,7 +232,7 @@ test('names and SQL strings are transmitted as raw bytes', async () => {
   const third = await server.raw();
   await third.open(name);
   assert.deepEqual(await third.query('SELECT * FROM t'), []);
-  // Invalid UTF-8 in a literal of the text comes back as it was sent.
+  // Invalid UTF-8 in an SQL literal is returned unchanged.
   const sql = Buffer.concat([encodeUtf8("SELECT '"), Buffer.from([0xff, 0x80, 0xc0]), encodeUtf8("'")]);
   third.write(message(requestType.querySql, Buffer.concat([words(0), text(sql)])));
   const { body } = await third.next();

@@ -169,7 +169,7 @@ test('QUERY rejects extra parameters, and EXEC ignores them', async () => {
   assert.equal(await connection.value('SELECT count(*) FROM t'), 0);
   await connection.call(requests.exec(insert.statement, 1, 2, 3));
   await connection.exec('INSERT INTO t VALUES (?)', 4, 5, 6);
-  // Not even one that could not be decoded.
+  // An extra parameter is ignored even if it cannot be decoded.
   connection.write(withTuple(requestType.execSql, 'INSERT INTO t VALUES (?)', tuple([1, 9], words(7, 7))));
   await connection.result();
   assert.deepEqual(await connection.query('SELECT a FROM t'), [[1], [4], [7]]);
@@ -197,7 +197,7 @@ test('more than 255 parameters are sent with schema 1', async () => {
   const values = Array.from({ length: count }, (_, index) => index);
   const sql = `SELECT ${values.map(() => '?').join('+')}`;
   assert.equal(await connection.value(sql, ...values), (count * (count - 1)) / 2);
-  // 255 in schema 0, and a tuple of schema 1 with few.
+  // 255 parameters in schema 0, and a short tuple in schema 1.
   const most = values.slice(0, 255);
   assert.equal(await connection.value(`SELECT ${most.map(() => '?').join('+')}`, ...most), (255 * 254) / 2);
   const header = Buffer.from([3, 0, 0, 0, 1, 1, 1, 0]);
@@ -251,7 +251,7 @@ test('values in DATETIME and BOOLEAN columns have the expected wire encoding', a
   const row = async (): Promise<Buffer> => {
     connection.send(requests.querySql('SELECT dt, b FROM t'));
     const { body } = await connection.next();
-    // Behind the preamble, without the marker.
+    // The bytes between the preamble and the marker.
     return body.subarray(24, body.length - 8);
   };
   const header = (types: number): Buffer => words(types);
@@ -390,7 +390,7 @@ test('a client can request values as they are stored, without conversion by decl
       words(0x1555, 0, 0, 0, 1, 0x1111, 7, 5, 1, 1, -1),
     ]);
     assert.deepEqual([stored.type, stored.schema, stored.body], [responseType.rows, STORED_ROWS_SCHEMA, part]);
-    // Another client shares the statement, and has what it always had.
+    // Another client shares the statement, and its results are unchanged.
     assert.deepEqual(await usual.query(select), [
       [false, null, null, 1],
       [true, 5, 1, 1],
@@ -401,7 +401,7 @@ test('a client can request values as they are stored, without conversion by decl
   const counted = [words(1), text('t'), text(''), words(valueType.countedText, 3), text('a\0b'), words(-1)];
   assert.deepEqual((await asking.next()).body, Buffer.concat(counted));
   assert.deepEqual(await usual.query(withNul), [['a']]);
-  // An id alone, or another client's id, asks for nothing.
+  // An id alone, or another client's id, requests no features.
   for (const request of [requests.client(EXTENSION_ID), requests.client(7n, feature.storedValues)]) {
     const other = await server.raw();
     assert.deepEqual(await other.call(request), { ...welcome, features: undefined });

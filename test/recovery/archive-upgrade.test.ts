@@ -71,7 +71,7 @@ class Cluster {
     this.#stops.delete(number);
   }
 
-  /** A client stays with the cluster that it has first met. */
+  /** A client stays bound to the first cluster that it connects to. */
   async disconnect(): Promise<void> {
     await (await this.#db)?.close();
     this.#db = undefined;
@@ -104,7 +104,7 @@ class Cluster {
     const db = await this.db;
     const sql = 'CREATE TABLE IF NOT EXISTS t (n INTEGER PRIMARY KEY); INSERT OR REPLACE INTO t VALUES ';
     this.rows++;
-    // A clock that jumps can cost the leadership.
+    // A clock jump can cause a loss of leadership.
     const isWritten = (): Promise<boolean> =>
       db.exec(`${sql}(${this.rows})`).then(
         () => true,
@@ -118,7 +118,7 @@ class Cluster {
     await until(isArchived, 'the archive has the row', DEADLINE_MS);
   }
 
-  /** Moves the clock on and writes, until the archive's files pass a test. */
+  /** Advances the clock and writes until the archive's files satisfy a condition. */
   async writeUntil(what: string, isSo: (files: string[]) => boolean): Promise<void> {
     const step = async (): Promise<boolean> => {
       this.host.advance(40_000);
@@ -167,7 +167,7 @@ test('after a rolling upgrade, the archive continues and is merged, and version 
   await cluster.lead(1);
   cluster.host.advance(DAY_MS);
   await cluster.writeUntil('a base snapshot of format 1', files => files.some(file => file.endsWith('.last')));
-  // A member that answers too late counts as not responding until the next cycle.
+  // A member that responds too late counts as unresponsive until the next cycle.
   const isExplained = async (): Promise<boolean> => {
     if ((await cluster.status()).archive!.mergeWaitsFor?.includes('runs an earlier version') === true) return true;
     cluster.host.advance(5 * 60_000);
@@ -205,7 +205,7 @@ test('after a rolling upgrade, the archive continues and is merged, and version 
     assert.match(stderr, /format 2, which a later version has written/);
   }
 
-  // A member that goes back to 0.3.0 still archives, and does no harm.
+  // A member that is downgraded to 0.3.0 still archives, and does no harm.
   await cluster.start(0, 'old');
   await cluster.lead(0);
   await cluster.write();

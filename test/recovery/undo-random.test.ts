@@ -83,7 +83,7 @@ function optionsFor(
   return { tables: names.length > 0 ? [...new Set(names)] : ['t0'], missing: random.below(2) === 0 };
 }
 
-/** Returns the elements of `all` that remain after each element of `removed` has taken one away. */
+/** Returns the multiset difference of `all` and `removed`. */
 function without(all: readonly string[], removed: readonly string[]): string[] {
   const rest = [...all];
   for (const row of removed) if (rest.includes(row)) rest.splice(rest.indexOf(row), 1);

@@ -1,7 +1,7 @@
 /**
- * Attacks merging and retention: deposed leaders that keep working, requests that arrive a day late, listings that lag,
- * uploads that the store damages, a crash at every operation, and restores that run meanwhile.
- * `test/stress/archive-mutants.test.ts` shows that these tests notice planted bugs.
+ * Tests merging and retention under faults: deposed leaders that keep working, requests that arrive a day late, listings that
+ * lag, uploads that the store damages, a crash at every operation, and concurrent restores.
+ * `test/stress/archive-mutants.test.ts` shows that these tests detect planted bugs.
  */
 
 import assert from 'node:assert/strict';
@@ -39,7 +39,7 @@ class Checker {
     this.checkpoints.push(this.#world.checkpoint());
   }
 
-  /** From the state at the start of the retention period on. */
+  /** The checkpoints from the start of the retention period onward, including the state at its start. */
   get promised(): Checkpoint[] {
     const first = this.checkpoints.findLastIndex(({ timeMs }) => timeMs <= this.#world.promisedFromMs);
     return this.checkpoints.slice(Math.max(0, first));
@@ -187,7 +187,7 @@ async function sleepAsIfRunning(world: ArchiveWorld, ms: number): Promise<void> 
   }
 }
 
-/** Returns a world, with its nodes down, in which every kind of upkeep is overdue. */
+/** Returns a world, with its nodes down, in which every kind of maintenance is overdue. */
 async function overdueWorld(): Promise<{ world: ArchiveWorld; checker: Checker }> {
   const world = new ArchiveWorld({ seed: 7, nodes: 2, days: 1, oddities: 0, hasInlineThreads: true });
   const checker = new Checker(world);

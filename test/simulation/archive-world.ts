@@ -1,6 +1,6 @@
 /**
- * Archivers on simulated machines, without the rest of their nodes: a model supplies the committed log. That is fast
- * enough for months of simulated time, and lets a test keep a deposed leader believing for as long as it likes.
+ * Archivers on simulated machines, without the rest of their nodes: a model supplies the committed log. That is fast enough for
+ * months of simulated time, and lets a test keep a deposed leader active indefinitely.
  */
 
 import assert from 'node:assert/strict';
@@ -256,7 +256,7 @@ export class ArchiveWorld {
     this.elect(this.nodes[0]!);
   }
 
-  /** Times before this one may be gone from the archive. */
+  /** Restore points before this time may have expired. */
   get promisedFromMs(): number {
     return this.clock.wallMs() - (this.options.days ?? 30) * DAY_MS;
   }
@@ -349,7 +349,7 @@ export class ArchiveWorld {
       assert.deepEqual(result, { index, digest });
   }
 
-  /** Returns the paths in one folder of the first timeline. */
+  /** Returns the paths in one directory of the first timeline. */
   paths(folder: 'log' | 'merged' | 'state'): string[] {
     return [...this.objects.stored.keys()].filter(path => path.startsWith(`${CLUSTER}/${folder}/`)).toSorted();
   }

@@ -1,6 +1,6 @@
 /**
- * The archive of a cluster whose leaders are killed, in a place that refuses requests, loses answers and lists objects
- * late: every moment comes back as it was, and whatever is wrong in the archive is found.
+ * Archives a cluster whose leaders are killed, to a store that rejects requests, loses responses and lists objects late. Every
+ * restore point must be restored exactly, and any damage to the archive must be detected.
  */
 
 import assert from 'node:assert/strict';
@@ -21,7 +21,7 @@ const SEEDS = [1, 2, freshSeed()];
 const KILLS = 4;
 const ROWS_PER_LIFE = 40;
 const LIST_LAG_MS = 3000;
-/** Longer than any pause of the archiver after failures. */
+/** Longer than the archiver's maximum backoff after failures. */
 const ARCHIVED_MS = 180_000;
 /** A leader that got its data as a snapshot may leave a gap. By this time a base snapshot follows it. */
 const SETTLED_MS = 30_000;
@@ -53,9 +53,9 @@ async function write(seed: number): Promise<Written> {
         await db.exec('CREATE TABLE t (n INTEGER PRIMARY KEY, filling)');
         for (let life = 0; life <= KILLS; life++) {
           for (let i = 0; i < ROWS_PER_LIFE; i++) {
-            // Some transactions travel in parts.
+            // Some transactions are split into parts.
             const size = random.chance(0.1) ? 30_000 : 10;
-            // A write whose answer is lost is repeated.
+            // A write whose response is lost is retried.
             await retried(() => db.exec('INSERT OR REPLACE INTO t VALUES (?, zeroblob(?))', [rows + 1, size]));
             rows++;
             if (random.chance(0.2)) await world.sleep(random.float() * 500);
@@ -99,7 +99,7 @@ async function isArchived(world: ClusterWorld): Promise<boolean> {
   return archive?.entry === node.metrics().appliedIndex;
 }
 
-/** Returns the rows of a restored database, and checks that SQLite finds no fault in it. */
+/** Returns the row count of a restored database, and checks its integrity. */
 async function rowsOf(pages: PageReader): Promise<number> {
   if (!pages.keys.includes('x.db')) return 0;
   const source = await new RestoredSource(pages, 'x.db').open();

@@ -1,4 +1,4 @@
-/** Damages the page file of a simulated node for good, and checks its newest snapshot. */
+/** Permanently damages the page file of a simulated node, and checks its newest snapshot. */
 
 import type { SeededRandom } from '../../src/base/lib/random.ts';
 import { PAGE_FILE } from '../../src/core/log/index.ts';

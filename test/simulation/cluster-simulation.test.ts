@@ -1,4 +1,7 @@
-/** A few runs of `cluster-simulation.ts`, that they repeat, and that they find what is broken on purpose. `npm run sim` is longer. */
+/**
+ * Runs `cluster-simulation.ts` a few times, and checks that it is deterministic and detects planted bugs. `npm run sim` runs
+ * longer.
+ */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

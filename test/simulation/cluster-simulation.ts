@@ -1,8 +1,8 @@
 /**
- * A seeded run of a whole cluster with several clients: partitions, slow networks, disks and processors, full and broken
- * disks, suspended machines, lost connections, kills and power failures of any node, leadership handed over, roles changed. What the clients are told
- * goes through `History`. In the end all nodes run and reach each other: then there is a leader, everything that was
- * acknowledged is there, and the databases are the same on all nodes, byte for byte. The same seed gives the same run.
+ * A deterministic, seeded run of a whole cluster with several clients: partitions, slow networks, disks and CPUs, full and
+ * failing disks, suspended machines, lost connections, kills and power failures of any node, leadership transfers and role
+ * changes. `History` checks the responses to clients. At the end, all nodes are running and connected. There must then be a
+ * leader, every acknowledged write must exist, and the databases must be byte-identical on all nodes.
  */
 
 import { createHash } from 'node:crypto';
@@ -31,7 +31,7 @@ import { verifyHistory } from './world.ts';
 
 export const DEFAULT_HAPPENINGS = 25;
 const NODES = [3, 3, 3, 5];
-/** If the leader gives the roles: more than three, so that there are standbys. */
+/** Cluster sizes if the leader manages roles. More than three nodes result in standbys. */
 const NODES_WITH_ROLES = [3, 4, 5, 5];
 /** The share of a run's faults that are sequences around a change of the leader. */
 const LEADER_BIASES = [0.1, 0.1, 0.7];
@@ -41,17 +41,17 @@ const DATABASES = ['first.db', 'second.db'];
 const COUNTER = 'counter.db';
 /** How long a call of the counter waits for a leader. */
 const COUNTER_MS = 1000;
-/** Answers that were under way are lost or have come by then. */
+/** By then, responses in flight have arrived or are lost. */
 const QUIET_MS = 2000;
-/** All nodes have what the leader has by then. */
+/** By then, all nodes have caught up with the leader. */
 const SAME_MS = 60_000;
 /** A leader without a majority has stepped down by then. */
 const DEPOSED_MS = 700;
 const WRITE_MS = 30_000;
-/** A repair can be given up and repeated, with pauses of 30 s. */
+/** A repair can be abandoned and retried, with pauses of 30 s. */
 const REPAIR_MS = 200_000;
 const HOUR_MS = 3_600_000;
-/** Log messages that show what the cluster does by itself. */
+/** Log messages that show the cluster's automatic actions. */
 const COUNTED = [
   DELTA_MISMATCH,
   'a member has another role',
@@ -65,7 +65,7 @@ const REPLACE_AFTER_MS = 2000;
 const REMOVE_AFTER_MS = 5000;
 
 export async function simulateCluster(options: SimulationOptions): Promise<SimulationReport> {
-  // Nodes load this module when they need it. Loading takes real time, in which simulated time would go on.
+  // Nodes load this module lazily. That takes real time, during which simulated time would advance.
   await Promise.all([import('../../src/client/cluster/index.ts'), import('../../src/client/index.ts')]);
   const simulation = new ClusterSimulation(options);
   let failure: Error | undefined;
@@ -92,14 +92,14 @@ class ClusterSimulation {
   readonly #hash = createHash('sha256');
   #slowDisks = 1;
   #slowNetwork = 1;
-  /** The leader gives the members their roles. */
+  /** Whether the leader manages the members' roles. */
   readonly #managesRoles: boolean;
-  /** Disks of this run may fail: until its end clients may be told so. */
+  /** Disks may fail in this run, so clients may get disk errors until it ends. */
   #hasFaults = false;
   /** Long statements run on threads, which may hang. */
   readonly #hasRunners: boolean;
   #runnersHang = false;
-  /** Clients that come for one fault, and their number so far. */
+  /** Clients that are started for a single fault, and their count so far. */
   readonly #visits: Promise<unknown>[] = [];
   #visitors = 0;
   readonly #forks: Promise<void>[] = [];
@@ -130,9 +130,9 @@ class ClusterSimulation {
         snapshotTrailing: random.pick([0, 5, 100]),
         ...this.#paging?.options,
         roles: this.#managesRoles ? { replaceAfterMs: REPLACE_AFTER_MS, removeAfterMs: REMOVE_AFTER_MS } : undefined,
-        // Mostly little: memory of entries is used again, and followers that lag are sent what is read from the disk.
+        // Usually small, so that entry buffers are reused and lagging followers are served from disk.
         logCacheBytes: streamOf(seed, 'cache').pick([0, 100_000, 32 * 2 ** 20]),
-        // The largest transactions change some twenty pages.
+        // The largest transactions change about twenty pages.
         divideBytes: streamOf(seed, 'parts').pick([8192, 20_480, undefined]),
         fileLatencyMs: source => (0.02 + source.float() * 0.4) * this.#slowDisks,
         latencyMs: () => (0.2 + latencies.float() * 0.8) * this.#slowNetwork,
@@ -159,7 +159,7 @@ class ClusterSimulation {
         return addresses();
       },
       net: world.clientHost.net,
-      // One worker in three has sockets to itself.
+      // One worker in three has dedicated sockets.
       sockets: this.#workerCount++ % 3 === 1 ? undefined : this.#sockets,
       sleep: ms => world.sleep(ms),
       answered: (work, what) => world.answered(work, what),
@@ -264,7 +264,7 @@ class ClusterSimulation {
       await Promise.race([world.sleep(this.#random.float() * this.#random.pick([10, 200, 1500])), broken]);
       if (!this.#random.chance(0.15)) continue;
       await Promise.race([this.#settle(), broken]);
-      // Most of the time the cluster could not do without another disk.
+      // At most other times, the cluster could not tolerate the loss of another disk.
       if (this.#random.chance(0.7)) await Promise.race([this.#random.pick(losses).call(this), broken]);
     }
     this.#runnersHang = false;
@@ -310,7 +310,7 @@ class ClusterSimulation {
     return this.#world.members.map(member => new LocalReader(this.#world, member, this.#histories[0]!));
   }
 
-  /** Everything is well again: a leader serves, and writes succeed. */
+  /** Waits until the cluster is healthy: it has a leader, and writes succeed. */
   async #settle(): Promise<void> {
     const world = this.#world;
     this.#note('all is well');
@@ -323,7 +323,7 @@ class ClusterSimulation {
       if (member.hasFaults && member.isRunning) member.end('kill');
       if (!member.isRunning) await this.#start(member);
     }
-    // Whoever waits for a machine that has lost its power learns it sooner or later.
+    // A client that waits for a powered-off machine eventually detects it.
     world.clientHost.net.resetConnections();
     await world.answered(this.#write(), 'a write to a cluster that is well', WRITE_MS);
     this.#count('integrity checks', await world.answered(world.checkIntegrity(DATABASES[0]!), 'integrity_check'));
@@ -344,7 +344,7 @@ class ClusterSimulation {
     }
   }
 
-  /** No client is active: what is in doubt is decided, and all nodes agree. */
+  /** With no client active, resolves in-doubt writes and checks that all nodes agree. */
   async #verify(): Promise<void> {
     const world = this.#world;
     await world.sleep(QUIET_MS);
@@ -370,7 +370,7 @@ class ClusterSimulation {
     this.#count('integrity checks', world.members.length);
   }
 
-  /** The leader may still change: then the connection ends, and the next leader is asked. */
+  /** The leader may still change. The connection then closes, and the check is retried on the next leader. */
   async #verifyHistory(history: Parameters<typeof verifyHistory>[1]): Promise<void> {
     for (;;) {
       try {
@@ -382,7 +382,7 @@ class ClusterSimulation {
     }
   }
 
-  /** Waits until the leader has given all members the roles that they should have. */
+  /** Waits until the leader has assigned the expected roles to all members. */
   async #rolesGiven(): Promise<void> {
     const { cluster, members } = this.#world;
     for (;;) {
@@ -397,7 +397,7 @@ class ClusterSimulation {
     }
   }
 
-  /** A spare has nothing. */
+  /** A spare has no data. */
   async #makeVoters(): Promise<void> {
     const { cluster } = this.#world;
     for (;;) {
@@ -431,7 +431,7 @@ class ClusterSimulation {
     await this.#world.answered(member.start(), `the start of ${member.machine}`);
   }
 
-  /** A database becomes smaller, if this node leads: all nodes take snapshots, and cut their logs. */
+  /** Shrinks a database if this node is the leader, so that all nodes take snapshots and compact their logs. */
   async #shrink(): Promise<void> {
     const { address } = this.#someone();
     this.#attempt(this.#vacuum(address, this.#random.pick(DATABASES)), 'shrunk');
@@ -467,7 +467,7 @@ class ClusterSimulation {
     }
   }
 
-  /** A node ends, often the leader. */
+  /** Terminates a node, often the leader. */
   async #end(): Promise<void> {
     const how = this.#random.pick(['kill', 'crash'] as const);
     this.#count(how);
@@ -476,7 +476,7 @@ class ClusterSimulation {
     this.#world.scheduler.schedule(this.#random.float() * 3000, () => this.#world.clientHost.net.resetConnections());
   }
 
-  /** All machines lose their power at the same moment. */
+  /** All machines lose power at the same time. */
   async #blackOut(): Promise<void> {
     const { members, clientHost } = this.#world;
     this.#count('power failures of all');
@@ -489,7 +489,7 @@ class ClusterSimulation {
     for (const member of this.#world.members) if (!member.isRunning) await this.#start(member);
   }
 
-  /** A node that starts is ended at once. */
+  /** Terminates a node during its startup. */
   async #replace(): Promise<void> {
     const member = this.#someone();
     if (member.isRunning) member.end('crash');
@@ -500,7 +500,7 @@ class ClusterSimulation {
     await this.#start(member);
   }
 
-  /** One node is kept from the others, or from the clients too, or only in one direction. */
+  /** Partitions one node from the others, sometimes also from the clients, or only in one direction. */
   async #isolate(): Promise<void> {
     const { network, members } = this.#world;
     const { machine } = this.#someone();
@@ -515,7 +515,7 @@ class ClusterSimulation {
     }
   }
 
-  /** Two nodes do not reach each other. */
+  /** Partitions two nodes from each other. */
   async #split(): Promise<void> {
     const [one, other] = [this.#someone(), this.#random.pick(this.#world.members)];
     if (one === other) return;
@@ -524,7 +524,7 @@ class ClusterSimulation {
     this.#world.network.partition([one.machine], [other.machine]);
   }
 
-  /** Two groups of nodes. */
+  /** Partitions the nodes into two groups. */
   async #halve(): Promise<void> {
     const machines = this.#world.members.map(({ machine }) => machine);
     const group = machines.filter(() => this.#random.chance(0.5));
@@ -541,7 +541,7 @@ class ClusterSimulation {
     this.#world.network.heal();
   }
 
-  /** Another node is to lead. */
+  /** Transfers leadership to another node. */
   async #transfer(): Promise<void> {
     const { cluster, members } = this.#world;
     const target = this.#random.chance(0.5) ? 0n : this.#random.pick(members).id;
@@ -550,10 +550,10 @@ class ClusterSimulation {
     await this.#world.sleep(this.#random.below(200));
   }
 
-  /** A follower loses its vote for a while. */
+  /** Demotes a follower temporarily. */
   async #assign(): Promise<void> {
     const { cluster, members } = this.#world;
-    // Beside a lost disk nobody else's vote can be spared.
+    // While a disk is lost, the cluster needs all other voters.
     if (this.#managesRoles || !(await this.#world.isWhole())) return;
     const { id } = this.#random.pick(members);
     const role = this.#random.pick(['standby', 'spare', 'voter', 'voter'] as const);
@@ -562,7 +562,7 @@ class ClusterSimulation {
     await this.#world.sleep(this.#random.below(500));
   }
 
-  /** A disk is lost, if the others have a majority of the votes without it. Its node comes back as a new member. */
+  /** Erases a node's disk, if the others form a quorum without it. The node rejoins as a new member. */
   async #wipe(): Promise<void> {
     if (!(await this.#world.isWhole())) return;
     const member = this.#someone();
@@ -572,7 +572,7 @@ class ClusterSimulation {
     if (this.#random.chance(0.8)) await this.#start(member);
   }
 
-  /** A node is started with another address. Until it is a member again, the others have to do without its vote. */
+  /** Restarts a node with a different address. It cannot vote until it has rejoined. */
   async #move(): Promise<void> {
     if (!(await this.#world.isWhole())) return;
     const member = this.#someone();
@@ -582,17 +582,17 @@ class ClusterSimulation {
     await this.#start(member);
   }
 
-  /** A node is away for so long that others take over its role, and the leader may remove it. */
+  /** Keeps a node offline until others take over its role. The leader may remove it. */
   async #beAway(): Promise<void> {
     this.#count('long absences');
     this.#someone().end('kill');
     await this.#world.sleep(REPLACE_AFTER_MS + this.#random.float() * 2 * REMOVE_AFTER_MS);
   }
 
-  /** A node is restarted as planned, often the leader. */
+  /** Restarts a node gracefully, often the leader. */
   async #stop(): Promise<void> {
     const member = this.#someone();
-    // With a broken disk it would not end cleanly.
+    // With a failing disk, it would not shut down cleanly.
     if (member.hasFaults) return;
     this.#count('planned restarts');
     await member.close();
@@ -628,7 +628,7 @@ class ClusterSimulation {
     this.#note(`disks ${this.#slowDisks} times, network ${this.#slowNetwork} times slower`);
   }
 
-  /** A process is stopped for a while; or its machine is suspended, and does not know how much time has passed. */
+  /** Pauses a process, or suspends its machine, which then does not know how much time has passed. */
   async #pause(): Promise<void> {
     const { machine, host } = this.#someone();
     const isSuspended = this.#random.chance(0.5);
@@ -639,7 +639,7 @@ class ClusterSimulation {
     else host.processor.pause(durationMs);
   }
 
-  /** The processor of a machine is slow. */
+  /** Slows down a machine's CPU. */
   async #starve(): Promise<void> {
     const { machine, host } = this.#someone();
     const costMs = this.#random.pick([0.1, 1, 5]);
@@ -663,7 +663,7 @@ class ClusterSimulation {
     this.#note(`there is space again on ${member.machine}`);
   }
 
-  /** The disk of a node fails once, or for good; in the end the process is started again. */
+  /** Makes a node's disk fail once or permanently, and then restarts the process. */
   async #fault(): Promise<void> {
     const member = this.#someone();
     if (!member.isRunning) return;
@@ -675,7 +675,7 @@ class ClusterSimulation {
     member.host.files.inject({ code, at: 1 + this.#random.below(30), repeat: this.#random.chance(0.3) });
   }
 
-  /** A voter's page file is damaged for good. The cluster must repair it, while leaders and connections change. */
+  /** Permanently damages a voter's page file. The cluster must repair it while leaders and connections change. */
   async #rot(paging: Paging): Promise<void> {
     const world = this.#world;
     await this.#settle();
@@ -686,7 +686,7 @@ class ClusterSimulation {
     this.#hasFaults = member.hasFaults = true;
     const repair = async (): Promise<void> => {
       while (intactSlots(member.host.files) === undefined) {
-        // The scrub follows the time of day.
+        // The scrub is scheduled by wall-clock time.
         member.host.clock.stepWallClock(3 * HOUR_MS);
         if (this.#random.chance(0.1)) await this.#random.pick([this.#transfer, this.#reset]).call(this);
         await world.sleep(100);

@@ -20,7 +20,7 @@ import type { PageThresholds } from './paging.ts';
 import { SimulatedClient } from './simulated-client.ts';
 import { SHORT_TIMEOUTS, World } from './world.ts';
 
-// Nodes load these when they need them. That takes real time, in which the simulation would go on.
+// Nodes load these lazily. That takes real time, during which the simulation would advance.
 await Promise.all([
   import('../../src/client/cluster/index.ts'),
   import('../../src/node/local-node.ts'),
@@ -34,14 +34,14 @@ export interface ClusterWorldOptions {
   readonly snapshotTrailing: number;
   readonly logCacheBytes: number;
   readonly leases?: boolean | undefined;
-  /** The nodes have the default times, instead of short ones. */
+  /** The nodes use the default timeouts instead of short ones. */
   readonly hasDefaultTimes?: boolean | undefined;
   /**
-   * How the leader manages roles. Then the nodes are started as the quick start says: always with the list of all nodes, and
-   * without ids. By default they are started with ids and added by hand, and keep their roles.
+   * How the leader manages roles. If set, nodes start as in the quick start: always with the list of all nodes, and without
+   * ids. By default, they start with ids, are added manually, and keep their roles.
    */
   readonly roles?: RoleOptions | undefined;
-  /** Transactions with more bytes of pages travel in parts (default: that of nodes). */
+  /** Transactions with more page bytes than this are split into parts (default: the node's default). */
   readonly divideBytes?: number | undefined;
   readonly thresholds?: PageThresholds | undefined;
   /** All reads run on runners. Returns whether a runner hangs from now on. */
@@ -49,23 +49,23 @@ export interface ClusterWorldOptions {
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
   /** The archive of the cluster. By default it has none. */
   readonly objects?: SimulatedObjects | undefined;
-  /** Asked at each start of a node. */
+  /** Called at each node start. */
   readonly autoRestore?: (() => boolean) | undefined;
-  /** With `roles`, the join list has only the first so many nodes (default: all). */
+  /** With `roles`, the join list is truncated to this many nodes (default: all). */
   readonly listed?: number | undefined;
   readonly fileLatencyMs: (random: SeededRandom) => number;
   readonly latencyMs: (from: string, to: string) => number;
 }
 
-/** One-way latency that the nodes are told: the election timeout is 15 times as long. */
+/** The configured one-way latency. The election timeout is 15 times as long. */
 const LATENCY_MS = 20;
 const CONNECT_MS = 1000;
 const MIN_VOTERS = 3;
-/** How long a cluster whose nodes all run and reach each other may be without a leader. */
+/** How long a healthy, connected cluster may be without a leader. */
 const ELECTION_MS = 30_000;
-/** Addresses that no node has at the beginning, if nodes can move. They soon get one that another node had before. */
+/** Initially unused addresses for nodes that move. Such nodes soon get an address that another node had before. */
 const SPARE_ADDRESSES = ['x1.example:9001', 'x2.example:9001', 'x3.example:9001'];
-/** Records of what nodes of ours never do to each other. */
+/** Log messages that our nodes must never cause in each other. */
 const NEVER = ['a peer broke the protocol', 'a peer sent an invalid message: its connection was closed'];
 /** No fault of a simulation explains this. */
 const BROKEN_SQLITE = 'the SQL engine failed and is being restarted';
@@ -80,11 +80,11 @@ export class Member {
   host: SimulatedHost;
   node: Node | undefined = undefined;
   #starting: Promise<unknown> | undefined = undefined;
-  /** Its command has `join` since it has lost its disk. */
+  /** Whether it starts with `join`, which it does once it has lost its disk. */
   #joins = false;
-  /** Errors of the disk were injected since the process was started. */
+  /** Whether disk errors were injected since the process started. */
   hasFaults = false;
-  /** The error with which the process gave up. */
+  /** The fatal error of the process. */
   failure: unknown;
   readonly #endListeners: (() => void)[] = [];
 
@@ -115,7 +115,7 @@ export class Member {
     return this.node !== undefined || this.#starting !== undefined;
   }
 
-  /** Starts a process. Rejects with what it fails with, unless it is ended before. */
+  /** Starts a process. Rejects with its error, unless it is terminated first. */
   async start(): Promise<void> {
     const { host } = this;
     this.hasFaults = false;
@@ -142,7 +142,7 @@ export class Member {
       engine: { ...SHORT_TIMEOUTS, ...onRunners, ...thresholds, divideBytes },
       onFailure: error => {
         this.failure = error;
-        // A failing disk explains no programming error.
+        // A failing disk does not excuse a programming error.
         const isBug = [TypeError, RangeError, AssertionError].some(kind => error instanceof kind);
         if (this.hasFaults && !isBug) this.#world.trace(`${this.machine} gave up`);
         else this.#world.violated(new Violation(`${this.machine} gave up: ${String(error)}`, { cause: error }));
@@ -151,7 +151,7 @@ export class Member {
     this.#starting = starting;
     try {
       const node = await starting;
-      // The process may have been ended meanwhile.
+      // The process may have been terminated meanwhile.
       if (this.host === host) {
         this.node = node;
         this.id = node.id;
@@ -178,7 +178,7 @@ export class Member {
     for (const listener of this.#endListeners.splice(0)) listener();
   }
 
-  /** The process is killed, or the machine loses its power; another process can be started. */
+  /** Kills the process or cuts the machine's power. Another process can then be started. */
   end(how: 'kill' | 'crash'): void {
     this.#world.trace(`${this.machine}: ${how}`);
     this.#forgetNode();
@@ -231,12 +231,12 @@ export class ClusterWorld extends World {
   /** Addresses that no node has, longest unused first. */
   readonly #free: string[];
   readonly #hasRoles: boolean;
-  /** All addresses that nodes have at some time. */
+  /** All addresses that nodes can have during the run. */
   readonly servers: readonly string[];
   readonly cluster: Cluster;
-  /** Looks for the leader once. */
+  /** Searches for the leader without retrying. */
   readonly #impatient: Cluster;
-  /** Rejects with what must not be. */
+  /** Rejects on a violation. */
   readonly violation: Promise<never>;
   #violate: (error: Error) => void = () => {};
 
@@ -262,7 +262,7 @@ export class ClusterWorld extends World {
     this.#violate(violation);
   }
 
-  /** Starts all nodes. The first founds the cluster. The others become voters, unless the leader gives the roles. */
+  /** Starts all nodes. The first bootstraps the cluster. The others become voters, unless the leader manages roles. */
   async found(): Promise<void> {
     if (this.#hasRoles) {
       await this.answered(Promise.all(this.members.map(member => member.start())), 'the start of all nodes');
@@ -278,7 +278,7 @@ export class ClusterWorld extends World {
     }
   }
 
-  /** Gives a node that does not run another address: the one that was unused for the longest time. */
+  /** Assigns the least recently used address to a stopped node. */
   move(member: Member): void {
     this.#free.push(member.address);
     member.address = this.#free.shift()!;
@@ -286,8 +286,8 @@ export class ClusterWorld extends World {
   }
 
   /**
-   * Whether the cluster can do without any one of its disks, by the leader's word and by the logs of the members: all nodes
-   * vote, or at least three if the leader gives the roles.
+   * Whether the cluster can tolerate the loss of any one disk, according to the leader and the members' logs: all nodes are
+   * voters, or at least three if the leader manages roles.
    */
   async isWhole(): Promise<boolean> {
     const needed = this.#hasRoles ? MIN_VOTERS : this.members.length;
@@ -308,12 +308,12 @@ export class ClusterWorld extends World {
     }
   }
 
-  /** The node that leads and knows it. */
+  /** Returns the node that is the leader and knows it. */
   leader(): Member | undefined {
     return this.members.find(({ node }) => node?.isLeader === true);
   }
 
-  /** A client of the leader, as soon as there is one. */
+  /** Waits for a leader, and connects to it. */
   override async connect(database: string): Promise<SimulatedClient> {
     return this.answered(this.#connect(database), 'a leader serves', ELECTION_MS);
   }
@@ -331,7 +331,7 @@ export class ClusterWorld extends World {
     }
   }
 
-  /** Runs `integrity_check` on the replica of each member that answers. Resolves with their number. Rejects with `Violation`. */
+  /** Runs `integrity_check` on the replica of each member that responds. Resolves with their number. Rejects with `Violation`. */
   async checkIntegrity(database: string): Promise<number> {
     const checked = await Promise.all(
       this.addresses.map(address => checkReplica(this.clientHost.net, address, database)),
@@ -339,7 +339,7 @@ export class ClusterWorld extends World {
     return checked.filter(Boolean).length;
   }
 
-  /** The main file of a database as one node has it; undefined: it has none, or cannot be asked. */
+  /** Returns one node's main file of a database, or undefined if the node has none or is unreachable. */
   async dump(member: Member, database: string): Promise<Uint8Array | undefined> {
     try {
       const files = await this.cluster.dump(database, member.address);

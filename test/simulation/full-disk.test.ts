@@ -1,4 +1,4 @@
-/** Nodes of a cluster whose disks take no write at all, as a file system that copies on write may when it is full. */
+/** Cluster nodes whose disks reject every write, as a full copy-on-write file system may. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -22,7 +22,7 @@ test('nodes that cannot store a new term wait, and elect a leader once there is 
       records.join('\n'),
     );
     assert.equal(world.leader(), undefined);
-    // A node that gives up is a violation.
+    // A node that stops with an error counts as a violation.
     for (const { host } of others) host.files.heal();
     const client = await world.connect('x.db');
     await client.exec('CREATE TABLE t (a)');

@@ -21,12 +21,12 @@ import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { Bound } from '../support/client/connection.ts';
 import { SimulatedClient, type Value } from './simulated-client.ts';
 
-/** Something that must not be. */
+/** A broken invariant. */
 export class Violation extends Error {
   override readonly name = 'Violation';
 }
 
-/** `sent`: in doubt. */
+/** `sent`: the outcome is unknown. */
 type State = 'sent' | 'committed' | 'absent';
 
 export interface Transaction {
@@ -34,10 +34,10 @@ export interface Transaction {
   readonly parts: number;
   readonly amount: number;
   readonly payload: Uint8Array;
-  /** The life of the node in which it was sent. */
+  /** The node incarnation in which it was sent. */
   readonly life: number;
   state: State;
-  /** What anybody had learned of when it was sent. */
+  /** The newest position that any client had seen when it was sent. */
   readonly floor: number;
   place: number | undefined;
 }
@@ -65,11 +65,11 @@ export const SCHEMA: string = `
 
 export const INSERT = 'INSERT INTO txn (id, parts, amount, payload) VALUES (?, ?, ?, ?)';
 
-/** The same without a rowid that SQLite chooses: beside concurrent transactions these can have gaps. */
+/** The same without an automatic rowid, because concurrent transactions can leave gaps in those. */
 export const INSERT_NEXT =
   'INSERT INTO txn (seq, id, parts, amount, payload) SELECT ifnull(max(seq), 0) + 1, ?, ?, ?, ? FROM txn';
 
-/** One row; what it says of the whole database must fit together. */
+/** One row that summarizes the whole database. Its values must be consistent. */
 export const SUMMARY = `SELECT (SELECT max(seq) FROM txn), (SELECT txns FROM tally), (SELECT parts FROM tally),
   (SELECT count(*) FROM entry), (SELECT sum(balance) FROM account)`;
 
@@ -80,13 +80,13 @@ export class History {
   readonly name: string;
   readonly #transactions: Transaction[] = [];
   readonly #places: number[] = [];
-  /** The last place that anybody knows of. */
+  /** The newest position that any client has seen. */
   #newest = 0;
-  /** The life of the node. */
+  /** The current incarnation of the node. */
   life = 0;
   acknowledged = 0;
   refused = 0;
-  /** In doubt, and found. */
+  /** Transactions with an unknown outcome that turned out to be committed. */
   found = 0;
   reads = 0;
 
@@ -94,7 +94,7 @@ export class History {
     this.name = name;
   }
 
-  /** What is known now, to go on with in several ways. */
+  /** Copies the history, so that a run can branch from here. */
   clone(): History {
     const copy = new History(this.name);
     copy.#transactions.push(...this.#transactions.map(transaction => ({ ...transaction })));
@@ -104,7 +104,7 @@ export class History {
     return copy;
   }
 
-  /** What a read that is sent now must see. */
+  /** The position that a read sent now must see. */
   get newest(): number {
     return this.#newest;
   }
@@ -138,14 +138,14 @@ export class History {
     this.#newest = Math.max(this.#newest, place);
   }
 
-  /** For a write whose response does not show its place. */
+  /** For a write whose response does not include its position. */
   acknowledgeWithoutPlace(transaction: Transaction): void {
     this.acknowledged++;
     transaction.state = 'committed';
     this.#newest = Math.max(this.#newest, transaction.floor + 1);
   }
 
-  /** The node says that it has not happened. */
+  /** Records that the node rejected the transaction. */
   refuse(transaction: Transaction): void {
     this.refused++;
     this.#check(transaction.place === undefined, `${transaction.id} was refused, but seen at ${transaction.place}`);
@@ -162,7 +162,7 @@ export class History {
     return place;
   }
 
-  /** The rows of `AT_PLACE`, sent when `floor` was the newest. Returns whether the place is taken. */
+  /** The rows of `AT_PLACE`, sent when `floor` was the newest. Returns whether the position is taken. */
   sawPlace(place: number, rows: readonly Value[][], floor: number): boolean {
     this.reads++;
     const [row] = rows;
@@ -191,10 +191,7 @@ export class History {
     this.#sawAll(rows.length, floor);
   }
 
-  /**
-   * Reads everything at the beginning of a life of the node, compares, and settles what was in doubt. Rejects with
-   * `Violation`.
-   */
+  /** After a node starts, compares all data with the history and resolves unknown outcomes. Rejects with `Violation`. */
   async verify(client: SimulatedClient): Promise<void> {
     const floor = this.#newest;
     const committed = this.#transactions.filter(({ state }) => state === 'committed');
@@ -253,7 +250,7 @@ export class History {
   }
 }
 
-/** Runs `integrity_check` on the replica of one node. Resolves with whether the node has answered. Rejects with `Violation`. */
+/** Runs `integrity_check` on the replica of one node. Resolves with whether the node responded. Rejects with `Violation`. */
 export async function checkReplica(net: Net, address: string, database: string): Promise<boolean> {
   let client: SimulatedClient | undefined;
   let found: string;

@@ -6,7 +6,7 @@ import type { SeededRandom } from '../../src/base/lib/random.ts';
 import type { ClusterWorld, Member } from './cluster-world.ts';
 
 const TRANSFER_MS = 500;
-/** Calls under way usually end within this time. */
+/** Calls in flight usually finish within this time. */
 const IDLE_MS = 50;
 const POLL_MS = 5;
 
@@ -18,7 +18,7 @@ export class LeaderFaults {
   readonly #count: (what: string) => void;
   readonly #crowd: Crowd;
   #onRequest: (() => void) | undefined = undefined;
-  /** The member whose applications are idle. They still take an earlier leader for the current one when they wake up. */
+  /** The member whose applications are idle. When they wake up, they still assume that an earlier leader is current. */
   #idle: Member | undefined = undefined;
 
   /** `crowd` sends new clients to a member, until the function that it returns is called. */
@@ -29,7 +29,7 @@ export class LeaderFaults {
     this.#count = count;
   }
 
-  /** Whether a deposed leader does not know it yet. */
+  /** Whether a leader has been deposed and has not noticed yet. */
   get #hasTwoLeaders(): boolean {
     return this.#world.members.filter(({ node }) => node?.isLeader === true).length > 1;
   }
@@ -39,7 +39,7 @@ export class LeaderFaults {
     this.#onRequest?.();
   }
 
-  /** Leadership goes from A to B and back. Mostly B does not learn that it has lost it, and its applications have missed it all. */
+  /** Leadership moves from A to B and back. Usually B does not learn that it was deposed, and its applications miss both changes. */
   async returnLeadership(): Promise<void> {
     const [first, second] = await this.#leaderAndSuccessor();
     if (first === undefined || second === undefined) return;
@@ -61,7 +61,7 @@ export class LeaderFaults {
     if (leader !== undefined && successor !== undefined) await this.#depose(leader, successor);
   }
 
-  /** The leader loses its majority, and takes requests that it cannot commit until it steps down. */
+  /** The leader loses its quorum. Until it steps down, it accepts requests that it cannot commit. */
   async loseMajority(): Promise<void> {
     const { network, members } = this.#world;
     const [leader] = await this.#leaderAndSuccessor();
@@ -112,7 +112,7 @@ export class LeaderFaults {
     world.network.heal();
   }
 
-  /** Restores the network and the nodes, so that there soon is a leader and a voter that can follow it. */
+  /** Restores the network and the nodes, so that there is soon a leader and a voter that can succeed it. */
   async #leaderAndSuccessor(): Promise<[Member | undefined, Member | undefined]> {
     const world = this.#world;
     world.network.heal();
@@ -125,7 +125,7 @@ export class LeaderFaults {
     return [leader, voters.length === 0 ? undefined : this.#random.pick(voters)];
   }
 
-  /** The leader hands over while nobody can reach its port. Its own connections to others still work. */
+  /** The leader transfers leadership while its port is unreachable. Its outgoing connections still work. */
   async #depose(leader: Member, successor: Member): Promise<boolean> {
     const { network } = this.#world;
     // The successor must have acknowledged all entries before the port closes.
@@ -166,7 +166,7 @@ export class LeaderFaults {
     return isSo();
   }
 
-  /** Resolves when the applications of a member may go on. */
+  /** Resolves when the applications of a member may continue. */
   async whileIdle(member: Member): Promise<void> {
     await this.#until(() => this.#idle !== member, Infinity);
   }

@@ -1,7 +1,4 @@
-/**
- * A client that reads on the copy of its own node. What it sees must not be older than its node says, nor than its read
- * token.
- */
+/** A client that reads from its local replica. The data must be no older than the node reports, and no older than the read token. */
 
 import type { Client } from '../../src/client/index.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
@@ -11,19 +8,19 @@ import { SUMMARY, type History } from './history.ts';
 import type { Value } from './simulated-client.ts';
 
 const PAUSE_MS = 20;
-/** A process that was killed does not answer. */
+/** A killed process does not respond. */
 const ANSWER_MS = 3000;
 
 interface Sample {
-  /** By the clock of the member, which stands still while its machine is suspended. */
+  /** Measured by the member's clock, which stops while its machine is suspended. */
   readonly ms: number;
-  /** What anybody knew of then. */
+  /** The newest position that any client had seen at that time. */
   readonly newest: number;
 }
 
 export class LocalReader {
   reads = 0;
-  /** Those of them that had a token. */
+  /** The number of reads that had a token. */
   readsWithToken = 0;
   isOver = false;
   readonly #world: ClusterWorld;
@@ -55,7 +52,7 @@ export class LocalReader {
       const sinceMs = nowMs - this.#db.stalenessMs;
       const floor = this.#samples.findLast(({ ms }) => ms < sinceMs)?.newest ?? 0;
       const { newest } = this.#history;
-      // Every second read has a token, if a leader gives one.
+      // Every second read has a token, if a leader returns one.
       const after = this.#turn++ % 2 === 0 ? undefined : await this.#token(this.#db);
       const rows = await Promise.race([this.#read(this.#db, after), this.#world.sleep(ANSWER_MS)]);
       if (!Array.isArray(rows)) continue;
@@ -65,7 +62,7 @@ export class LocalReader {
     }
   }
 
-  /** Resolves with undefined if the node does not run, or is about to stop. */
+  /** Resolves with undefined if the node is not running, or is about to stop. */
   async #connect(node: Node | undefined): Promise<Client | undefined> {
     try {
       return await node?.connect(this.#history.name, { reads: 'local', acquireTimeoutMs: 500 });
@@ -75,7 +72,7 @@ export class LocalReader {
     }
   }
 
-  /** Resolves with undefined if no leader answers. */
+  /** Resolves with undefined if no leader responds. */
   async #token(db: Client): Promise<string | undefined> {
     const asked = db.token().catch((error: unknown) => {
       if (error instanceof DqliteError) return undefined;

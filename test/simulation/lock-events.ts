@@ -1,4 +1,4 @@
-/** Counts early answers and waits at the lock barrier, so that tests can require that they happen. */
+/** Counts early responses and waits at the lock barrier, so that tests can require that they happen. */
 
 import { LockBarrier } from '../../src/core/engine/database/lock-barrier.ts';
 import { Engine, type ReplicatedDatabase } from '../../src/core/engine/index.ts';

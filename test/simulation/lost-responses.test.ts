@@ -13,7 +13,7 @@ const INSERT = "INSERT INTO t (v) VALUES ('x')";
 interface Scene {
   readonly world: ClusterWorld;
   readonly other: Client;
-  /** Sends an order from a secondary process, and calls `fault` with the leader after `delayMs`. */
+  /** Sends a command from a secondary process, and calls `fault` with the leader after `delayMs`. */
   interrupt(order: SyncOrder, delayMs: number, fault: (leader: Member) => unknown): Promise<SyncAnswer>;
 }
 
@@ -56,7 +56,7 @@ const FAILED = {
   committed: 'unknown',
 };
 
-/** An order, the rows that it adds, its answer, and how many milliseconds it takes. */
+/** A command, the rows that it adds, its response, and its duration in milliseconds. */
 const CASES: Readonly<Record<string, readonly [SyncOrder, readonly string[], object, number]>> = {
   'an INSERT': [{ statements: [[INSERT]] }, ['x'], { results: [changed(1, 2n)] }, 6],
   RETURNING: [{ statements: [[`${INSERT} RETURNING id, v`]] }, ['x'], { results: [[[2n, 'x']]] }, 10],

@@ -1,4 +1,4 @@
-/** Nodes that are started with other addresses, more of them at once than the cluster can do without. */
+/** Nodes restart with new addresses, so many at once that the rest have no quorum. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -42,7 +42,7 @@ test('a spare without a log can change its address and restart before it rejoins
   await world.scheduler.run(Promise.race([live(), world.violation]));
 });
 
-/** All nodes of a cluster with one row get new addresses, as after a power failure that a DHCP server has slept through. */
+/** All nodes of a cluster with one row get new addresses, as they might from a DHCP server after a power failure. */
 async function afterMoveOfAll(work: (world: ClusterWorld) => Promise<void>): Promise<void> {
   const world = new ClusterWorld(
     {

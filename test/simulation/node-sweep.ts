@@ -1,7 +1,7 @@
 /**
- * A short life of a whole node, with a crash or a fault of the disk at every operation. One client writes in several
- * ways and reads after each write; the node takes snapshots and ends cleanly. Whatever happened, the next start has
- * everything that was acknowledged, nothing that was refused, and can be used.
+ * A short run of a whole node, with a crash or a disk fault at every operation. One client writes in several ways and reads
+ * after each write. The node takes snapshots and shuts down cleanly. After any fault, the restarted node must be usable, and
+ * must have every acknowledged write and no rejected one.
  */
 
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
@@ -23,16 +23,16 @@ import type { SimulatedClient } from './simulated-client.ts';
 import { verifyHistory } from './world.ts';
 
 export interface SweepOptions {
-  /** Every how manieth operation is tried. */
+  /** Only every Nth operation is tested. */
   readonly stride: number;
-  /** Outcomes of a power failure that are looked at for each. */
+  /** How many outcomes of a power failure are checked for each operation. */
   readonly outcomes?: number;
   /** The database is in the page file, transactions spill, and the node has time to sweep and shrink the file. */
   readonly paged?: boolean;
 }
 
 const WRITES = 9;
-/** An operation that fails is tried again each second; and then it may take a while. */
+/** A failed operation is retried every second, and may then take a while. */
 const RECOVERY_MS = 5000;
 const WRITING: readonly OperationKind[] = ['create', 'write', 'sync', 'truncate', 'rename', 'remove', 'syncDirectory'];
 const PAGED: PageThresholds = { flushBytes: PAGE_SIZE, spillBytes: 8 * PAGE_SIZE, cacheBytes: 2 * PAGE_SIZE };
@@ -61,14 +61,14 @@ class Life {
     return this.#history;
   }
 
-  /** From the start of the node to its clean end. */
+  /** Runs the node from startup to a clean shutdown. */
   async live(write: (client: SimulatedClient, number: number) => Promise<void>): Promise<void> {
     const { world } = this;
     await world.startHealing();
     const client = await world.connect(this.#history.name);
     for (let number = 0; number <= WRITES; number++) {
       await write(client, number);
-      // Nothing of the log is needed for it, whatever is wrong with the disk.
+      // A read does not need the log, so it works under any disk fault.
       if (this.hasTables) await this.read(client);
       if (this.#isPaged) await world.sleep(UPKEEP_MS);
     }
@@ -80,7 +80,7 @@ class Life {
     this.#history.sawSummary(await this.world.answered(client.query(SUMMARY), 'a read'), floor);
   }
 
-  /** The tables first, then transactions of all sizes. Rejects with what the node answers. */
+  /** Creates the tables first, then writes transactions of all sizes. Rejects with the node's error. */
   async write(client: SimulatedClient, number: number): Promise<void> {
     if (number === 0) {
       try {
@@ -103,7 +103,7 @@ class Life {
       );
       this.#history.acknowledge(transaction, place);
     } catch (error) {
-      // These codes promise that nothing was written. SQLITE_IOERR leaves it open.
+      // These codes guarantee that nothing was written. With SQLITE_IOERR, the outcome is unknown.
       const code = error instanceof DqliteError ? error.sqliteCode : undefined;
       if (code === SQLITE_FULL || code === SQLITE_IOERR_READ) this.#history.refuse(transaction);
       await this.#rollBack(client);
@@ -111,7 +111,7 @@ class Life {
     }
   }
 
-  /** A transaction that the node has ended is over for the client when it says so; 1: there is none. */
+  /** The client must roll back a transaction that the node has aborted. Error code 1 means that none is open. */
   async #rollBack(client: SimulatedClient): Promise<void> {
     try {
       await this.world.answered(client.exec('ROLLBACK'), 'ROLLBACK');
@@ -120,7 +120,7 @@ class Life {
     }
   }
 
-  /** The next process finds everything, can be used, and so does the one after it. */
+  /** Checks that the next two processes each have all data and are usable. */
   async check(): Promise<void> {
     const { world } = this;
     this.#history.life++;
@@ -136,7 +136,7 @@ class Life {
     if (failure !== undefined) throw new Violation(`the node gave up: ${messageOf(failure)}`, { cause: failure });
   }
 
-  /** Checks several outcomes of the end of the process that runs now. */
+  /** Checks several possible outcomes of a crash of the current process. */
   async checkOutcomes(outcomes: number): Promise<void> {
     const { world } = this;
     const history = this.#history;
@@ -150,7 +150,7 @@ class Life {
   }
 }
 
-/** Ends the process, or the machine, at every operation. Gives how many there are. */
+/** Crashes the process or the machine at every operation. Returns the number of operations. */
 export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions): Promise<number> {
   for (let operation = 1, over = false; ; operation += stride) {
     const life = new Life(operation, paged);
@@ -159,7 +159,7 @@ export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions
     try {
       const living = life.live((client, number) => life.write(client, number)).then(() => world.close());
       const finished = living.then(() => true);
-      // Clients of a process that stands still wait in vain.
+      // Clients of a frozen process never get a response.
       finished.catch(() => {});
       over = (await world.scheduler.run(Promise.race([finished, files.stopped]))) === true;
       if (over) return operation;
@@ -170,7 +170,7 @@ export async function sweepCrashes({ stride, outcomes = 2, paged }: SweepOptions
   }
 }
 
-/** The disk fails at every operation that writes, once or from then on. Gives how many there are. */
+/** The disk fails at every write operation, once or permanently. Returns the number of operations. */
 export async function sweepFaults(
   code: DiskFault['code'],
   repeat: boolean,
@@ -234,12 +234,12 @@ async function liveWithFault(life: Life, code: DiskFault['code']): Promise<void>
     }
   });
   await world.unlessStopped(living);
-  // The clean end may be what the fault hits.
+  // The fault may hit the clean shutdown.
   await world.close(true);
   world.host.files.heal();
 }
 
-/** A node that waits for space is closed, at moments around its next attempt: it leaves the directory alone. */
+/** Closes a node that is waiting for space, at various times around its next retry. It must not touch the directory afterwards. */
 export async function closeWhileFull(): Promise<void> {
   for (let delayMs = 998; delayMs < 1003; delayMs += 0.25) {
     const life = new Life(1);
@@ -257,7 +257,7 @@ export async function closeWhileFull(): Promise<void> {
   }
 }
 
-/** A node that is killed while its disk is full starts again, answers reads, and writes once there is space. */
+/** A node that is killed while its disk is full restarts, serves reads, and writes once there is space. */
 export async function startWhileFull(): Promise<void> {
   const life = new Life(1);
   const { world, history } = life;
@@ -277,7 +277,7 @@ export async function startWhileFull(): Promise<void> {
     for (let number = 0; number < 3; number++) await life.write(first, number);
     for (let start = 0; start < 3; start++) {
       world.end('kill');
-      // Other programs take all space that the node gives back.
+      // Other programs take all space that the node frees.
       life.files.disk.capacity = 0;
       history.life++;
       await world.start();
@@ -295,7 +295,7 @@ export async function startWhileFull(): Promise<void> {
   await world.scheduler.run(work());
 }
 
-/** A full disk is reported as such, or as an error if the log cannot even be repaired; after an error the node no longer leads. */
+/** A full disk is reported as such, or as an error if even the log repair fails. After an error, the node steps down. */
 function expectAnswer(error: unknown, code: DiskFault['code'], broken: boolean): void {
   const found = error instanceof DqliteError ? error.sqliteCode : undefined;
   const allowed: readonly number[] =

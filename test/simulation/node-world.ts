@@ -1,4 +1,4 @@
-/** One node on a simulated machine, with what its clients and its operator see of it: starts, ends, log records. */
+/** One node on a simulated machine, as its clients and its operator see it: starts, stops and log records. */
 
 import { Node } from '../../src/node/index.ts';
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
@@ -19,10 +19,10 @@ export interface WorldOptions {
   readonly seed: number;
   readonly snapshotThreshold?: number;
   readonly snapshotTrailing?: number;
-  /** Breaks something on purpose, in the files of every new process, to see that it is found. */
+  /** Plants a bug in the file system of every new process, to check that it is detected. */
   readonly sabotage?: ((files: SimulatedFiles) => void) | undefined;
   readonly fileLatencyMs?: (random: SeededRandom) => number;
-  /** Transactions with more bytes of pages travel in parts (default: that of nodes). */
+  /** Transactions with more page bytes than this are split into parts (default: the node's default). */
   readonly divideBytes?: number;
   readonly thresholds?: PageThresholds | undefined;
 }
@@ -35,11 +35,11 @@ const FATAL_FAULT = /the page file could not be synced|pages: input\/output erro
 export class NodeWorld extends World {
   host: SimulatedHost;
   node: Node | undefined = undefined;
-  /** The disk has failed where the node must not try again: the next start closes what is open. */
+  /** The disk failed in an operation that the node must not retry. The next start closes the open segments. */
   #mayLeaveOpen = false;
   /** Whether the running node has stopped because of a fault in its page file. */
   hasStopped = false;
-  /** All other errors with which a node gave up. */
+  /** All other errors that stopped a node. */
   readonly failures: unknown[] = [];
   readonly #options: WorldOptions;
 
@@ -53,7 +53,7 @@ export class NodeWorld extends World {
     options.sabotage?.(this.host.files);
   }
 
-  /** Starts a node on the present host. Rejects with DqliteError. */
+  /** Starts a node on the current host. Rejects with DqliteError. */
   async start(): Promise<Node> {
     this.#mayLeaveOpen = this.hasStopped = false;
     const {
@@ -84,7 +84,7 @@ export class NodeWorld extends World {
     return this.node;
   }
 
-  /** Starts a node whose disk may fail meanwhile: then it is mended, and the node started again. */
+  /** Starts a node. If its disk fails during startup, repairs the disk and starts the node again. */
   async startHealing(): Promise<Node> {
     try {
       return await this.start();
@@ -105,7 +105,7 @@ export class NodeWorld extends World {
     }
   }
 
-  /** The process is killed, or the machine loses its power; another process can be started at once. */
+  /** Kills the process, or cuts the machine's power. A new process can start immediately. */
   end(how: 'kill' | 'crash'): void {
     this.node = undefined;
     this.host = how === 'kill' ? this.host.kill() : this.host.crash().restart();
@@ -117,8 +117,8 @@ export class NodeWorld extends World {
   }
 
   /**
-   * A clean end, after which the directory has no open segments and is left alone. With `isBroken` the disk has failed:
-   * the node ends all the same.
+   * Shuts down cleanly, after which the directory has no open segments and is not touched. With `isBroken`, the disk has
+   * failed, but the node must still stop.
    */
   async close(isBroken = false): Promise<void> {
     const broken = isBroken || this.hasStopped;

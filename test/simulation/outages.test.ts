@@ -1,4 +1,4 @@
-/** What happens to machines and networks, and a cluster has to get over by itself. */
+/** Machine and network faults from which a cluster must recover by itself. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -30,7 +30,7 @@ async function withCluster(
   await world.scheduler.run(Promise.race([live(), world.violation]));
 }
 
-/** Sets the row, wherever the leader is; resolves with how long that took. */
+/** Sets the row on the current leader. Resolves with the elapsed time. */
 async function write(world: ClusterWorld, value: number): Promise<number> {
   const startMs = world.scheduler.nowMs;
   for (;;) {
@@ -51,7 +51,7 @@ test('a leader whose machine was suspended serves no stale reads', async () => {
   await withCluster(async world => {
     const old = world.leader()!;
     const reader = await SimulatedClient.open(world.clientHost.net, old.address, DATABASE);
-    // So that a leader with leases has one.
+    // Lets the leader acquire a lease, if leases are enabled.
     for (let i = 0; i < 3; i++) await reader.query('SELECT n FROM t');
     old.host.processor.suspend(20_000);
     const reading = reader.query('SELECT n FROM t').catch((error: unknown) => error);
@@ -120,7 +120,7 @@ test('a CPU-starved leader transfers leadership to a healthy node', async () => 
   await withCluster(async world => {
     const leader = world.leader()!;
     const startMs = world.scheduler.nowMs;
-    // Shorter than the election timeout of 300 ms: the followers do not mind.
+    // Shorter than the election timeout of 300 ms, so the followers start no election.
     while (world.leader() === leader) {
       leader.host.processor.pause(250);
       await world.sleep(255);
@@ -141,7 +141,7 @@ test('a leader that pauses once for less than an election timeout stays leader',
   });
 });
 
-/** How a leader can go, and within which time there is another one. */
+/** Ways to lose a leader, and the time limit for electing the next one. */
 const ENDS: readonly [what: string, end: (world: ClusterWorld, leader: Member) => void, limitMs: number][] = [
   ['its process is killed', (_world, leader) => leader.end('kill'), 400],
   ['its machine loses power', (_world, leader) => void leader.host.crash(), 1300],

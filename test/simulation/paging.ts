@@ -70,7 +70,7 @@ export class Paging {
     return isForced || (this.#mayFlipBits && this.#random.chance(ROT_RATE));
   }
 
-  /** Damages a stored page for good. Returns false if there is none. */
+  /** Permanently corrupts a stored page. Returns false if there is none. */
   rot(files: SimulatedFiles): boolean {
     this.#hasFlippedBits = true;
     return rot(files, this.#random);

@@ -7,14 +7,14 @@ import { ClusterWorld } from './cluster-world.ts';
 
 const CLIENTS = 4;
 const ROUNDS = 2;
-/** A client does nothing for so long between two calls. */
+/** A client's pause between two calls. */
 const THINK_MS = 3;
 
 test('repeatedly stopping the leader under load causes no client errors or long waits', async t => {
   const world = new ClusterWorld(
     {
       ...{ seed: 1, nodes: 3, snapshotThreshold: 0, snapshotTrailing: 100, logCacheBytes: 2 ** 20 },
-      // A disk that takes 2 ms for a sync, and a network with 1 ms there and back.
+      // A disk sync takes 2 ms, and a network round trip takes 1 ms.
       ...{ hasDefaultTimes: true, fileLatencyMs: () => 2, latencyMs: () => 0.5 },
     },
     process.env['TRACE'] === undefined ? () => {} : line => console.log(world.scheduler.nowMs.toFixed(1), line),

@@ -148,7 +148,7 @@ class RecoverySimulation {
     await this.#world.sleep(LIST_LAG_MS);
   }
 
-  /** Runs the empty nodes without `autoRestore`, and ends them. Each one must refuse to bootstrap. */
+  /** Runs the empty nodes without `autoRestore`, and stops them. Each one must refuse to bootstrap. */
   async #refuse(): Promise<void> {
     const world = this.#world;
     [this.#autoRestore, this.#objection] = [false, 'although the archive has its data'];
@@ -296,7 +296,7 @@ class RecoverySimulation {
     if (this.#blocksSnapshots) this.#count('archived without a base snapshot');
   }
 
-  /** An automatic restore refuses a log that has a gap after its last base snapshot. */
+  /** An automatic restore rejects a log that has a gap after its last base snapshot. */
   async #closeGaps(): Promise<void> {
     while (this.#hasGap) {
       this.#hasGap = false;
@@ -321,7 +321,7 @@ class RecoverySimulation {
     this.#count('restores');
   }
 
-  /** The first base snapshot of the new cluster may still be on its way. */
+  /** The first base snapshot of the new cluster may still be uploading. */
   async #verifyArchive(): Promise<void> {
     const { defect } = await this.#world.answered(
       this.#withClient(db => db.cluster.proveArchive()),

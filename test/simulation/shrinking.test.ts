@@ -1,15 +1,15 @@
-/** After a database has become smaller, the log loses that entry (design rules, "Shrinking databases"). */
+/** The entry that shrinks a database is compacted out of the log (design rules, "Shrinking databases"). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SimulatedObjects, streamOf } from '../../src/base/simulation/index.ts';
 import { ClusterWorld } from './cluster-world.ts';
 
-/** Each is an entry of its own. */
+/** Each statement is a separate log entry. */
 const SHRINK = ['CREATE TABLE big AS SELECT zeroblob(20000)', 'DROP TABLE big', 'VACUUM'];
 const WRITES = 300;
 const PAUSE_MS = 300;
-/** The first one comes at once. Its last file of the log may have later entries too, so that another one must follow. */
+/** The first snapshot is immediate. Its last log segment may also contain later entries, so another snapshot must follow. */
 const MAX_SNAPSHOTS = 3;
 
 test('shrinking a database triggers few snapshots, and its entry is soon compacted out of the log', async () => {
@@ -23,7 +23,7 @@ test('shrinking a database triggers few snapshots, and its entry is soon compact
     await world.found();
     const client = await world.connect('x.db');
     await client.exec('CREATE TABLE t (a)');
-    // The second time comes too soon after the first one for a snapshot of its own.
+    // The second shrink follows the first too soon to trigger its own snapshot.
     for (const sql of [...SHRINK, ...SHRINK]) await client.exec(sql);
     for (let i = 0; i < WRITES; i++) {
       await client.exec('INSERT INTO t VALUES (1)');

@@ -102,7 +102,7 @@ class Process {
     if (isScript === true) return this.#call('script', sql);
     if (!scanSql(sql).statements[0]!.isRead) return this.#atLeader(statement!);
     if (reads !== 'leader') return this.#readHere(sql) ?? this.#atLeader(statement!);
-    // The way of a read that uses a function of the application.
+    // The path of a read that calls a user function.
     await this.#call('blockWriters');
     const rows = this.#readHere(sql);
     await this.#call('unblockWriters');
@@ -159,7 +159,7 @@ class Process {
   }
 }
 
-/** The application on a member's machine. A primary process ends with its node, a secondary one goes on. */
+/** The application on a member's machine. A primary process exits with its node, and a secondary one keeps running. */
 export class SimulatedApplication implements SyncApplication {
   readonly #world: ClusterWorld;
   readonly #member: Member;

@@ -1,4 +1,4 @@
-/** A client in a simulation: one connection to one node, with a database open. It repairs nothing. */
+/** A simulated client: one connection to one node, with a database open. It does not recover from errors. */
 
 import { WireConnection } from '../../src/client/transport/connection.ts';
 import { failureError } from '../../src/client/transport/failure.ts';
@@ -41,7 +41,7 @@ export class SimulatedClient {
     return new SimulatedClient(connection);
   }
 
-  /** Runs all statements of a text. Gives the last row id that they made. */
+  /** Runs all statements of an SQL string. Returns the last inserted rowid. */
   async exec(sql: string, ...values: readonly Bound[]): Promise<number> {
     const response = await this.#connection.call({
       kind: 'execSql',
@@ -92,7 +92,7 @@ export class SimulatedClient {
     return rows;
   }
 
-  /** Leaves without a word. */
+  /** Disconnects abruptly. */
   close(): void {
     this.#connection.close();
   }

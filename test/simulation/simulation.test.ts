@@ -1,4 +1,4 @@
-/** A few runs of `simulation.ts`, that they repeat, and that they find what is broken on purpose. `npm run sim` is longer. */
+/** A few runs of `simulation.ts`. Checks that they are deterministic and detect planted bugs. `npm run sim` runs more. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,10 +9,10 @@ import { simulate } from './simulation.ts';
 import { SeededRandom } from '../../src/base/lib/random.ts';
 
 const FIRST_SEED = 1;
-/** By then everything that can happen has happened. */
+/** Every kind of event occurs within this many seeds. */
 const MAX_SEEDS = 8;
 const KINDS = ['crash', 'kill', 'close', 'acknowledged', 'found', 'reads', 'full', 'ENOSPC', 'EIO', 'resets'];
-/** What is broken on purpose is found within so many runs. */
+/** A planted bug is detected within this many runs. */
 const MAX_RUNS = 12;
 
 test('acknowledged writes survive intact and in order under random node, disk and client faults', async () => {
@@ -32,7 +32,7 @@ test('the node simulation is deterministic for a given seed', async () => {
   assert.notEqual((await simulate({ seed: 6, steps: 2 })).hash, hash);
 });
 
-/** The first violation that runs with a defect meet. */
+/** Returns the first violation in runs with a planted bug. */
 async function bootstrapWith(sabotage: (files: SimulatedFiles) => void): Promise<string> {
   for (let seed = 1; seed <= MAX_RUNS; seed++) {
     const { failure } = await simulate({ seed, sabotage });

@@ -1,7 +1,7 @@
 /**
- * A seeded run of a whole node with several clients: random SQL, a disk that is slow, full or broken, lost connections,
- * kills, power failures and clean restarts, each at random moments. Everything that the clients are told goes through
- * `History`, which knows what must not be. The same seed gives the same run, event for event.
+ * A seeded run of a whole node with several clients: random SQL, a slow, full or broken disk, lost connections, kills, power
+ * failures and clean restarts, all at random times. `History` checks every response for violations. The same seed produces the
+ * same run, event for event.
  */
 
 import { createHash } from 'node:crypto';
@@ -19,32 +19,32 @@ import { Worker, type Surroundings } from './worker.ts';
 
 export interface SimulationOptions {
   readonly seed: number;
-  /** Lives of the node. */
+  /** The number of node incarnations. */
   readonly steps?: number;
   readonly sabotage?: (files: SimulatedFiles) => void;
   /** In clusters: all reads run on runners, some of which hang (default: in every fifth seed). */
   readonly onRunners?: boolean;
-  /** In clusters: each node also has a client that reads on its copy (default: in every thirteenth seed). */
+  /** In clusters: each node also has a client that reads from its replica (default: in every thirteenth seed). */
   readonly readsLocally?: boolean;
-  /** In clusters: callers add to a counter by `once` (default: in every thirteenth seed). */
+  /** In clusters: callers increment a counter with `once` (default: in every thirteenth seed). */
   readonly countsOnce?: boolean;
   /** The page file has thresholds of a few pages, and faults (default: in every third seed). */
   readonly paged?: boolean;
-  /** In a paged cluster, a page file is damaged for good before each step. */
+  /** In a paged cluster, a page file is permanently corrupted before each step. */
   readonly rots?: boolean;
   /** In clusters: bits flip in the bases of page deltas (default: in every seventh seed). */
   readonly damagesBases?: boolean;
   /** Cluster only: every fault cuts the leader off while transactions queue for the lock. */
   readonly cutsOffHolders?: boolean | undefined;
-  /** Gets every line of the trace. */
+  /** Receives every line of the trace. */
   readonly onTrace?: (line: string) => void;
 }
 
 export interface SimulationReport {
   readonly seed: number;
-  /** Undefined: everything was as it must be. */
+  /** Undefined if the run passed. */
   readonly failure: Error | undefined;
-  /** Of everything that happened. */
+  /** A hash of all events. */
   readonly hash: string;
   readonly counts: Readonly<Record<string, number>>;
 }
@@ -53,7 +53,7 @@ export const DEFAULT_STEPS = 8;
 /** Failures after which the same write succeeds once the faults are over. */
 const PASSING: readonly number[] = [SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT, SQLITE_IOERR, SQLITE_FULL];
 const DATABASES = ['first.db', 'second.db'];
-/** After the disk is mended, a write succeeds within this time. */
+/** After the disk is repaired, a write succeeds within this time. */
 const RECOVERY_MS = 10_000;
 const WRITING: readonly OperationKind[] = ['write', 'sync', 'create', 'rename', 'truncate', 'syncDirectory'];
 
@@ -79,7 +79,7 @@ class Simulation {
   readonly #workers: Worker[];
   readonly #hash = createHash('sha256');
   #state = { full: false, error: false, closing: false };
-  /** What happened in the life before: answers to its clients may still be under way. */
+  /** The state of the previous incarnation, whose responses may still be in flight. */
   #before = this.#state;
   /** How much slower than usual the disk is. */
   #slowness = 1;
@@ -98,7 +98,7 @@ class Simulation {
         snapshotThreshold: random.pick([0, 10, 50, 200]),
         snapshotTrailing: random.pick([0, 5, 100]),
         ...this.#paging?.options,
-        // The largest transactions change some twenty pages.
+        // The largest transactions change about twenty pages.
         ...streamOf(seed, 'parts').pick([{ divideBytes: 8192 }, { divideBytes: 20_480 }, {}]),
         fileLatencyMs: source => (0.02 + source.float() * 0.4) * this.#slowness,
       },
@@ -145,7 +145,7 @@ class Simulation {
     const { steps = DEFAULT_STEPS } = this.#options;
     await this.#start();
     const working = Promise.all(this.#workers.map(worker => worker.run()));
-    // Whatever a client meets that must not be ends the run.
+    // Any violation that a client detects ends the run.
     const broken = working.then(() => new Promise<never>(() => {}));
     for (let step = 0; step < steps; step++) {
       await Promise.race([this.#life(), broken]);
@@ -160,7 +160,7 @@ class Simulation {
     await this.#world.close(this.#state.full);
   }
 
-  /** The node starts, perhaps not at the first attempt, and has everything. */
+  /** Starts the node, retrying if necessary, and checks that it has all data. */
   async #start(): Promise<void> {
     const random = this.#random;
     for (const history of this.#histories) history.life++;
@@ -200,7 +200,7 @@ class Simulation {
     }
   }
 
-  /** Some time with clients, and what happens in it. */
+  /** Runs clients for a while, and injects faults. */
   async #life(): Promise<void> {
     const random = this.#random;
     const { scheduler } = this.#world;
@@ -228,12 +228,12 @@ class Simulation {
     } else this.#world.end(how);
     this.#world.host.files.heal();
     this.#world.network.heal();
-    // Whoever waits for a machine that has lost its power learns it sooner or later.
+    // A client that waits for a powered-off machine eventually detects it.
     this.#world.clientHost.net.resetConnections();
     await this.#start();
   }
 
-  /** All is well: a write succeeds soon. */
+  /** Without faults, a write must succeed soon. */
   async #progress(): Promise<void> {
     const { host, network, clientHost } = this.#world;
     host.files.heal();
@@ -280,7 +280,7 @@ class Simulation {
     this.#world.network.heal();
   }
 
-  /** Somebody else fills the disk, and makes space again later. */
+  /** Another program fills the disk, and frees the space later. */
   async #fill(): Promise<void> {
     const { files } = this.#world.host;
     this.#state.full = true;

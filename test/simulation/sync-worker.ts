@@ -11,7 +11,7 @@ import type { Value } from './simulated-client.ts';
 export interface SyncApplication {
   /** Changes when another process replaces the application. */
   readonly life: number;
-  /** Resolves with undefined if the application does not run, or ends before it answers. */
+  /** Resolves with undefined if the application is not running, or exits before it responds. */
   execute(order: SyncOrder): Promise<SyncAnswer | undefined>;
 }
 
@@ -68,7 +68,7 @@ export class SyncWorker {
     }
   }
 
-  /** Resolves with the results, or with undefined after an error that may happen. `writes`: what the order commits. */
+  /** Resolves with the results, or with undefined after an expected error. `writes`: the transactions that `order` commits. */
   async #execute(order: SyncOrder, ...writes: Transaction[]): Promise<readonly unknown[] | undefined> {
     const { trace, count, explains } = this.#surroundings;
     const what = writes.length === 0 ? 'a read' : writes.map(({ id }) => id).join(' and ');

@@ -14,7 +14,7 @@ const ROLLED_BACK = new DqliteError('ABORTED', 'rolled back by the application',
 
 export class TransactionWorker {
   committed = 0;
-  /** Further runs of an optimistic transaction, or lazy transactions that began on another server. */
+  /** Retries of optimistic transactions, or lazy transactions that began on another server. */
   retried = 0;
   isOver = false;
   readonly mode: 'optimistic' | 'lazy';

@@ -1,4 +1,4 @@
-/** A client that does random things until it is stopped, and tells the history what it was answered. */
+/** A client that runs random operations until it is stopped, and records the responses in the history. */
 
 import type { Net } from '../../src/base/host/types.ts';
 import { DqliteError } from '../../src/base/lib/errors.ts';
@@ -19,15 +19,15 @@ import { AT_PLACE, INSERT, INSERT_NEXT, SUMMARY, Violation, type History, type T
 import type { SharedSockets } from './shared-sockets.ts';
 import { SimulatedClient } from './simulated-client.ts';
 
-/** Codes of FAILUREs that any client may get: somebody else writes, or wrote; its transaction took too long. */
+/** FAILURE codes that any client may get: another client is writing or has written, or the transaction took too long. */
 const BUSY: readonly number[] = [SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT];
-/** Whether the write is there is not known: a disk error, or leadership that ended. */
+/** The outcome of the write is unknown: a disk error, or lost leadership. */
 const DOUBTFUL: readonly number[] = [SQLITE_IOERR, SQLITE_IOERR_LEADERSHIP_LOST];
-/** What ends with leadership: the request that waits for it, the next one, and what the connection had opened. */
+/** Errors after a loss of leadership: for the pending request, the next request, and anything that the connection had opened. */
 const LEADERSHIP: readonly number[] = [SQLITE_IOERR_NOT_LEADER, SQLITE_IOERR_LEADERSHIP_LOST, SQLITE_NOTFOUND];
 const CONNECTION_CODES: readonly string[] = ['CONNECTION', 'CLOSED'];
 
-/** Whether nothing more can be asked on the connection. A node that stops refuses the next request with this message. */
+/** Whether the connection is unusable. A stopping node rejects the next request with this message. */
 const isOver = ({ code, message }: DqliteError): boolean =>
   CONNECTION_CODES.includes(code) || message === 'this node is shutting down';
 
@@ -38,7 +38,7 @@ async function allEnded(calls: readonly Promise<unknown>[]): Promise<void> {
   if (failed.length > 0) throw failed[0]!.reason;
 }
 
-/** What a worker asks of the simulation around it. */
+/** What a worker needs from the simulation. */
 export interface Surroundings {
   /** All servers; one of them leads. */
   readonly addresses: readonly string[];
@@ -46,9 +46,9 @@ export interface Surroundings {
   /** If set, the worker's connections are channels. */
   readonly sockets?: SharedSockets | undefined;
   sleep(ms: number): Promise<void>;
-  /** Fails if the work takes longer than any answer may. */
+  /** Fails if the work exceeds the response deadline. */
   answered<Result>(work: Promise<Result>, what: string): Promise<Result>;
-  /** Whether a failure can be caused by faults of the disk, a node that stops, another leader, or a runner that hangs. */
+  /** Whether a failure can be caused by a disk fault, a stopping node, a leader change, or a hung runner. */
   explains(what: 'full' | 'error' | 'closing' | 'failover' | 'hanging'): boolean;
   trace(line: string): void;
   /** Writes move to other threads. A transaction does so only if it is one script, so the worker sends more of those. */
@@ -78,7 +78,7 @@ export class Worker {
     this.#maxPayload = random.pick([30, 300, 3000]);
   }
 
-  /** Resolves when it was stopped; rejects with what must not be. With `onlyQueues`, it sends only locked transactions. */
+  /** Resolves when stopped, and rejects on a violation. With `onlyQueues`, it sends only locked transactions. */
   async run(onlyQueues = false): Promise<void> {
     const random = this.#random;
     const operations: ((client: SimulatedClient) => Promise<unknown>)[] = [
@@ -109,7 +109,7 @@ export class Worker {
     this.#stopping = true;
   }
 
-  /** Its connection is gone, in the middle of whatever it does. */
+  /** Drops the connection, even in the middle of an operation. */
   leave(): void {
     this.#client?.close();
   }
@@ -131,7 +131,7 @@ export class Worker {
     return this.#surroundings.answered(work, `${this.name}: ${what}`);
   }
 
-  /** What of an error is expected; anything else is thrown. */
+  /** Handles expected errors, and throws all others. */
   async #failed(error: unknown): Promise<void> {
     if (!(error instanceof DqliteError)) throw error;
     const { sqliteCode, code, message } = error;
@@ -180,7 +180,7 @@ export class Worker {
     }
   }
 
-  /** Notes what the request was answered that decides about a transaction. */
+  /** Records the response to the request that decides a transaction's outcome. */
   async #settle(transaction: Transaction, decision: Promise<number>, what: string): Promise<void> {
     const { trace } = this.#surroundings;
     let place: number;
@@ -188,7 +188,7 @@ export class Worker {
       place = await this.#answer(decision, what);
     } catch (error) {
       const code = error instanceof DqliteError ? error.sqliteCode : undefined;
-      // Of a script some statements may have run before this node stopped leading.
+      // Some statements of a script may have run before this node lost leadership.
       const isRefused = code === SQLITE_IOERR_NOT_LEADER ? what !== 'script' : !DOUBTFUL.includes((code ?? 10) & 0xff);
       if (isRefused || code === SQLITE_IOERR_READ) this.#history.refuse(transaction);
       throw error;
@@ -203,7 +203,7 @@ export class Worker {
     return transaction;
   }
 
-  /** One statement, in one of the ways to send it. */
+  /** Sends one statement in one of several ways. */
   async #write(client: SimulatedClient): Promise<void> {
     const transaction = this.#begin();
     const values = this.#history.values(transaction);
@@ -220,7 +220,7 @@ export class Worker {
     }
   }
 
-  /** Statement by statement, ended in one of three ways, and now and then too late. */
+  /** Runs a transaction statement by statement, and ends it in one of three ways, sometimes too late. */
   async #transact(client: SimulatedClient): Promise<void> {
     // Under the lock, all reads see the state as of BEGIN or later.
     const floor = this.#history.newest;
@@ -257,7 +257,7 @@ export class Worker {
     history.checkBesideHolder(place, missed);
   }
 
-  /** Reads a place that may be uncommitted. Returns it if it is not taken, and otherwise Infinity. */
+  /** Reads a position that may be uncommitted. Returns it if it is not taken, and otherwise Infinity. */
   async #readPlace(client: SimulatedClient, floor: number): Promise<number> {
     const place = Math.max(1, this.#history.newest + this.#random.pick([0, 1, 1, 1, 2, 3]));
     const rows = await this.#answer(client.query(AT_PLACE, place), 'read a place');
@@ -272,7 +272,7 @@ export class Worker {
     await this.#complete(client);
   }
 
-  /** Without the lock. What it reads counts only once it is committed: then as if it had been read at that moment. */
+  /** An optimistic transaction. Its reads count only if it commits, and then as if they had happened at commit time. */
   async #transactConcurrently(client: SimulatedClient): Promise<void> {
     const floor = this.#history.newest;
     await this.#answer(client.exec('BEGIN CONCURRENT'), 'BEGIN');
@@ -295,7 +295,7 @@ export class Worker {
   async #complete(client: SimulatedClient): Promise<void> {
     const random = this.#random;
     const transaction = this.#begin();
-    // Until COMMIT is sent nothing can have happened.
+    // The transaction has no effect until COMMIT is sent.
     transaction.state = 'absent';
     const place = await this.#answer(client.exec(INSERT, ...this.#history.values(transaction)), 'INSERT');
     if (random.chance(0.3)) await this.#pause();
@@ -360,7 +360,7 @@ export class Worker {
     await this.#answer(client.exec('COMMIT'), 'COMMIT');
   }
 
-  /** Sometimes longer than the node waits. */
+  /** Sometimes longer than the node's timeout. */
   #pause(): Promise<void> {
     return this.#surroundings.sleep(this.#random.below(this.#random.pick([3, 30, 30, 800])));
   }

@@ -1,4 +1,4 @@
-/** What all simulated worlds have: time, a network, a machine with clients on it, and a limit for everything that is awaited. */
+/** What all simulated worlds share: time, a network, a client machine, and a deadline for every wait. */
 
 import type { Logger } from '../../src/base/host/types.ts';
 import { DqliteError, messageOf } from '../../src/base/lib/errors.ts';
@@ -13,17 +13,17 @@ import {
 import { SCHEMA, Violation, type History } from './history.ts';
 import type { SimulatedClient } from './simulated-client.ts';
 
-/** Nothing takes longer than this, whatever the disk does: what does is stuck. */
+/** An operation that takes longer than this is stuck, regardless of disk faults. */
 const ANSWER_MS = 60_000;
 
-/** Short, so that runs meet them. */
+/** Short, so that runs hit these timeouts. */
 export const SHORT_TIMEOUTS = { busyTimeoutMs: 400, transactionIdleTimeoutMs: 500 };
 
 export abstract class World {
   readonly scheduler: Scheduler = new Scheduler();
   readonly network: SimulatedNetwork;
   readonly clientHost: SimulatedHost;
-  /** Gets every line of the trace. */
+  /** Receives every line of the trace. */
   readonly trace: (line: string) => void;
 
   constructor(seed: number, trace: (line: string) => void, latencyMs?: (from: string, to: string) => number) {
@@ -34,14 +34,14 @@ export abstract class World {
     this.clientHost = simulatedHost({ seed, scheduler, network: this.network, machine: 'clients' });
   }
 
-  /** A client of whoever serves the database. */
+  /** Connects to the node that serves the database. */
   abstract connect(database: string): Promise<SimulatedClient>;
 
   sleep(ms: number): Promise<void> {
     return new Promise(resolve => void this.scheduler.schedule(ms, resolve));
   }
 
-  /** The outcome of what must come to an end. */
+  /** Awaits work that must finish within the time limit. */
   async answered<Result>(work: Promise<Result>, what: string, limitMs: number = ANSWER_MS): Promise<Result> {
     let timer: { cancel(): void } | undefined;
     const late = new Promise<never>((_resolve, reject) => {
@@ -56,7 +56,7 @@ export abstract class World {
     }
   }
 
-  /** Records of a node, in the trace. `note` sees the fields. */
+  /** Writes a node's log records to the trace. `note` receives their fields. */
   logger(name: string, note: (fields: object) => void = () => {}): Logger {
     const at =
       (level: string) =>
@@ -69,7 +69,7 @@ export abstract class World {
   }
 }
 
-/** Everything that the history knows is there. Makes the tables if that was not done yet. */
+/** Checks that the database contains everything in the history. Creates the tables if necessary. */
 export async function verifyHistory(world: World, history: History): Promise<void> {
   const client = await world.connect(history.name);
   const [[tables]] = (await world.answered(client.query('SELECT count(*) FROM sqlite_schema'), 'SELECT')) as [[bigint]];
@@ -81,7 +81,7 @@ export async function verifyHistory(world: World, history: History): Promise<voi
   client.close();
 }
 
-/** A node that has started on a full disk refuses writes until it tries to write again, which it does every second. */
+/** A node that has started on a full disk rejects writes until its next retry, which happens every second. */
 async function makeTables(world: World, database: string): Promise<void> {
   for (;;) {
     const client = await world.connect(database);

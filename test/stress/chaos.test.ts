@@ -1,4 +1,4 @@
-/** The short form of `npm run chaos`: real nodes on machines of their own, to which everything happens at once. */
+/** The short form of `npm run chaos`: real nodes on separate machines, with concurrent faults. */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** The long version of the client's suite: a thousand calls cancelled, and rows without end in little memory. */
+/** The long version of the client's suite: a thousand canceled calls, and an endless result in little memory. */
 
 import assert from 'node:assert/strict';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -12,7 +12,7 @@ import { freePort } from '../support/ports.ts';
 import { serve } from '../support/cluster/serve.ts';
 import { temporaryDirectory, type Scope } from '../support/temporary.ts';
 
-/** In a process of its own, so that this one's memory is the client's. */
+/** The server runs in a separate process, so that this process's memory use reflects only the client. */
 async function ownServer(scope: Scope, directory: string): Promise<string> {
   const address = `127.0.0.1:${await freePort()}`;
   await serve(scope, { directory, id: FOUNDER_ID, address });

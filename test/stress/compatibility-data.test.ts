@@ -1,7 +1,7 @@
 /**
- * Directories that earlier versions have written, in many states, are opened by this version with the same command, whole:
- * all databases are compared to the last value, written to, and compared again after another start. A copy of each
- * directory is converted to the page file.
+ * This version opens directories that earlier versions left in many states, with the same command and without data loss. All
+ * databases are compared in full, written to, and compared again after a restart. A copy of each directory is converted to the
+ * page file.
  */
 
 import assert from 'node:assert/strict';
@@ -24,7 +24,7 @@ import { until } from '../support/wait.ts';
 const DEADLINE_MS = 60_000;
 const MIB = 1024 * 1024;
 
-/** How the old node ends. */
+/** How the old node is stopped. */
 type End = 'SIGTERM' | 'SIGKILL';
 
 interface State {
@@ -34,10 +34,10 @@ interface State {
   readonly since?: Release['version'];
   /** Options of both versions. */
   readonly args?: (folder: string) => readonly string[];
-  /** Databases beside those of `fill`. */
+  /** Databases in addition to those of `fill`. */
   readonly databases?: readonly string[];
   readonly write: (address: string) => Promise<void>;
-  /** What the node is at when it ends. */
+  /** What the node is doing when it is stopped. */
   readonly last?: (address: string, directory: string) => Promise<void>;
   /** Runs after this version has written to the databases. */
   readonly check?: (address: string) => Promise<void>;
@@ -177,7 +177,7 @@ const STATES: readonly State[] = [
     name: 'an encrypted node',
     end: 'SIGKILL',
     since: '0.2.0',
-    // The test itself speaks plain text.
+    // The test itself connects without encryption.
     args: folder => ['--secret-file', path.join(folder, 'cluster.secret'), '--plain-text-until', '2100-01-01T00:00Z'],
     write: address => stages(address, 1),
   },
@@ -253,7 +253,7 @@ class DataNode {
   }
 }
 
-/** The bytes that its files take, without space that is only reserved. */
+/** The size of the directory's files in bytes, excluding preallocated space. */
 function sizeOf(directory: string): number {
   const blocks = readdirSync(directory).map(
     name => statSync(path.join(directory, name), { throwIfNoEntry: false })?.blocks ?? 0,
@@ -313,7 +313,7 @@ for (const release of RELEASES) {
     await node.start(mainOf(releaseFolder(release)));
     await run(address, 'big.db', BIG, large(1));
     const client = await Connection.open(address, 'big.db');
-    // Its entries are being written when the node ends, or are not: both must leave all of it, or nothing.
+    // The node may stop while it writes this transaction's entries. Either all of the transaction or none of it must survive.
     const writing = client.exec(large(40)).catch(() => {});
     const before = sizeOf(node.directory);
     await until(() => sizeOf(node.directory) > before + 12 * MIB, 'the log grows', DEADLINE_MS);

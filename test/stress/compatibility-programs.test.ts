@@ -10,11 +10,11 @@ import { play, type Guide } from '../support/docs/play.ts';
 import { blocksOf } from '../support/docs/readme.ts';
 
 interface Guides extends Pick<Guide, 'server' | 'corrections'> {
-  /** These use the nodes and the databases of those before them. */
+  /** Each document uses the nodes and databases of the previous ones. */
   readonly documents: readonly string[];
 }
 
-/** A `Date` as parameter is written as SQLite writes times, so that both compare. */
+/** A `Date` parameter is written in SQLite's time format, so that the two are comparable. */
 const DATES = { '1815-12-10T00:00:00.000Z': '1815-12-10 00:00:00' };
 
 const GUIDES: Readonly<Record<Release['version'], Guides>> = {

@@ -1,4 +1,4 @@
-/** What earlier versions document is still there: every option of the command line, function, method, field and route. */
+/** Everything that earlier versions document still exists: every command-line option, function, method, field and route. */
 
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync } from 'node:fs';
@@ -78,7 +78,7 @@ for (const release of RELEASES) {
     for (const [, command] of (await help()).matchAll(/^ {2}dqlite-node (\w+)/gm)) {
       for (const [, option] of (await help(command!)).matchAll(/^ {2}(?:-\w, )?(--[a-z0-9-]+)/gm)) {
         count++;
-        // Some take a value, others refuse one.
+        // Some options require a value, and others reject one.
         const tries = [option!, `${option}=1`].map(given => commandLine.run([command!, given, '--help']));
         if ((await Promise.all(tries)).every(({ code }) => code !== 0)) refused.push(`${command} ${option}`);
       }

@@ -1,4 +1,4 @@
-/** Hostile clients for minutes: FUZZ_SECONDS, SEED for the first round. */
+/** Runs hostile clients for minutes. FUZZ_SECONDS sets the duration, and SEED the seed of the first round. */
 
 import { test } from 'node:test';
 import { freshSeed } from '../support/fresh-seed.ts';

@@ -1,6 +1,6 @@
 /**
- * The package as npm installs it into an empty folder, from a packed file and from a git URL: the quick start's cluster runs
- * as typed, and so does a program with a node of its own. This needs a registry for the dependencies.
+ * Installs the package with npm into an empty directory, from a tarball and from a git URL. The quick start's cluster must run
+ * as written, and so must an application with an embedded node. This needs a registry for the dependencies.
  */
 
 import assert from 'node:assert/strict';
@@ -33,7 +33,7 @@ async function succeeds(t: TestContext, cwd: string, program: string, ...args: r
   return stdout;
 }
 
-/** A clone of this commit, so that what is built there disturbs no other test. */
+/** Clones this commit, so that the build does not affect other tests. */
 async function cloned(t: TestContext): Promise<string> {
   const folder = path.join(temporaryDirectory(t), 'dqlite-node');
   await succeeds(t, ROOT, 'git', 'clone', '--quiet', ROOT, folder);

@@ -1,6 +1,6 @@
 /**
- * Programs and tests that can be told to go on for longer, with seeds that nobody has tried before. What they print
- * names the seed that failed and how to repeat it. STRESS_SECONDS is how long each takes.
+ * Longer runs of the programs and tests that support them, with fresh seeds. Their output names the failing seed and how to
+ * reproduce it. STRESS_SECONDS sets the duration of each.
  */
 
 import assert from 'node:assert/strict';
@@ -44,7 +44,7 @@ const programs: readonly Longer[] = [
 
 for (const { name, file, args = [], env = {} } of programs) {
   test(`extended run passes: ${name} (${SECONDS} seconds)`, async t => {
-    // As a program of its own, not as a part of this test.
+    // Run it as a standalone program, not as part of this test.
     const { NODE_TEST_CONTEXT: _context, SUMMARY_FILE: _summary, ...inherited } = process.env;
     const { code, stdout, stderr } = await run(t, process.execPath, [path.join(ROOT, 'dist', file), ...args], {
       env: { ...inherited, ...env },

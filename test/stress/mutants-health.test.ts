@@ -1,4 +1,4 @@
-/** Bugs with which a healthy cluster loses data or its backup. The health simulation alone must find each one. */
+/** Bugs that make a healthy cluster lose data or its backup. The health simulation alone must find each one. */
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';

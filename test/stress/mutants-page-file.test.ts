@@ -19,7 +19,7 @@ const TESTS: Readonly<Record<string, readonly string[]>> = {
   'core/page-file/dormant': ['installed as a root file'],
   'core/engine/maintenance-statements': [],
 };
-/** The model stops at the first seed that fails. Any change of the code gives a seed another schedule. */
+/** The model stops at the first seed that fails. Any code change alters the schedule of a seed. */
 const MAX_RUNS = 300;
 const MUTANTS = [...PAGE_FILE_MUTANTS, ...(process.env['ALL_MUTANTS'] === undefined ? [] : SLOW_MUTANTS)];
 

@@ -8,7 +8,7 @@ import { run } from '../support/child.ts';
 import { SHIPPING_MUTANTS } from './mutants-shipping.ts';
 
 const STEPS = 10;
-/** Any change of the code gives a seed another schedule. */
+/** Any code change alters the schedule of a seed. */
 const MAX_RUNS = 100;
 const RUN_MS = 3_600_000;
 

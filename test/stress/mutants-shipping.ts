@@ -1,6 +1,6 @@
 /**
- * Bugs in the paths of the synchronous driver, of moved writes, of early answers and of page deltas, which the cluster
- * simulation must find without their regression tests. `file` is relative to `dist/src`.
+ * Bugs in the paths of the synchronous driver, moved writes, early responses and page deltas, which the cluster simulation must
+ * find without their regression tests. `file` is relative to `dist/src`.
  */
 
 import type { Patch } from '../support/builds/patched-build.ts';

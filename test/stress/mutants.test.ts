@@ -14,7 +14,7 @@ const SEEDS = 400;
 const COPIED = ['src/base/lib', 'src/core/raft', 'src/base/simulation/event-queue.js', 'test/core/raft'];
 const UNIT_TESTS = ['lease', 'leadership', 'raft-paper'];
 
-/** Whether a program ends well. */
+/** Whether a program exits successfully. */
 function succeeds(program: readonly string[], folder: string): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const { NODE_TEST_CONTEXT: _, ...env } = process.env;

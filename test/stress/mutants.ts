@@ -1,6 +1,6 @@
 /**
- * Bugs put into the compiled core, one at a time, to see that tests notice: `find` occurs once in the file of
- * `dist/src/core/raft`, and `replace` takes its place.
+ * Bugs planted in the compiled core, one at a time, to check that tests detect them. `find` occurs once in the file under
+ * `dist/src/core/raft`, and is replaced with `replace`.
  */
 
 export interface Mutant {

@@ -1,4 +1,4 @@
-/** The package as users get it: what is in it, what checkers of packages say, that its types hold, what its client loads. */
+/** The package as users get it: its contents, the results of package linters, its types, and what its client loads. */
 
 import assert from 'node:assert/strict';
 import {
@@ -25,7 +25,7 @@ function tool(...parts: readonly string[]): string {
   return path.join(ROOT, 'node_modules', ...parts);
 }
 
-/** npm and tar are other things on Windows: a batch file, and a program that takes C: for a host. */
+/** On Windows, npm is a batch file, and tar interprets C: as a host name. */
 async function pack(scope: Scope, folder: string): Promise<string> {
   const args = ['pack', '--ignore-scripts', '--pack-destination', folder];
   const npmCli = process.env['npm_execpath'];
@@ -35,7 +35,7 @@ async function pack(scope: Scope, folder: string): Promise<string> {
   return readdirSync(folder).find(name => name.endsWith('.tgz'))!;
 }
 
-/** Without npm, which would fetch the dependencies: they are this checkout's. */
+/** Uses this checkout's dependencies instead of npm, which would fetch them. */
 async function install(scope: Scope, project: string, tarball: string): Promise<string> {
   const extracted = await run(scope, 'tar', ['-xzf', tarball], { cwd: project });
   assert.equal(extracted.code, 0, extracted.stderr);
@@ -56,7 +56,7 @@ async function install(scope: Scope, project: string, tarball: string): Promise<
   return path.join(modules, NAME);
 }
 
-/** Everything that the package exports is used here, so that no declaration goes unseen. */
+/** Uses every export of the package, so that every declaration is checked. */
 const PROGRAM = `
 import { Node, FOUNDER_IDS, type NodeOptions } from 'dqlite-node';
 import { connect, administer, sql, DqliteError, type Client } from 'dqlite-node/client';
@@ -100,7 +100,7 @@ export async function main(client: Client): Promise<number | undefined> {
 }
 `;
 
-/** Declarations are checked too (skipLibCheck is off), with the strictest settings and with few. */
+/** Declarations are checked too (skipLibCheck is off), with both the strictest and minimal settings. */
 const COMPILERS: Readonly<Record<string, object>> = {
   nodenext: { module: 'nodenext' },
   bundler: { module: 'esnext', moduleResolution: 'bundler' },
@@ -115,7 +115,7 @@ const COMPILERS: Readonly<Record<string, object>> = {
 const TRACER = `import { writeSync } from 'node:fs';
 export async function load(url, context, next) { writeSync(1, url + '\\n'); return next(url, context); }`;
 
-/** The folders of `src` and the packages that an import of `specifier` loads. */
+/** The directories of `src` and the packages that an import of `specifier` loads. */
 async function loadedBy(t: TestContext, project: string, specifier: string): Promise<string[]> {
   const tracer = path.join(project, 'tracer.mjs');
   const program = path.join(project, 'program.mjs');
@@ -205,7 +205,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
   });
 
   test('the package passes the Are the Types Wrong check', async t => {
-    // The CommonJS entry points return the ES modules, so the declarations of those are right for them.
+    // The CommonJS entry points return the ES modules, so the ES module declarations are correct for them too.
     const rules = ['--profile', 'esm-only', '--ignore-rules', 'false-esm'];
     const args = [tool('@arethetypeswrong/cli/dist/index.js'), tarball, '--no-color', ...rules];
     const { code, stdout } = await run(t, process.execPath, args);
@@ -237,7 +237,7 @@ describe('the package', { skip: isWindows && 'needs npm and tar as other systems
       'client',
       'protocol',
     ]);
-    // That this can fail:
+    // Show that this check can fail.
     const inThread = await loadedBy(t, project, './node_modules/dqlite-node/dist/src/node/thread/node-thread.js');
     const here = await loadedBy(t, project, 'dqlite-node');
     for (const part of ['core/raft', 'core/sqlite']) {

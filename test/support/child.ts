@@ -1,6 +1,6 @@
 /**
- * A child process: its output as lines, its end as a promise. It is killed, by its own id, when the test that
- * started it is over.
+ * A child process, with its output as lines and its exit as a promise. It is killed by process id when the test that started it
+ * ends.
  */
 
 import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process';
@@ -18,7 +18,7 @@ export interface ChildOptions {
   readonly env?: NodeJS.ProcessEnv;
 }
 
-// The test runner sets it on terminals, and programs would colour what tests compare.
+// The test runner sets this on terminals, and programs would color the output that tests compare.
 delete process.env['FORCE_COLOR'];
 
 interface Watcher {
@@ -26,7 +26,7 @@ interface Watcher {
   readonly found: (line: string) => void;
 }
 
-/** A hanging test file is ended by SIGTERM (scripts/test.ts): what it has started ends with it. */
+/** scripts/test.ts sends SIGTERM to a hanging test file, whose child processes must then exit too. */
 const running = new Set<ChildProcessWithoutNullStreams>();
 process.once('SIGTERM', () => {
   for (const child of running) child.kill('SIGKILL');
@@ -36,7 +36,7 @@ process.once('SIGTERM', () => {
 export class Child {
   readonly command: string;
   readonly process: ChildProcessWithoutNullStreams;
-  /** Resolves when the process has ended and its output was read to the end. */
+  /** Resolves when the process has exited and all its output has been read. */
   readonly exited: Promise<Exit>;
   /** Everything it has printed so far. */
   stdout = '';
@@ -116,7 +116,7 @@ export class Child {
     }
   }
 
-  /** What Linux says about the process' memory: now, and at its highest, in bytes. */
+  /** Returns the current and peak memory of the process in bytes, as Linux reports it. */
   memory(): { readonly rss: number; readonly peak: number } {
     const status = readFileSync(`/proc/${this.pid}/status`, 'utf8');
     const kib = (name: string): number => Number(new RegExp(`^${name}:\\s+(\\d+) kB`, 'm').exec(status)?.[1]);
@@ -134,7 +134,7 @@ export class Child {
   }
 }
 
-/** The lines of a text, without what follows the last line end. */
+/** Splits text into lines, and drops an incomplete last line. */
 export function completeLines(text: string): string[] {
   return text.split('\n').slice(0, -1);
 }
@@ -144,7 +144,7 @@ export interface Finished extends Exit {
   readonly stderr: string;
 }
 
-/** Runs a program to its end. */
+/** Runs a program to completion. */
 export async function run(
   scope: Scope,
   program: string,

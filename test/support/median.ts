@@ -1,4 +1,4 @@
-/** The value in the middle. */
+/** The median of a list of numbers. */
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? NaN;
 }

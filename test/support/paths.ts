@@ -1,4 +1,4 @@
-/** Where things are, seen from the compiled tests. */
+/** Project paths, resolved from the compiled tests. */
 
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -6,8 +6,8 @@ import { fileURLToPath } from 'node:url';
 /** The repository. This file runs as `dist/test/support/paths.js`. */
 export const ROOT: string = fileURLToPath(new URL('../../..', import.meta.url));
 
-/** The command line. */
+/** The CLI's entry script. */
 export const MAIN: string = path.join(ROOT, 'dist/src/cli/main.js');
 
-/** Data directories that C dqlite wrote; the README in the folder says how. */
+/** Data directories that C dqlite wrote. The README there explains how. */
 export const C_DIRECTORIES: string = path.join(ROOT, 'test/fixtures/c-dqlite-1.11.1');

@@ -1,17 +1,14 @@
-/** TCP ports for programs that must be told one. */
+/** TCP ports for programs that need an explicit port. */
 
 import { randomInt } from 'node:crypto';
 import dgram from 'node:dgram';
 import net from 'node:net';
 
-/** Below the range from which the operating system gives ports for outgoing connections. */
+/** Below the operating system's ephemeral port range. */
 const FIRST = 15_000;
 const LAST = 29_999;
 
-/**
- * A port on which nobody listens. No other test gets it while this process lives, although the program that will listen on it
- * may not have started yet.
- */
+/** Returns a free port. No other test gets it while this process runs, even if nothing listens on it yet. */
 export async function freePort(): Promise<number> {
   return freePorts(1);
 }
@@ -25,7 +22,7 @@ export function canListen(port: number): Promise<boolean> {
   });
 }
 
-/** The first of so many such ports in a row. */
+/** Returns the first of this many consecutive free ports. */
 export async function freePorts(count: number): Promise<number> {
   for (;;) {
     const first = randomInt(FIRST, LAST + 2 - count);
@@ -34,7 +31,7 @@ export async function freePorts(count: number): Promise<number> {
   }
 }
 
-/** Keeps a port from other tests, in this process and others, by the UDP port of the same number, which nothing else uses. */
+/** Reserves a port against other tests in any process by binding the UDP port of the same number, which nothing else uses. */
 function reserve(port: number): Promise<boolean> {
   return new Promise(resolve => {
     const socket = dgram.createSocket('udp4');

@@ -1,15 +1,15 @@
-/** Folders that go when the test does. */
+/** Temporary directories that are removed when the test ends. */
 
 import { mkdtempSync, rmSync } from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 
-/** Whoever runs a piece of work when a test is over: `node:test`'s context. */
+/** Runs cleanup work after a test, like the context of `node:test`. */
 export interface Scope {
   after(work: () => void | Promise<void>): void;
 }
 
-/** Set it to look at what a failed test has left. */
+/** Set this variable to inspect the files of a failed test. */
 const keep = process.env['KEEP_TEMPORARY'] !== undefined;
 
 export function temporaryDirectory(scope: Scope): string {

@@ -1,11 +1,11 @@
-/** Waiting in tests: for events, with a deadline, never for a time. */
+/** Tests wait for events with a deadline, never for a fixed time. */
 
-/** Generous: a test that waits this long has failed, also on a machine with thirty other things to do. */
+/** Generous: a test that waits this long has failed, even on a heavily loaded machine. */
 export const DEADLINE_MS: number = 60_000;
 
 const POLL_MS = 1;
 
-/** The outcome of a promise, or a failure that says what did not come. */
+/** Awaits a promise, or fails at the deadline with an error that names what was expected. */
 export async function within<T>(promise: Promise<T>, what: string, deadlineMs: number = DEADLINE_MS): Promise<T> {
   const late = new Error(`not within ${deadlineMs} ms: ${what}`);
   let timer: NodeJS.Timeout | undefined;
@@ -19,7 +19,7 @@ export async function within<T>(promise: Promise<T>, what: string, deadlineMs: n
   }
 }
 
-/** For what no event announces: looks until it is so. */
+/** Polls until a condition holds. Use it when there is no event to wait for. */
 export async function until(
   isSo: () => boolean | Promise<boolean>,
   what: string,
@@ -33,7 +33,7 @@ export async function until(
   }
 }
 
-/** Lets everything that is ready now happen: `count` turns of the event loop. */
+/** Yields for `count` turns of the event loop, so that pending callbacks run. */
 export async function turns(count: number): Promise<void> {
   for (let turn = 0; turn < count; turn++) await new Promise(resolve => setImmediate(resolve));
 }

@@ -292,7 +292,7 @@ function conformance(subjectOf: () => Subject): void {
     assert.deepEqual([client.events, client.error], [['closed'], undefined]);
     await run(server.until(() => server.events.length > 0));
     assert.ok(['ended', 'closed'].includes(server.events[0]!));
-    // A sender must learn that the other end is gone.
+    // A sender must detect that the other end has closed.
     while (server.closedCount === 0) {
       server.send(bytesOf(1000, 1));
       await turn();

@@ -13,7 +13,7 @@ class World {
   /** What can be read from the stream. */
   readonly piece = Buffer.alloc(10_000, 1);
   pieces = 0;
-  /** Lets the stream take what was written to it. */
+  /** Lets the stream consume what was written to it. */
   take: () => void = () => {};
   taken = 0;
   readonly stream: Duplex = new Duplex({

@@ -64,7 +64,7 @@ async function run(seed: number): Promise<string> {
   await scheduler.runFor(20 + random.float() * 200);
   const crashed = random.chance(0.5);
   const next = crashed ? world.host.crash().restart() : world.host.kill();
-  // The client notices the end sooner or later.
+  // The client eventually detects the broken connection.
   world.clientHost.net.resetConnections();
   const acknowledged = await scheduler.run(inserting, 60_000);
   assert.ok(acknowledged > 5, `${acknowledged} rows`);

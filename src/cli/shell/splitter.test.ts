@@ -6,7 +6,7 @@ import { StatementSplitter } from './splitter.ts';
 import { scanSql } from '../../base/sql/statements.ts';
 import { tokensOf } from '../../base/sql/tokens.ts';
 
-/** SQLite's own judgement: whether a text ends with the semicolon that ends a statement. */
+/** Whether SQLite considers the SQL to end with a complete statement and its semicolon. */
 let isComplete: (text: string) => boolean;
 
 before(async () => {
@@ -14,7 +14,7 @@ before(async () => {
   isComplete = text => (capi as unknown as { sqlite3_complete(text: string): number }).sqlite3_complete(text) !== 0;
 });
 
-/** The statements of a text that comes in pieces, and the rest. */
+/** Splits SQL that arrives in chunks. Returns the statements and the remainder. */
 function split(...pieces: readonly string[]): string[] {
   const splitter = new StatementSplitter();
   const found: string[] = [];
@@ -27,7 +27,7 @@ function split(...pieces: readonly string[]): string[] {
   return found;
 }
 
-/** The same by SQLite's judgement at every semicolon. */
+/** The same, but asks SQLite at every semicolon. */
 function splitBySqlite(text: string): string[] {
   const found: string[] = [];
   let start = 0;

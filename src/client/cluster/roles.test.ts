@@ -7,8 +7,8 @@ import { nextRoleChange, successorOf, type RoleMember, type RoleTargets } from '
 const ROLES: Readonly<Record<string, ServerRole>> = { V: 'voter', S: 'standby', P: 'spare' };
 
 /**
- * Members with ids from 1 on; 1 leads. V: voter, S: standby, P: spare. Then what is special: `!` it is away, `?` it does
- * not answer but is not away yet, `x` it is to be removed, `a` to `c` its failure domain, `+` it is heavy.
+ * Members have ids from 1, and 1 is the leader. V: voter, S: standby, P: spare. Suffixes: `!` offline, `?` unresponsive but not
+ * yet considered offline, `x` to be removed, `a` to `c` failure domain, `+` high weight.
  */
 function membersOf(text: string): RoleMember[] {
   return text.split(' ').map((word, position) => ({
@@ -22,7 +22,7 @@ function membersOf(text: string): RoleMember[] {
   }));
 }
 
-/** Carries out the changes until there is none left. Returns the roles after each one. */
+/** Applies changes until none is left. Returns the roles after each one. */
 function changes(text: string, targets?: RoleTargets, leader = 1n): string[] {
   let members = membersOf(text);
   const words = new Map(members.map(({ id }, position) => [id, text.split(' ')[position]!.slice(1)]));

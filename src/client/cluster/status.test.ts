@@ -1,4 +1,4 @@
-/** What is concluded from the answers of servers; real clusters are in test/cli/status.txt and test/interop. */
+/** The status derived from server responses. test/cli/status.txt and test/interop use real clusters. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -18,7 +18,7 @@ function members(count: number, states: Readonly<Record<number, State>> = {}): M
   });
 }
 
-/** The answer of a node of this version. */
+/** Returns the response of a node of this version. */
 function ours(id: number, report: Partial<NodeReport>, term = 1): SurveyReply {
   const metrics = { term, lastIndex: 5 } as NodeReport['metrics'];
   const self = {
@@ -164,7 +164,7 @@ test('a stale configuration on a spare or removed node does not make the cluster
     'n3:1 is not a member: it was removed from the cluster',
     'n4:1 is not a member: refused',
   ]);
-  // One that waits is worth a word in any case.
+  // A waiting node is always reported.
   const waiting = { ...ours(5, { waits: 'it waits' }), isDiscovered: true };
   assert.deepEqual(deriveStatus([leader, ours(2, {}), waiting]).problems, ['n5:1 is not a member: it waits']);
 });

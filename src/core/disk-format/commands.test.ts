@@ -35,7 +35,7 @@ function imagesOf(pages: readonly Page[]): PageImages {
   };
 }
 
-/** Over memory full of garbage, as a recycled buffer is. */
+/** Encodes into a buffer full of garbage, like a recycled one. */
 function encodeFrames(name: Uint8Array, pages: readonly Page[], offset = 0): Uint8Array {
   const size = framesSize(name, pages.length);
   const target = new Uint8Array(offset + size + 8).fill(0xa5);
@@ -117,7 +117,7 @@ test('decoding a corrupt command returns a command or throws a DecodeError', () 
     { number: 7, fill: 1 },
   ]);
   const fixedSize = framesSize(encodeUtf8('demo'), 0) + 16;
-  // Most damage shall hit what is looked at, not the pages.
+  // Most corruption should hit the parsed fields, not the pages.
   const head = damaged(fc.constant(frames.slice(0, fixedSize))).map(
     head => new Uint8Array([...head, ...frames.subarray(fixedSize)]),
   );
@@ -215,7 +215,7 @@ test('decodes FRAMES commands written by C dqlite 1.11.1', () => {
   const found = capturedCommands().map(bytes => {
     const command = decodeCommand(bytes);
     assert.ok(command instanceof FramesCommand);
-    // Written again they are the same bytes but for the garbage behind is_commit and behind the page size.
+    // Re-encoding produces the same bytes, except for the uninitialized padding after is_commit and the page size.
     const expected = bytes.slice();
     const isCommitOffset = bytes.length - command.count * 4104 - 12;
     expected.fill(0, isCommitOffset + 1, isCommitOffset + 4);

@@ -1,4 +1,4 @@
-/** Whole data directories that C dqlite 1.11.1 wrote (their README says how), read with the codecs of this folder. */
+/** Reads data directories written by C dqlite 1.11.1 (see their README) with the codecs in this directory. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -59,7 +59,7 @@ function decompress(frame: Uint8Array): Buffer {
   return Buffer.concat(content);
 }
 
-/** Every file of a directory, with all its checks. */
+/** Reads and validates every file in a directory. */
 function readDirectory(folder: string): Directory {
   const files = new Map(readdirSync(folder).map(name => [name, readFileSync(join(folder, name))]));
   const closed: string[] = [];
@@ -112,7 +112,7 @@ function onlyDatabase(snapshot: Snapshot | undefined): DatabaseImage {
   return database;
 }
 
-/** All pages are there, and page 1 tells the same size. */
+/** Checks that all pages exist, and that page 1 states the same size. */
 function assertWholeImage({ pages, pageCount }: DatabaseImage): void {
   for (let pageNumber = 1; pageNumber <= pageCount; pageNumber++) assert.ok(pages[pageNumber] !== undefined);
   assert.equal(pages[1]?.toString('latin1', 0, 16), 'SQLite format 3\0');

@@ -1,4 +1,4 @@
-/** What the tests of this folder share: fixtures, files in memory, and the check that a decoder is total. */
+/** Helpers for the tests in this directory: fixtures, in-memory files, and the check that a decoder is total. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -20,7 +20,7 @@ export function readFixture(path: string): Buffer {
   return readFileSync(fixtureUrl(path));
 }
 
-/** Answers the requests of a scan from `file`, each with bytes that are gone at the next one. */
+/** Serves a scan's reads from `file`. Each buffer is valid only until the next read. */
 export function runScan<Result>(scan: FileScan<Result>, file: Uint8Array): Result {
   let bytes = new Uint8Array(0);
   let step = scan.next();
@@ -89,7 +89,7 @@ export function readSnapshotContent(content: Uint8Array, chunkSize: number = con
   return databases;
 }
 
-/** `decode` gives a value or throws DecodeError: for random bytes and for damaged copies of `valid`. */
+/** Checks that `decode` returns a value or throws DecodeError, for random bytes and for corrupted copies of `valid`. */
 export function assertTotal(decode: (bytes: Uint8Array) => unknown, valid: Uint8Array, numRuns = 200): void {
   const decodeOrRefuse = (bytes: Uint8Array): void => {
     try {

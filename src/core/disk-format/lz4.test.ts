@@ -31,7 +31,7 @@ function store(content: Uint8Array, chunkSize: number = content.length): Buffer 
   return Buffer.concat(frame);
 }
 
-/** One frame of the given flags and blocks, with all the checksums that the flags ask for. */
+/** Returns a frame with the given flags and blocks, and all checksums that the flags require. */
 function frameOf(flags: number, content: Uint8Array, blocks: readonly Uint8Array[]): Buffer {
   const word = (value: number): Buffer => {
     const bytes = Buffer.alloc(4);
@@ -197,7 +197,7 @@ test('decompressing arbitrary bytes returns content or throws a DecodeError', ()
     }
   };
   fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), decodeOrRefuse));
-  // Damaged blocks whose checksum is not looked at before they are decompressed.
+  // Corrupt blocks whose checksum is not verified before decompression.
   fc.assert(fc.property(fc.uint8Array({ maxLength: 60 }), block => decodeOrRefuse(frameOf(0x48, block, [block]))));
   fc.assert(
     fc.property(fc.nat(snapshotOfC.length - 1), fc.nat(255), (offset, byte) => {
@@ -219,7 +219,7 @@ test('the LZ4 codec is compatible with the lz4 command', t => {
   const input = join(folder, 'input');
   const output = join(folder, 'output');
 
-  // Repetitions near and far, runs, and parts that do not compress.
+  // Matches at short and long distances, runs, and incompressible parts.
   const random = new SeededRandom(1);
   const content = new Uint8Array(700_000);
   random.fill(content.subarray(0, 20_000));

@@ -11,7 +11,7 @@ const meta: SnapshotMeta = {
   configuration: { servers: [{ id: 1n, address: '127.0.0.1:29004', role: 'voter' }] },
 };
 
-/** A copy of `ofC` with a change and the CRC that goes with it. */
+/** Returns a copy of `ofC` with one changed byte and a matching CRC. */
 function patched(offset: number, byte: number): Buffer {
   const copy = Buffer.from(ofC);
   copy[offset] = byte;

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Clock } from '../../base/host/types.ts';
 import { AwaitedEntries } from './awaited-entries.ts';
 
-/** Whether entry 20 counts as lost on a node that has applied entry 10, the newest that it has heard of. */
+/** Whether entry 20 counts as lost on a node that has applied entry 10, the newest that it knows of. */
 async function isLost(answer: number | 'unsupported' | undefined): Promise<boolean> {
   const awaited = new AwaitedEntries({
     clock: { monotonicMs: () => 60_000 } as Clock,

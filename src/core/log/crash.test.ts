@@ -1,7 +1,7 @@
 /**
- * Crashes at every moment: at each operation in the life of a log, the process or the machine ends, in several ways.
- * Then the directory is checked. A failure names the operation and the seed. CRASH_TIMES multiplies the number of ways;
- * with it, every operation is tried.
+ * Crashes the process or the machine in several ways at each operation in the life of a log, and then checks the directory. A
+ * failure reports the operation and the seed. CRASH_TIMES multiplies the number of ways. If it is set, every operation is
+ * tried.
  */
 
 import assert from 'node:assert/strict';

@@ -1,8 +1,8 @@
 /**
- * Disk errors at every operation in the life of a log: the disk is full or fails, once or from then on. No acknowledged
- * entry may be lost, the log must go on after a full disk has space again, and the directory must stay usable. A
- * failure names the operation, which is also the seed. One of FAULT_STRIDE operations is tried, starting at another one
- * each time, and the first operation of each kind.
+ * Injects disk errors at every operation in the life of a log: the disk is full or fails, once or permanently. No acknowledged
+ * entry may be lost, the log must resume once a full disk has space, and the directory must stay usable. A failure reports the
+ * operation, which is also the seed. The test tries one in FAULT_STRIDE operations, from a different offset each time, and the
+ * first operation of each kind.
  */
 
 import assert from 'node:assert/strict';
@@ -33,7 +33,7 @@ const STRIDE = Number(process.env['FAULT_STRIDE'] ?? 4);
 /** A permanent fault has much the same effect at neighbouring operations, so fewer of them are tried. */
 const REPEATED_STRIDE = 2 * STRIDE;
 
-/** Returns the code of an error that an injected fault caused. Any other error is a defect and is thrown again. */
+/** Returns the code of an error that an injected fault caused. Any other error is a bug and is rethrown. */
 function codeOf(error: unknown): Code {
   const cause = error instanceof DqliteError && error.code === 'IO' ? error.cause : error;
   if (cause instanceof FileError && (cause.code === 'ENOSPC' || cause.code === 'EIO')) return cause.code;

@@ -1,4 +1,4 @@
-/** Whole data directories that C dqlite 1.11.1 wrote (their README says how), opened on the real file system. */
+/** Opens data directories written by C dqlite 1.11.1 (see their README) on the real file system. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';

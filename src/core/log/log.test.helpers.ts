@@ -1,4 +1,4 @@
-/** Helpers for the tests of this folder: logs on simulated disks, recognisable entries, snapshots. */
+/** Helpers for the tests in this directory: logs on simulated disks, recognizable entries, snapshots. */
 
 import assert from 'node:assert/strict';
 import {

@@ -33,7 +33,7 @@ interface TermAndVote {
   readonly vote: ServerId | undefined;
 }
 
-/** A model of what the log must have. */
+/** A model of the log's expected content. */
 export class Model {
   /** The entries given to `append`, from index 1 on. */
   readonly given: RaftEntry[] = [{ term: 1, type: 'change', data: encodeConfiguration(configuration) }];
@@ -68,7 +68,7 @@ export class Model {
     this.acknowledged = this.given.length;
   }
 
-  /** Makes the log writable again after a failed append, whose entries it then does not have. */
+  /** Makes the log writable again after a failed append, whose entries are discarded. */
   async recover(log: Log): Promise<void> {
     if (!this.appendFailed) return;
     await log.recover();
@@ -279,7 +279,7 @@ export function ended(files: SimulatedFiles, random: SeededRandom): SimulatedFil
   return random.chance(0.3) ? files.kill(random) : files.crash(random);
 }
 
-/** Checks the directory: one process can use it and end in any way, and another one after that. */
+/** Checks that one process can use the directory and terminate in any way, and that the next process can too. */
 export async function checkDirectory(
   found: SimulatedFiles,
   model: Model,

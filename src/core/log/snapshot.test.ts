@@ -144,7 +144,7 @@ test('before a snapshot is written, the segment with its entries is closed, even
   const appending = log.append([entryOf(12, 8)]);
   await Promise.all([appending, log.writeSnapshot(metaOf(11), snapshotOf(1), keepNothing)]);
   await appendMany(log, 1);
-  // A process killed here leaves an open segment. C dqlite and this log count its entries on from what comes before it.
+  // A process killed here leaves an open segment. C dqlite and this log derive its first index from what precedes it.
   assert.deepEqual(await namesOf(files), [
     '2-12',
     'metadata1',
@@ -220,7 +220,7 @@ test('segments replaced by a snapshot are deleted before a new open segment is c
   const log = await newLog(files);
   await appendMany(log, 9);
   await log.close();
-  // An interrupted InstallSnapshot leaves this: the snapshot is there, and the old log too.
+  // An interrupted InstallSnapshot leaves both the snapshot and the old log.
   const other = new SimulatedFiles();
   const source = await newLog(other);
   await appendMany(source, 29);

@@ -85,7 +85,7 @@ test('a partial read of page 1 matches a full read, with only the format, counte
   );
   const changed = [...whole.keys()].filter(i => whole[i] !== page[i]);
   assert.ok(changed.every(i => [18, 19, 24, 25, 26, 27, 28, 29, 30, 31, 92, 93, 94, 95].includes(i)));
-  // The parts that SQLite reads, and random ones that cut no field.
+  // The ranges that SQLite reads, and arbitrary ones that split no field.
   const borders = [0, 16, 18, 20, 24, 28, 32, 40, 60, 92, 96, 100, 2000, PAGE_SIZE];
   for (const from of borders) {
     for (const end of borders) {

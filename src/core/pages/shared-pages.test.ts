@@ -1,6 +1,6 @@
 /**
- * The shared table under all orders in which a writer and a reader can take turns. The writer's stores are recorded. Then
- * they happen again, one by one, between the steps of the reader.
+ * Tests the shared table under all interleavings of a writer and a reader. The writer's stores are recorded, and then replayed
+ * one by one between the reader's steps.
  */
 
 import assert from 'node:assert/strict';
@@ -13,7 +13,7 @@ const VERSIONS = 3;
 const ACCOUNTS = [2, 3] as const;
 const TOTAL = 1_000_000;
 
-/** A store to shared memory, which can be made again and undone. */
+/** A store to shared memory that can be replayed and undone. */
 interface Step {
   readonly kind: 'stamp' | 'image' | 'version' | 'content';
   do(): void;
@@ -104,8 +104,8 @@ class Recording {
 }
 
 /**
- * Reads both accounts again and again, with each way to let the writer go on at up to `interruptions` looks at the memory.
- * Returns how many reads ended how.
+ * Reads both accounts under every schedule in which the writer advances at up to `interruptions` memory accesses. Returns the
+ * number of reads with each outcome.
  */
 function play(
   { table, first, steps }: Recording,
@@ -114,7 +114,7 @@ function play(
 ): { readonly right: number; readonly repeated: number; readonly wrong: number } {
   const outcomes = { right: 0, repeated: 0, wrong: 0 };
   const pages = new SharedPages(() => undefined, noFile);
-  /** At which looks the writer continues, and up to which step. */
+  /** The memory accesses at which the writer continues, and up to which step. */
   const plan: { readonly look: number; readonly step: number }[] = [];
   let looks = 0;
   let done = 0;

@@ -4,7 +4,7 @@ import { DeltaSampler } from './delta-sampler.ts';
 
 const MIB = 1024 * 1024;
 
-/** Sends messages of 1 MiB whose deltas have this share of their size. Returns how many were sent as deltas. */
+/** Sends messages of 1 MiB whose deltas are this fraction of their size. Returns how many were sent as deltas. */
 function deltasAmong(sampler: DeltaSampler, messages: number, share: number): number {
   let count = 0;
   for (let i = 0; i < messages; i++) {

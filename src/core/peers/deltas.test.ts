@@ -74,7 +74,7 @@ class Pair {
     );
   }
 
-  /** Changes a page and replicates it. Returns how it has reached the follower. */
+  /** Changes a page and replicates it. Returns how it reached the follower. */
   async write(): Promise<'full' | 'delta' | 'lost'> {
     this.#page[64 * this.#writes++] = 1;
     const data = new Uint8Array(framesSize(encodeUtf8('db'), 1));

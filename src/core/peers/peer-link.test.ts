@@ -23,7 +23,7 @@ class World {
         return (handlers: ConnectionHandlers): Connection => ({
           ...{ peer: 'fake', pendingBytes: 0, send: () => true },
           ...{ pause() {}, resume() {}, end() {} },
-          // A socket reports its end later, when there may be a new connection already.
+          // A socket reports its close later, when a new connection may already exist.
           destroy: () => void this.scheduler.schedule(10, () => handlers.closed(undefined)),
         });
       },

@@ -51,7 +51,7 @@ function peers(maxBufferedBytes: number, net: Net = nodeHost().net, receiver?: S
   });
 }
 
-/** An AppendEntries with one entry of so many bytes. */
+/** An AppendEntries with one entry of the given size in bytes. */
 function entry(size: number): Uint8Array {
   const bytes = new Uint8Array(16 + 40 + 16 + size);
   const view = new DataView(bytes.buffer);

@@ -1,4 +1,4 @@
-/** How followers whose copies are read learn of commits (design rules, "Local reads"). */
+/** How followers that serve local reads learn of commits (design rules, "Local reads"). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,7 +9,7 @@ const SILENT = encodeFeatures(ELECTION_TIMEOUT_MS);
 const READ = encodeFeatures(ELECTION_TIMEOUT_MS, true);
 const COMMAND = { type: 'command', data: new Uint8Array(8) } as const;
 
-/** Node 1 leads and has committed its barrier. Clients read the copy of node 3. */
+/** Node 1 is the leader and has committed its barrier. Clients read the replica on node 3. */
 function leader(): Single {
   const single = new Single();
   single.lead();

@@ -1,4 +1,4 @@
-/** Which voters the leader asks before it answers a read. */
+/** Which voters the leader probes before it serves a read. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -19,7 +19,7 @@ function probes(outputs: readonly RaftOutput[]): Probe[] {
 
 const asked = (list: readonly Probe[]): number[] => list.map(({ to }) => to);
 
-/** A leader whose barrier is committed. Each call of `read` has another number. */
+/** A leader whose barrier is committed. Each call of `read` uses a new number. */
 class Leader {
   readonly single: Single;
   #last = 0;

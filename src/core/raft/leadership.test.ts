@@ -1,4 +1,4 @@
-/** What a leader counts, what it waits for, and what the next leader must find out anew. */
+/** What a leader counts, what it waits for, and what the next leader must rediscover. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -201,7 +201,7 @@ test('a member that cannot apply multi-part transactions receives the preceding 
       receiver === to && message.kind === 'appendEntries' ? [message.entries.length] : [],
     );
   assert.deepEqual(sentTo(single.step({ kind: 'propose', entries }), 2), [3]);
-  // Member 3 has answered nothing yet. It does so now, with the version before this one.
+  // Member 3 responds for the first time, as a node of the previous version.
   assert.deepEqual(sentTo(single.acknowledge(3, 2, old), 3), [1], 'the entry before the part');
   assert.ok(!single.raft.capabilities.acceptsParts);
   single.step({ kind: 'stored', index: 5 });

@@ -1,6 +1,4 @@
-/**
- * When a leader may answer reads without a round, and what its voters must not do meanwhile (design rules, "Leases").
- */
+/** When a leader may serve reads without a quorum round, and what its voters must not do meanwhile (design rules, "Leases"). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -21,7 +19,7 @@ import type { RaftOutput } from './types.ts';
 /** The feature word of dqlite-node members. C members send `undefined` or 0. */
 const DQLITE_NODE = encodeFeatures(ELECTION_TIMEOUT_MS);
 
-/** Node 1 leads. Nodes 2 and on, with these feature words, have answered one probe. */
+/** Node 1 is the leader. Nodes 2 and up, with these feature words, have responded to one probe. */
 function leaderWith(words: readonly (bigint | undefined)[], options: SingleOptions = {}): Single {
   const single = new Single(options);
   single.lead();

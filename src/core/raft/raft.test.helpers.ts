@@ -1,4 +1,4 @@
-/** A core without a cluster: tests play the other members by hand. */
+/** A Raft core without a cluster. The tests act as the other members. */
 
 import { encodeConfiguration, type Configuration } from './configuration.ts';
 import type { AppendEntries, InstallSnapshot, RaftMessage } from './messages.ts';
@@ -79,7 +79,7 @@ export class Single {
     return [];
   }
 
-  /** Gets node 1 elected by nodes 2 and on. The barrier is not stored yet. Returns the outputs of the last step. */
+  /** Gets node 1 elected by nodes 2 and up. The barrier is not stored yet. Returns the outputs of the last step. */
   lead(): RaftOutput[] {
     this.tickUntilOutput();
     const { term, configuration } = this.raft;

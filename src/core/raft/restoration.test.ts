@@ -1,4 +1,4 @@
-/** A voter that was made a spare because it had lost entries becomes a voter again, also under the next leader. */
+/** A voter that was demoted to a spare after losing entries becomes a voter again, even under the next leader. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

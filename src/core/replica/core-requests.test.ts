@@ -1,4 +1,4 @@
-/** Which round of questions to the other members proves which read. */
+/** Which round of probes to the other members confirms which read. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -6,7 +6,7 @@ import type { RaftInput } from '../raft/index.ts';
 import type { CoreLoop } from './core-loop.ts';
 import { CoreRequests } from './core-requests.ts';
 
-/** A loop whose core answers when the test says so. */
+/** A loop whose core responds only when the test triggers it. */
 function setUp() {
   const events: string[] = [];
   const asked: number[] = [];

@@ -1,4 +1,4 @@
-/** What a leader logs of the members that follow it. */
+/** What a leader logs about its followers. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -23,7 +23,7 @@ class World {
     this.followers = new Followers(logger, LIMIT_MS);
   }
 
-  /** Lets time pass. `isHeard`: the member answers; `isFollowing`: it takes new entries, of which one comes at each tick. */
+  /** Advances time. `isHeard`: the member responds. `isFollowing`: it accepts new entries, which arrive one per tick. */
   run(seconds: number, { isHeard = true, isFollowing = true } = {}): void {
     for (let ms = 0; ms < seconds * 1000; ms += TICK_MS) {
       this.nowMs += TICK_MS;

@@ -1,4 +1,4 @@
-/** `dqlite-node-id` keeps what other versions wrote, and is read back after changes that come at the same time. */
+/** `dqlite-node-id` preserves what other versions wrote, and can be read back after concurrent changes. */
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';

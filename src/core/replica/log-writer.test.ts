@@ -1,4 +1,4 @@
-/** What the writer of the log does when the disk is full. */
+/** How the log writer handles a full disk. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

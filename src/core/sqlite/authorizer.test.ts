@@ -106,7 +106,7 @@ describe('denied statements', () => {
       const before = stateOf(world.store, world.store.newest);
       for (const sql of denied) {
         const error = failure(connection, sql);
-        // SQLite itself refuses the table inside views and triggers.
+        // SQLite itself rejects the table inside views and triggers.
         const refused = error.code === SQLITE_AUTH || error.message.startsWith('unsafe use of virtual table');
         assert.ok(refused || (role === 'shared' && sql.includes('TRIGGER')), `${sql}: ${error.code} ${error.message}`);
       }
@@ -286,7 +286,7 @@ describe('statement flags', () => {
     ['CREATE TABLE temp.x(a)', TEMPORARY],
     ['CREATE TEMP TABLE x AS SELECT 1', TEMPORARY],
     ['CREATE TEMP VIEW x AS SELECT 1', TEMPORARY],
-    // SQLite says of this one that it writes the schema of the table.
+    // SQLite reports this statement as a write to the table's schema.
     ['CREATE TEMP TRIGGER x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY],
     ['CREATE TRIGGER temp.x AFTER INSERT ON t BEGIN SELECT 1; END', STICKY | STMT_DEFINES],
     ['CREATE VIRTUAL TABLE temp.g USING fts5(x)', TEMPORARY],

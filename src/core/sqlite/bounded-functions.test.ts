@@ -1,10 +1,10 @@
-/** SQLite's functions whose work has a limit: what SQLite makes of them besides their results, and where the limits are. */
+/** SQL functions with a work limit: how SQLite treats them apart from their results, and where the limits are. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { failure, numbers, run, value, World } from './sqlite.test.helpers.ts';
 
-/** A text of 400,000 characters. */
+/** A string of 400,000 characters. */
 const LONG = "replace(hex(zeroblob(50000)), '00', 'some')";
 
 test('LIKE and GLOB still use indexes, and follow case_sensitive_like', async () => {
@@ -70,7 +70,7 @@ test('JSON functions reject too many paths on a large document', async () => {
     assert.equal(failure(connection, `SELECT ${name}(${large}, ${paths})`).message, refusal, name);
     assert.equal(value(connection, `SELECT length(${name}('[5]', ${paths})) > 0`), 1, name);
   }
-  // What they give is JSON to those who take it.
+  // Other functions treat their results as JSON.
   assert.equal(value(connection, `SELECT json_array(json_set('{}', '$.a', 1), json('[1]') -> 0)`), '[{"a":1},1]');
   assert.equal(value(connection, `SELECT json_extract(${large}, '$[#-1]') + (${large} ->> 7)`), 2);
   assert.deepEqual(run(connection, "SELECT json_extract(NULL, '$'), json_remove(NULL)"), [[null, null]]);

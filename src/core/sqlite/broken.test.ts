@@ -223,12 +223,12 @@ describe('a crashed SQLite instance', () => {
   test('SQLite stays within the small part of the heap reserved for its stack', async () => {
     const { sqlite } = await World.create();
     const { emscripten_stack_get_current: pointer } = sqlite.exports;
-    // Above everything that the module has laid out, with room below.
+    // The stack pointer is above the module's static data, with space to grow down.
     assert.ok(pointer() > 4 * 1024 * 1024 && pointer() < sqlite.heap.size && pointer() % 16 === 0);
   });
 });
 
-/** Arrays in arrays, in SQLite's binary form, as hexadecimal. */
+/** Nested arrays in SQLite's JSONB format, as hexadecimal. */
 function jsonb(depth: number): string {
   const heads: string[] = [];
   for (let i = 0, size = 2; i < depth; i++, size += 5) heads.push(`eb${size.toString(16).padStart(8, '0')}`);

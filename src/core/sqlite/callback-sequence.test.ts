@@ -1,6 +1,6 @@
 /**
- * Which callbacks SQLite makes, in which order. The page store relies on it (`vfs.ts`): a version of SQLite that does
- * something else is to be looked at before it is used.
+ * Which callbacks SQLite makes, and in which order. The page store relies on this (`vfs.ts`), so review any SQLite version that
+ * behaves differently before using it.
  */
 
 import assert from 'node:assert/strict';
@@ -34,7 +34,7 @@ const record: VfsFault = (callback, argument, isMain) => {
   return undefined;
 };
 
-/** The callbacks of a text. */
+/** Returns the callbacks that an SQL string causes. */
 function callbacks(sql: string): string[] {
   sequence = [];
   world.sqlite.vfs.fault = record;

@@ -1,20 +1,20 @@
 /**
- * Statements whose compilation recurses on the native stack as deep as SQLite's own limits allow. As the main program
- * of a worker thread, which has a larger stack, it runs them and tells the results.
+ * Statements whose compilation recurses on the native stack as deeply as SQLite's limits allow. As the entry point of a worker
+ * thread, which has a larger stack, this file runs them and reports the results.
  */
 
 import { isMainThread, parentPort } from 'node:worker_threads';
 import type { SqlConnection } from './index.ts';
 import { numbers, run, World, type Value } from './sqlite.test.helpers.ts';
 
-/** Columns generated each from the one before. */
+/** A chain of columns, each generated from the previous one. */
 export function generatedColumns(connection: SqlConnection, count: number): Value {
   const columns = Array.from({ length: count }, (_, i) => `c${i + 1} AS (c${i} + 1)`);
   run(connection, `CREATE TABLE g(c0, ${columns.join(', ')}); INSERT INTO g(c0) VALUES (0)`);
   return run(connection, `SELECT c${count} FROM g`)[0]![0]!;
 }
 
-/** Tables whose rows go with those of the table before. */
+/** A chain of tables in which a delete cascades from each table to the next. */
 export function cascade(connection: SqlConnection, count: number): Value {
   const tables = Array.from(
     { length: count },
@@ -31,7 +31,7 @@ if (!isMainThread && parentPort !== null) {
   const results = [
     generatedColumns(world.connect(), 1990),
     cascade(world.connect(), 250),
-    // What was overwritten would show here: functions, collations, the file system.
+    // Overwritten memory would show up here: in functions, collations or the file system.
     ...run(
       world.connect(),
       `SELECT count(*), printf('%X', max(value)), upper('x'), 'B' = 'b' COLLATE NOCASE FROM ${numbers(1000)}`,

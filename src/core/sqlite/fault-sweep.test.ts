@@ -1,7 +1,7 @@
 /**
- * Fault sweeps: for each script, each callback and each N, the Nth such callback of the script fails, until the script
- * gets by without. Afterwards the database is exactly what it was before the script or what it is after it, by all
- * pages and by what SQL reads, and the connection continues (or says that it must not be used).
+ * Fault sweeps: for each script, callback and N, the Nth call of that callback fails, until the script finishes without
+ * reaching the fault. Afterwards both the pages and the query results must match the state either before or after the script.
+ * The connection must still work, or report that it is unusable.
  */
 
 import assert from 'node:assert/strict';
@@ -13,7 +13,7 @@ import type { CallbackName } from './vfs.ts';
 
 interface Script {
   readonly base: string;
-  /** Executed as one text: one transaction, or one statement. */
+  /** Executed as one SQL string: one transaction, or one statement. */
   readonly sql: string;
   readonly cachePages: number;
   /** Reading and truncating these files can fail too. */
@@ -182,7 +182,7 @@ for (const [name, script] of Object.entries(scripts)) {
           const isDone = state.equals(done);
           assert.ok(isDone || state.equals(base), `${where}: neither the old state nor the new one`);
           if (error === undefined) assert.ok(isDone, `${where}: success without effect`);
-          // An error of unlocking comes after the transaction was published, all others before.
+          // An unlock error occurs after the transaction is published. All other errors occur before.
           else if (callback !== 'unlock') assert.ok(!isDone, `${where}: ${error.message}, with effect`);
           if (script.hasJournalFiles === true) assert.equal(sqlite.vfs.openFiles, 1, `${where}: a journal is left`);
           const expected = isDone ? contentAfter : contentBefore;
@@ -196,7 +196,7 @@ for (const [name, script] of Object.entries(scripts)) {
           if (nth % 4 === 1) {
             checkIntegrity(world);
             run(survivor, 'BEGIN IMMEDIATE; CREATE TABLE more(a); INSERT INTO more VALUES (zeroblob(9000)); COMMIT');
-            // Not of temporary tables, which SQLite 3.40 to 3.54 can damage by itself after a rollback.
+            // Skips temporary tables, which SQLite 3.40 to 3.54 can itself corrupt after a rollback.
             assert.equal(value(survivor, 'PRAGMA main.integrity_check'), 'ok', where);
           }
           survivor.close();

@@ -1,7 +1,7 @@
 /**
- * What SQLite can do, over the page store: each scenario runs statement by statement beside a stock database in
- * memory, with the usual page cache and with one of five pages, which makes every transaction spill. Results and
- * errors must be the same, and after each transaction a follower that gets batches only has the same pages.
+ * SQLite's features on the page store. Each scenario is compared, statement by statement, with a stock in-memory database. It
+ * runs with the usual page cache and with one of five pages, which makes every transaction spill. Results and errors must
+ * match, and after each transaction a follower that receives only batches must have the same pages.
  */
 
 import assert from 'node:assert/strict';
@@ -345,7 +345,7 @@ for (const [name, statements] of Object.entries(scenarios)) {
       );
       stock.close();
       checkIntegrity(world);
-      // The follower's own SQLite reads the same from it.
+      // SQLite reads the same data from the follower's copy.
       const copy = follower.toStore(pool);
       checkIntegrity(world, 'committed', copy);
       const reader = world.connect({ store: copy, view: 'committed', role: 'shared' });
@@ -361,7 +361,7 @@ for (const [name, statements] of Object.entries(scenarios)) {
   }
 }
 
-/** Of C dqlite: `PRAGMA encoding='UTF-16le'; CREATE TABLE t(a); INSERT INTO t VALUES('x')`. */
+/** Written by C dqlite: `PRAGMA encoding='UTF-16le'; CREATE TABLE t(a); INSERT INTO t VALUES('x')`. */
 const UTF16_DATABASE =
   'eNrt1z0KAkEMhuEvw2InujcYO21sLGxdxW6bVS+wioKgCDKFN/ROVsY/2MbGUt5nkjBDkgPMsir3aRt3p/OxTnGkrsw0iVFSeOeHeWaNd7P3' +
   'TdBwY+3HcucqDwAAAAAA8LuxtXp5blVSrbUO2ir5CTMtNFehldfotdBU5fOe1PfRgV5/85s8AAAAAADA38ks5BfdAZSEExE=';

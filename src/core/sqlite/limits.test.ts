@@ -1,4 +1,4 @@
-/** Each limit is met with an error that names it, hits only who reached it, and leaves nothing behind. */
+/** Each limit causes an error that names it, affects only the client that reached it, and leaks nothing. */
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
@@ -135,7 +135,7 @@ describe('transaction size', () => {
     const world = await World.create({ maxTransactionBytes: 20 * 4 * KIB });
     const connection = world.connect({ cachePages: 5 });
     run(connection, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
-    // Overflow pages carry 4092 bytes each: with page 1 and the table's own that makes 20.
+    // Overflow pages hold 4092 bytes each. With page 1 and the table's root page, that makes 20 pages.
     run(connection, `INSERT INTO t VALUES (1, zeroblob(${18 * 4092}))`);
     commitAll(world.store);
     assert.equal(failure(connection, `INSERT INTO t VALUES (2, zeroblob(${19 * 4092}))`).code, SQLITE_FULL);
@@ -202,7 +202,7 @@ describe('values and patterns', () => {
 describe('time limits', () => {
   const CAUSE = 'the statement ran longer than one step may take (maxStepMs)';
 
-  /** Runs SQL as the engine does: a time limit, and a clock that continues while it runs. */
+  /** Runs SQL as the engine does: with a time limit, and a clock that advances during execution. */
   function timed(world: World, connection: SqlConnection, sql: string, maxStepMs: number): ReturnType<typeof attempt> {
     return world.sqlite.run(() => {
       world.environment.tickMs = 1;
@@ -299,7 +299,7 @@ describe('time limits', () => {
     sqlite.onProgress = () => {
       if (++looks.count === looks.stopAt) environment.nowMs += 60_000;
     };
-    // The thread computes for as long as the clock continues, but for the pause.
+    // The thread's CPU time advances with the clock, except during the pause.
     environment.computedMs = () => looks.count;
     const count = `SELECT count(*) FROM ${numbers(100_000)}`;
     assert.deepEqual(timed(world, connection, count, 2000), { rows: [[100_000]] });
@@ -313,7 +313,7 @@ describe('time limits', () => {
     const connection = world.connect();
     const columns = (column: (i: number) => string): string => Array.from({ length: 1500 }, (_, i) => column(i)).join();
     run(connection, `CREATE TABLE wide(${columns(i => `c${i}`)})`);
-    // More instructions than there are between two clock checks, and no jump: the look comes behind the commit.
+    // More instructions than run between two clock checks, and no jump, so the check comes after the commit.
     const { published } = connection.file;
     assert.deepEqual(timed(world, connection, `INSERT INTO wide VALUES (${columns(i => `abs(${i})`)})`, 0.5), {
       rows: [],
@@ -398,7 +398,7 @@ describe('memory', () => {
     const connection = world.connect();
     run(connection, 'CREATE TABLE t(a); BEGIN; INSERT INTO t VALUES (1)');
     const before = pagesOf(world.store, world.store.newest);
-    // The journal of a big transaction lies in the heap.
+    // The journal of a large transaction is on the heap.
     run(connection, 'ROLLBACK');
     run(connection, `INSERT INTO t SELECT zeroblob(3000) FROM ${numbers(9000)}`);
     const grown = pagesOf(world.store, world.store.newest);
@@ -479,7 +479,7 @@ describe('long SQL strings', () => {
     const start = sqlite.takeText(long, 0);
     assert.equal(sqlite.takeText(long, 1000), start + 1000);
     assert.equal(sqlite.heap.bytes[start + long.length], 0);
-    // Another text with the same bytes is another text.
+    // A copy of the buffer counts as a different SQL string.
     const changed = long.slice();
     changed[5] = 0x79;
     assert.equal(sqlite.heap.bytes[sqlite.takeText(changed, 0) + 5], 0x79);

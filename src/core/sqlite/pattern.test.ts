@@ -1,4 +1,4 @@
-/** LIKE and GLOB as they are computed for large values: the same results as SQLite's own, on small ones. */
+/** The LIKE and GLOB implementations for large values return the same results as SQLite's built-in ones on small values. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -26,7 +26,7 @@ const CHARACTERS = [
   'e282ac',
   'f09d849e',
 ];
-/** What is no UTF-8, or ends a text. */
+/** Bytes that are invalid UTF-8, or that terminate a string. */
 const BROKEN = [
   '80',
   'c3',
@@ -68,7 +68,7 @@ function hex(random: SeededRandom, isPattern: boolean): string {
   }).join('');
 }
 
-/** A pattern that was made of a text. */
+/** Derives a pattern from a string. */
 function blurred(random: SeededRandom, text: string, glob: boolean): string {
   const [all, one] = glob ? ['2a', '3f'] : ['25', '5f'];
   const characters =

@@ -1,7 +1,7 @@
 /**
- * What the tests of SQLite over the page store share: an instance with a store, a clock that the test moves, running
- * SQL to JavaScript values, a stock SQLite database to compare with, the raw callbacks of the VFS, and images of a
- * database as nodes and followers have them.
+ * Shared helpers for testing SQLite on the page store: an instance with a store, a test-controlled clock, SQL execution that
+ * returns JavaScript values, a stock SQLite database for comparison, raw VFS callbacks, and database images as nodes and
+ * followers hold them.
  */
 
 import assert from 'node:assert/strict';
@@ -40,7 +40,7 @@ export const testLimits: SqliteLimits = {
   cacheKib: 1024,
 };
 
-/** A clock that stands still, or continues by `tickMs` each time it is looked at; random numbers from a seed. */
+/** A clock that is frozen or advances by `tickMs` on each read, and seeded random numbers. */
 export class TestEnvironment implements SqliteEnvironment {
   nowMs = 1000;
   tickMs = 0;
@@ -67,7 +67,7 @@ export interface ConnectOptions {
   readonly view?: View;
   readonly hasWritePermit?: boolean;
   readonly store?: PageStore;
-  /** Pages of page cache: few make SQLite spill. */
+  /** The page cache size in pages. A small cache makes SQLite spill. */
   readonly cachePages?: number;
 }
 
@@ -91,7 +91,7 @@ export class World {
     return new World(await Sqlite.create(environment, all), environment, all);
   }
 
-  /** A connection; unless told otherwise a client's own one that may write. */
+  /** Opens a connection, by default a client's dedicated connection that may write. */
   connect(options: ConnectOptions = {}): SqlConnection {
     const { role = 'session', view = 'newest', store = this.store } = options;
     const connection = new SqlConnection(this.sqlite, store, role);
@@ -101,7 +101,7 @@ export class World {
     return connection;
   }
 
-  /** Goes on with a new database, as if the world were new. */
+  /** Resets the world with a new database. */
   renew(): this {
     this.closeAll();
     this.store.destroy();
@@ -121,7 +121,7 @@ export class World {
     for (const connection of [...this.sqlite.connections]) connection.close();
   }
 
-  /** Closes everything and checks that nothing is held any more, in the page store or outside the heap. */
+  /** Closes everything and checks for leaks in the page store and outside the heap. */
   closeAndCheck(): void {
     this.closeAll();
     assert.equal(this.sqlite.vfs.openFiles, 0, 'open files');
@@ -145,7 +145,7 @@ export function prepare(connection: SqlConnection, sql: string): SqlStatement {
   return statement;
 }
 
-/** The value of a column of the row that the statement has. */
+/** Returns a column of the statement's current row. */
 export function column(statement: SqlStatement, index: number): Value {
   return columnValue(statement.connection.sqlite, statement.pointer, index);
 }
@@ -169,7 +169,7 @@ function columnValue({ exports, heap }: Sqlite, pointer: Pointer, index: number)
   }
 }
 
-/** Steps a statement to its end. Gives the rows; throws what SQLite says. */
+/** Steps a statement to completion. Returns the rows, or throws SQLite's error. */
 export function stepAll(statement: SqlStatement): Row[] {
   const rows: Row[] = [];
   for (;;) {
@@ -181,7 +181,7 @@ export function stepAll(statement: SqlStatement): Row[] {
   }
 }
 
-/** Runs the statements of a text as a client's. Gives the rows of all of them. */
+/** Runs the statements of an SQL string as a client. Returns the rows of all of them. */
 export function run(connection: SqlConnection, sql: string): Row[] {
   const text = utf8(sql.trimEnd());
   const rows: Row[] = [];
@@ -203,7 +203,7 @@ export function value(connection: SqlConnection, sql: string): Value | undefined
   return run(connection, sql)[0]?.[0];
 }
 
-/** Runs a text that must fail. Gives the error. */
+/** Runs SQL that must fail, and returns the error. */
 export function failure(connection: SqlConnection, sql: string): SqlError {
   try {
     run(connection, sql);
@@ -214,7 +214,7 @@ export function failure(connection: SqlConnection, sql: string): SqlError {
   return assert.fail(`${sql} was expected to fail`);
 }
 
-/** Runs a text; an error is a result too. */
+/** Runs SQL, and returns its rows or its error. */
 export function attempt(connection: SqlConnection, sql: string): { rows?: Row[]; code?: number; message?: string } {
   try {
     return { rows: run(connection, sql) };
@@ -224,7 +224,7 @@ export function attempt(connection: SqlConnection, sql: string): { rows?: Row[];
   }
 }
 
-/** SQL of the test's own, which nobody authorizes. */
+/** Runs the test's own SQL, bypassing the authorizer. */
 export function trusted(connection: SqlConnection, sql: string): Row[] {
   const statement = connection.prepareInternal(sql);
   try {
@@ -234,12 +234,12 @@ export function trusted(connection: SqlConnection, sql: string): Row[] {
   }
 }
 
-/** What a request must leave behind outside a transaction; otherwise its connection has to go. */
+/** The state that a request must leave outside a transaction. Otherwise its connection must be closed. */
 export function isClean({ file }: SqlConnection): boolean {
   return file.lock === LOCK_NONE && file.pin === undefined && file.set === undefined && !file.unusable;
 }
 
-/** `PRAGMA integrity_check` on a separate connection: full-text tables keep what they have read before. */
+/** Runs `PRAGMA integrity_check` on a separate connection, because full-text tables cache what they have read. */
 export function checkIntegrity(world: World, view: View = 'newest', store: PageStore = world.store): void {
   const connection = world.connect({ view, store, hasWritePermit: false });
   try {
@@ -249,11 +249,11 @@ export function checkIntegrity(world: World, view: View = 'newest', store: PageS
   }
 }
 
-/** All tables and what is in them, of everything that the schema names. */
+/** Returns all tables in the schema, with their contents. */
 export function dump(execute: (sql: string) => Row[]): Row[] {
   const schema = execute('SELECT type, name, tbl_name, sql FROM sqlite_schema ORDER BY type, name');
   const tables = schema.filter(([type]) => type === 'table');
-  // Rows as a set: in which order they lie is the query planner's business.
+  // Treat the rows as a set, because their order depends on the query planner.
   const contents = tables.map(([, name]) => [
     name!,
     ...execute(`SELECT * FROM "${String(name)}"`)
@@ -269,7 +269,7 @@ function rowText(row: Row): string {
     .join('|');
 }
 
-/** A stock SQLite database in memory, in the same instance: what every statement must do. */
+/** A stock in-memory SQLite database in the same instance. It defines the expected result of every statement. */
 export class StockDatabase {
   readonly #sqlite: Sqlite;
   readonly #pointer: Pointer;
@@ -286,7 +286,7 @@ export class StockDatabase {
     this.attempt('PRAGMA page_size=4096; PRAGMA temp_store=1');
   }
 
-  /** Runs the statements of a text like `attempt`. */
+  /** Runs the statements of an SQL string, like `attempt`. */
   attempt(sql: string): { rows?: Row[]; code?: number; message?: string } {
     const { exports, heap, out } = this.#sqlite;
     const text = utf8(sql);
@@ -384,7 +384,7 @@ export class RawFile {
     return this.#call(8, level);
   }
 
-  /** Whether somebody is said to hold a RESERVED lock. */
+  /** Whether the VFS reports that any connection holds a RESERVED lock. */
   isReserved(): boolean {
     this.#sqlite.heap.setUint32(this.#buffer, 7);
     assert.equal(this.#call(9, this.#buffer), 0);
@@ -400,7 +400,7 @@ export class RawFile {
   }
 }
 
-/** A table of the numbers from `start` on. */
+/** A table of consecutive numbers, beginning with `start`. */
 export function numbers(count: number, start = 1): string {
   const last = start + count - 1;
   return `(WITH RECURSIVE n(value) AS (SELECT ${start} UNION ALL SELECT value + 1 FROM n WHERE value < ${last}) SELECT value FROM n)`;
@@ -412,14 +412,14 @@ export function commitAll(store: PageStore): void {
   while (store.committed !== store.newest) store.commit();
 }
 
-/** All pages of a version, one after the other. */
+/** All pages of a version, concatenated. */
 export function pagesOf(store: PageStore, version: number): Buffer {
   const pages: Uint8Array[] = [];
   for (let page = 1; page <= store.sizeAt(version); page++) pages.push(store.page(page, version));
   return Buffer.concat(pages);
 }
 
-/** `pagesOf` without what depends on how many transactions there were before: the counters of page 1. */
+/** Like `pagesOf`, but without the counters on page 1, which depend on the number of earlier transactions. */
 export function stateOf(store: PageStore, version: number): Buffer {
   const pages = pagesOf(store, version);
   pages.fill(0, 24, 28);
@@ -427,7 +427,7 @@ export function stateOf(store: PageStore, version: number): Buffer {
   return pages;
 }
 
-/** A copy of a database fed with nothing but sealed batches, as a follower's is. */
+/** A copy of a database that receives only sealed batches, like a follower's. */
 export class FollowingDatabase {
   #pages: (Buffer | undefined)[] = [];
 
@@ -439,8 +439,8 @@ export class FollowingDatabase {
   }
 
   /**
-   * Applies a batch by the rule of followers: the size is what page 1 states if it is there (design rules, "Content of
-   * a batch").
+   * Applies a batch as a follower does: if it contains page 1, that page determines the size (design rules, "Content of a
+   * batch").
    */
   apply(batch: PageBatch, store: PageStore): void {
     for (const page of batch.pages) this.#pages[page - 1] = Buffer.from(store.page(page, batch.version));

@@ -1,4 +1,4 @@
-/** The string functions that take the place of SQLite's own: the same results, and no time without end. */
+/** The replacements for SQLite's string functions return the same results, in bounded time. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -20,7 +20,7 @@ async function stock(): Promise<SqlConnection> {
 }
 
 const PIECES = ['a', 'b', 'ab', ' ', '0', 'F', 'g', 'ä', '€', '𝄞', '\u00ff'] as const;
-/** What is no UTF-8, also cut off in the middle. */
+/** Invalid UTF-8, including truncated sequences. */
 const BROKEN = ['80', 'c3', 'c3a4a4', 'e282', 'f09d84', 'fe', 'ff80', '00', 'eda080', 'c1bf', 'efbfbe', 'fc8080808080'];
 
 function literal(random: SeededRandom): string {

@@ -7,7 +7,7 @@ import { Budget, SharedBudget, TempFile } from './temp-file.ts';
 
 const CHUNK = 64 * 1024;
 
-/** Offsets and sizes that meet at chunk borders. */
+/** Offsets and sizes around chunk boundaries. */
 const position = fc.oneof(
   fc.nat(4 * CHUNK),
   fc.tuple(fc.nat(4), fc.integer({ min: -2, max: 2 })).map(([chunk, near]) => Math.max(0, chunk * CHUNK + near)),

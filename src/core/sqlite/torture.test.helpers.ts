@@ -54,7 +54,7 @@ const DIGEST = `SELECT (SELECT count(*) FROM t), (SELECT coalesce(sum(id), 0) FR
 const CLIENTS = 6;
 const READERS = 3;
 
-/** How many things have happened, to see that a run was one. */
+/** Event counts, to check that a run did real work. */
 export type Counts = Record<string, number>;
 
 export class Torture {
@@ -63,7 +63,7 @@ export class Torture {
   readonly counts: Counts = {};
   #clients: Client[] = [];
   #checker: SqlConnection | undefined = undefined;
-  /** The client that has the write ticket. */
+  /** The client that holds the write permit. */
   #owner: Client | undefined = undefined;
   readonly #contents = new Map<number, Content>();
   #batches: { batch: PageBatch; pages: Buffer[] }[] = [];
@@ -91,7 +91,7 @@ export class Torture {
     return this.#random.below(limit);
   }
 
-  /** Notes what the newest version holds, if it is new; checks it otherwise. */
+  /** Records the contents of the newest version if it is new, and verifies them otherwise. */
   #record(): void {
     const { store } = this.#world;
     this.#checker ??= this.#world.connect({ hasWritePermit: false, cachePages: this.#below(2) === 0 ? 10 : 250 });
@@ -140,7 +140,7 @@ export class Torture {
     else this.#write(client);
   }
 
-  /** A client closes, wherever it is. */
+  /** Closes a client, whatever state it is in. */
   #leave(client: Client): void {
     this.#count('left');
     this.#release(client);
@@ -177,7 +177,7 @@ export class Torture {
     assert.deepEqual(content, this.#contents.get(this.#world.store.newest), 'the newest version was misread');
   }
 
-  /** Some more rows of a result, or all. */
+  /** Reads some or all of the remaining rows of a result. */
   #continue(client: Client): void {
     const stream = client.stream!;
     const { statement, version } = stream;
@@ -206,7 +206,7 @@ export class Torture {
 
   // --- Writing --------------------------------------------------------------------------------------------------
 
-  /** Gives a client the ticket if nobody has it. */
+  /** Grants a client the write permit if it is free. */
   #acquire(client: Client): boolean {
     if (this.#owner === undefined) this.#owner = client;
     client.connection.file.hasWritePermit = this.#owner === client;
@@ -228,7 +228,7 @@ export class Torture {
 
   #inTransaction(client: Client, dice: number): void {
     if (dice < 300) {
-      // What a transaction reads is one version and its own changes.
+      // A transaction reads one version plus its own changes.
       const { file } = client.connection;
       const content = this.#read(client.connection);
       if (file.set === undefined)
@@ -254,7 +254,7 @@ export class Torture {
     const isWriting = file.lock >= LOCK_RESERVED;
     const error = this.#execute(client, this.#statement(true));
     if (isWriting || (hasWritePermit && !old)) return;
-    // It may have failed before it came to writing, or had nothing to write to.
+    // The statement may have failed before its first write, or had nothing to write to.
     assert.ok(
       [undefined, 1, SQLITE_BUSY, SQLITE_BUSY_SNAPSHOT].includes(error?.code),
       `${error?.code} ${error?.message}`,
@@ -265,7 +265,7 @@ export class Torture {
 
   #write(client: Client): void {
     if (this.#owner !== undefined && this.#below(10) > 0) {
-      // Most of the time somebody else's transaction continues instead.
+      // Usually, continue another client's transaction instead.
       this.#inTransaction(this.#owner, this.#below(1000));
       return;
     }
@@ -293,7 +293,7 @@ export class Torture {
     if (error !== undefined && countdown <= 0) assert.equal(store.newest, before, 'an error, and a new version');
   }
 
-  /** Runs a statement that may fail; what it left behind is checked, and what it published recorded. */
+  /** Runs a statement that may fail, checks the state that it leaves, and records what it published. */
   #execute(client: Client, sql: string): SqlError | undefined {
     const { connection } = client;
     const { store, sqlite } = this.#world;
@@ -378,7 +378,7 @@ export class Torture {
     if (this.#below(6) === 0) this.checkFollower();
   }
 
-  /** A follower that becomes the leader reads the same. */
+  /** A follower that becomes the leader reads the same data. */
   checkFollower(): void {
     const { pool, store } = this.#world;
     this.#count('followers');
@@ -390,7 +390,7 @@ export class Torture {
     copy.destroy();
   }
 
-  /** Leadership is lost: connections of clients close, the shared ones stay. */
+  /** Leadership is lost: client connections close, and shared ones stay open. */
   #undo(): void {
     const { store } = this.#world;
     if (store.newest === store.committed) return;
@@ -404,7 +404,7 @@ export class Torture {
     this.#record();
   }
 
-  /** The SQLite instance breaks: all connections are gone, the versions are not. */
+  /** The SQLite instance breaks: all connections are lost, but the versions survive. */
   async breakInstance(): Promise<void> {
     this.#count('instances');
     this.#clients = [];
@@ -414,7 +414,7 @@ export class Torture {
     this.#record();
   }
 
-  /** All is closed and committed; nothing is held any more. */
+  /** Closes and commits everything, and checks for leaks. */
   finish(): void {
     for (const client of [...this.#clients]) this.#leave(client);
     this.#checker?.close();

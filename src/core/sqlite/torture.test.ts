@@ -1,7 +1,4 @@
-/**
- * Runs `Torture` with some seeds. For more: `TORTURE_SECONDS=600` goes through seeds for so long, `TORTURE_SEED=7`
- * repeats the run that failed.
- */
+/** Runs `Torture` with a few seeds. `TORTURE_SECONDS=600` tries seeds for that long, and `TORTURE_SEED=7` repeats a failed run. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -113,7 +113,7 @@ describe('open and close', () => {
       run(connection, `INSERT INTO f VALUES ('some words ${round}'); INSERT INTO r VALUES (${round}, 0, ${round})`);
       assert.equal(value(connection, "SELECT count(*) FROM f WHERE f MATCH 'words'"), round + 1);
       assert.equal(value(connection, 'SELECT count(*) FROM r WHERE y >= 0'), round + 1);
-      // Statements of ours that are left open are finalized all the same.
+      // Statements that we leave open are still finalized.
       prepare(connection, 'SELECT * FROM f, r').step();
       connection.close();
     }
@@ -544,7 +544,7 @@ describe('lock and unlock', () => {
     assert.equal(file.unlock(LOCK_NONE), SQLITE_OK);
     file.free();
     const size = store.newest;
-    // SQLite makes 517 a plain BUSY for a statement that began the transaction.
+    // SQLite turns 517 into a plain BUSY for a statement that began the transaction.
     for (const sql of [
       'INSERT INTO t VALUES (1)',
       'CREATE TABLE u(a)',
@@ -648,7 +648,7 @@ describe('file control', () => {
 });
 
 describe('page 1', () => {
-  /** Runs SQL and gives the pages of the batch that it makes. */
+  /** Runs SQL and returns the pages of the resulting batch. */
   const batchOf = (sql: string): readonly number[] | undefined => {
     const { store } = world;
     const [connection] = world.sqlite.connections as Set<SqlConnection>;
@@ -708,7 +708,7 @@ describe('page 1', () => {
     const { store } = fresh();
     run(world.connect(), 'CREATE TABLE t(a); INSERT INTO t VALUES (0)');
     commitAll(store);
-    // A reader that stays open and only looks at committed versions.
+    // A reader that stays open and reads only committed versions.
     const reader = world.connect({ role: 'shared', view: 'committed' });
     for (let round = 1; round <= 30; round++) {
       const writer = world.connect();
@@ -788,7 +788,7 @@ describe('holes', () => {
   });
 });
 
-/** Slabs that give one image of zeros for many pages: a database of a gibibyte takes no memory. */
+/** Slabs that share one zero-filled image among many pages, so that a 1 GiB database uses no memory. */
 class ThinSlabs extends PageSlabs {
   readonly #zeros = super.allocate();
   thin = false;
@@ -810,7 +810,7 @@ describe('the lock-byte page', () => {
     const setUp = world.connect({ store });
     run(setUp, 'CREATE TABLE t(a INTEGER PRIMARY KEY, b)');
     setUp.close();
-    // Unused pages up to the one before it.
+    // Add unused pages until just before the lock-byte page.
     const set = store.begin();
     set.write(1, store.firstPage(store.newest));
     writeUint32(set.firstPage!, 28, LOCK_BYTE_PAGE - 2);

@@ -1,4 +1,4 @@
-/** What a start does with a directory: an empty one never votes for its old member, and nothing is founded by accident. */
+/** How startup treats a directory: an empty one never votes as its former member, and no cluster is bootstrapped by accident. */
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** `info.yaml` in the forms that Go's YAML library gives it, and what is none. */
+/** `info.yaml` in the forms that Go's YAML library writes, and invalid files. */
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';

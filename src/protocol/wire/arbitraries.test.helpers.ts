@@ -1,4 +1,4 @@
-/** What the tests of this folder share: arbitrary values and messages, and the check that a decoder is total. */
+/** Shared helpers for the tests in this directory: arbitrary values and messages, and the check that a decoder is total. */
 
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
@@ -11,7 +11,7 @@ import { writeColumns, writeRow, writeRowsEnd } from './rows.ts';
 import { type WireValue } from './values.ts';
 import { valueType } from './codes.ts';
 
-/** Objects like those of the decoders: `deepEqual` looks at prototypes too. */
+/** Objects with the same prototype as the decoders' results, because `deepEqual` compares prototypes. */
 function record<T>(fields: { readonly [Name in keyof T]: fc.Arbitrary<T[Name]> }): fc.Arbitrary<T> {
   return fc.record<T>(fields, { noNullPrototype: true });
 }
@@ -188,14 +188,14 @@ export function parameterValues(tuple: ParameterTuple): WireValue[] {
   return values;
 }
 
-/** A request for comparison: parameters by value, wherever their bytes lie. */
+/** Makes a request comparable: parameters become values, regardless of where their bytes are stored. */
 export function withValues(request: WireRequest): object {
   if (!('parameters' in request)) return request;
   const { schema } = request.parameters;
   return { ...request, parameters: { schema, values: parameterValues(request.parameters) } };
 }
 
-/** Valid bytes with a few of them changed, a part cut off or something appended; sometimes bytes from nowhere. */
+/** Valid input with a few bytes changed, cut off or appended, or sometimes entirely random bytes. */
 export function damaged(valid: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Array> {
   const changes = fc.array(fc.tuple(fc.nat(), fc.constantFrom(0, 1, 9, 0x7f, 0xee, 0xff)), { maxLength: 4 });
   const mutated = fc
@@ -208,7 +208,7 @@ export function damaged(valid: fc.Arbitrary<Uint8Array>): fc.Arbitrary<Uint8Arra
   return fc.oneof({ arbitrary: mutated, weight: 9 }, { arbitrary: fc.uint8Array({ maxLength: 80 }), weight: 1 });
 }
 
-/** The value that `decode` gives, or the message of its DecodeError. Any other error is a failure. */
+/** The value that `decode` returns, or the message of its DecodeError. Any other error fails the test. */
 function outcome(decode: (bytes: Uint8Array) => unknown, bytes: Uint8Array): unknown {
   try {
     return { value: decode(bytes) };
@@ -218,7 +218,7 @@ function outcome(decode: (bytes: Uint8Array) => unknown, bytes: Uint8Array): unk
   }
 }
 
-/** Asserts that `decode` gives a value or a DecodeError, and the same whatever lies around the bytes. */
+/** Asserts that `decode` returns a value or throws DecodeError, and that the surrounding bytes do not affect the outcome. */
 export function assertTotal(decode: (bytes: Uint8Array) => unknown, bytes: Uint8Array): void {
   const expected = outcome(decode, bytes);
   for (const around of [0, 1, 0xff]) {

@@ -1,12 +1,11 @@
 /**
- * The dumps under `test/fixtures/wire`, in the notation of the wire spec: `C->S` or `S->C` with a size, then lines
- * of an offset and up to 16 bytes in hexadecimal. Behind the bytes of a line anything may stand; other lines are
- * comments.
+ * The dumps under `test/fixtures/wire`, in the notation of the wire spec: `C->S` or `S->C` with a size, then lines with an
+ * offset and up to 16 bytes in hexadecimal. Text after the bytes is ignored, and other lines are comments.
  */
 
 import { readFileSync, readdirSync } from 'node:fs';
 
-// From dist/src/protocol/wire.
+// Relative to dist/src/protocol/wire.
 const directory = new URL('../../../../test/fixtures/wire/', import.meta.url);
 
 /** One `C->S` or `S->C` of a dump: the bytes that it shows, which may leave out a middle part. */

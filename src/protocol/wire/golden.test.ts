@@ -49,7 +49,7 @@ function written(write: (writer: Writer) => void): Uint8Array {
   return writer.copy();
 }
 
-/** What a response is: a message, the rows of a ROWS message, or a failure in a form that is only read. */
+/** An expected response: a message, the rows of a ROWS message, or a failure in a form that is decoded but never encoded. */
 type Expected = WireResponse | RowsPart | { readonly garbledFailure: WireResponse };
 
 interface Example {
@@ -281,7 +281,7 @@ test('parses the handshake and CONNECT request of the connect fixture from one s
   checkRequest({ frame, message: bytes.subarray(8) }, { kind: 'connect', ...node, cluster: undefined });
 });
 
-/** Asserts that a message is as a dump shows it, where the dump leaves out a part. */
+/** Asserts that a message matches a dump that omits part of it. */
 function checkPieces(message: Uint8Array, { size, pieces }: Dump): void {
   assert.equal(message.length, size);
   for (const { offset, bytes } of pieces) assert.deepEqual(message.slice(offset, offset + bytes.length), bytes);

@@ -21,7 +21,7 @@ const NUMBERED = { '1_a.sql': ONE, '2_b.sql': TWO, '10_c.sql': THREE };
 test('instances that start together apply each migration once, in order', async () => {
   const numbers = Array.from({ length: 12 }, (_, i) => i + 1);
   const files = (name: (n: number) => string): Files => Object.fromEntries(numbers.map(n => [name(n), log(n)]));
-  // Timestamps that run backward, as after a merge: no instance may take the records of another for Drizzle's.
+  // Timestamps that run backward, as after a merge: no instance may mistake another's records for Drizzle's.
   const drizzle = { ...journal(Object.fromEntries(numbers.map(n => [`m${n}`, 100 - n]))), ...files(n => `m${n}.sql`) };
   for (const layout of [files(n => `${n}.sql`), drizzle]) {
     const db = await database();

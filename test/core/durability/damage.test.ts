@@ -1,4 +1,4 @@
-/** A node alone whose newest snapshot is damaged: it has all rows, or it does not start. */
+/** A single node whose newest snapshot is damaged either recovers all rows or refuses to start. */
 
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -11,7 +11,7 @@ import { serve, serveAndFail } from '../../support/cluster/serve.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
-/** In this order in a snapshot. */
+/** In snapshot order. */
 const DATABASES = ['first.db', 'second.db'];
 const ROWS = 60;
 
@@ -31,7 +31,7 @@ test('a node recovers from a damaged snapshot using the older one and the log, a
   await until(() => snapshotsIn(directory).length >= 2, 'two snapshots');
   await node.kill();
 
-  // At the end of the file: the first database is restored already when the damage is found.
+  // Damage the end of the file, so that the first database is already restored when the damage is found.
   const newest = snapshotsIn(directory).at(-1)!;
   const bytes = readFileSync(path.join(directory, newest));
   bytes[bytes.length - 20]! ^= 1;
@@ -45,7 +45,7 @@ test('a node recovers from a damaged snapshot using the older one and the log, a
   }
   await again.stop();
 
-  // The only snapshot that is left, and no log from the beginning.
+  // This is the only remaining snapshot, and the start of the log has been discarded.
   const older = snapshotsIn(directory).at(-1);
   writeFileSync(path.join(directory, older!), 'damaged');
   for (const name of readdirSync(directory)) {

@@ -1,4 +1,4 @@
-/** Invariant 9: a thousand clients that have scanned a table and then do nothing cost little memory. */
+/** Invariant 9: a thousand clients that are idle after a table scan use little memory. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -27,7 +27,7 @@ test(`${CONNECTIONS} idle connections stay within the memory limit after one sca
       clients.push(first);
       const client = await Connection.open(node.address, 'x.db');
       clients[position] = client;
-      // A third of them in a transaction that was read in, a third with a prepared statement.
+      // A third of them have an open read transaction, and a third have a prepared statement.
       if (position % 3 === 0) await client.exec('BEGIN');
       if (position % 3 === 1) await client.prepare('SELECT count(*) FROM t WHERE name = ?');
       await client.ask(requests.querySql('SELECT * FROM t'), () => client.parts());

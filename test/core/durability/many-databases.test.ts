@@ -1,6 +1,6 @@
 /**
- * Many databases, written once each: all of them are there after a crash, from the log and from a snapshot.
- * DATABASES is their number.
+ * Many databases, each written once, are all recovered after a crash, from the log and from a snapshot. DATABASES sets their
+ * number.
  */
 
 import assert from 'node:assert/strict';
@@ -11,13 +11,13 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 import { Connection } from '../../support/client/connection.ts';
 
 const DATABASES = Number(process.env['DATABASES'] ?? 150);
-/** The snapshot is written before all are there. */
+/** The snapshot is written before all databases exist. */
 const THRESHOLD = Math.floor(DATABASES * 0.5);
 const CONCURRENCY = 8;
 
 const nameOf = (number: number): string => `tenant-${number}/data.db`;
 
-/** Runs a piece of work for every number below `count`, some at a time. */
+/** Runs the work for every number below `count`, with limited concurrency. */
 async function forAll(count: number, work: (number: number) => Promise<void>): Promise<void> {
   let next = 0;
   const worker = async (): Promise<void> => {

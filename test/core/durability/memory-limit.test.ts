@@ -14,7 +14,7 @@ const MAX_MEMORY_BYTES = 200 * MIB;
 const DATA_BYTES = 3 * MAX_MEMORY_BYTES;
 /** The caches shrink with the limit, but a busy node needs up to this much with the smallest ones. */
 const PEAK_BYTES = 400 * MIB;
-/** What the kernel may count of a node in addition to what an idle process has reserved. */
+/** The memory that the kernel may charge to a node beyond what an idle process reserves. */
 const DATA_KIB = 450 * 1024;
 const GROUP_BYTES = 400 * MIB;
 const DEADLINE_MS = 20_000;
@@ -22,7 +22,7 @@ const ROW_BYTES = 4 * MIB;
 const ROWS = DATA_BYTES / ROW_BYTES;
 
 const isLinux = process.platform === 'linux';
-/** Makes a cgroup for a command. systemd does that for root, and for users in a session of their own. */
+/** Creates a cgroup for a command. systemd allows that for root, and for users with a login session. */
 const IN_GROUP = [
   'systemd-run',
   ...(process.getuid?.() === 0 ? [] : ['--user']),
@@ -38,8 +38,8 @@ function hasGroups(): boolean {
 }
 
 /**
- * Returns what the kernel counts of a process whose threads do nothing: stacks, heaps, and what newer releases of
- * Node.js reserve for compiled code. A node starts up to three threads for what takes long on a busy machine.
+ * Returns the memory that the kernel charges to a process with idle threads: stacks, heaps, and the code space that newer
+ * Node.js releases reserve. On a busy machine, a node starts up to three threads for slow work.
  */
 function idleDataKib(): number {
   const program = `
@@ -57,7 +57,7 @@ function idleDataKib(): number {
   return Number(stdout);
 }
 
-/** Starts `serve` behind another command. */
+/** Starts `serve` through a wrapper command. */
 async function start(
   t: Scope,
   [program, ...before]: readonly string[],

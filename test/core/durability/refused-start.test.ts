@@ -1,4 +1,4 @@
-/** A start that is refused leaves every byte of the directory as it was. */
+/** A node that refuses to start leaves its directory unchanged. */
 
 import assert from 'node:assert/strict';
 import fs from 'node:fs';
@@ -104,7 +104,7 @@ function copyOf(source: string): string {
   return directory;
 }
 
-// With these limits, a start converts the whole snapshots into the page file.
+// With these limits, startup converts the full snapshots into the page file.
 const start = (directory: string, options?: Partial<NodeOptions>): Promise<Node> =>
   Node.start({ ...BASE, address: taken(), directory, engine: PAGED, secret: SECRET, ...options });
 

@@ -1,11 +1,11 @@
-/** Whoever listens to a database learns of each change, and can still read the pages that it has replaced. */
+/** A database's listeners are notified of each change, and can still read the pages that it replaced. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ReplicatedDatabase } from '../../../src/core/engine/index.ts';
 import { EngineWorld } from '../../support/engine/engine-world.ts';
 
-/** Follows a database by its changes alone, and checks each against the copy so far. */
+/** Mirrors a database from its changes alone, and checks each change against the current copy. */
 class Copy {
   readonly #pages = new Map<number, string>();
   published = 0;

@@ -1,6 +1,6 @@
 /**
- * Concurrent transactions against a serial run: a few seeds here, more with CONCURRENT_SECONDS (`npm run stress`) or
- * another SEED.
+ * Compares optimistic transactions with a serial run, for a few seeds. Set CONCURRENT_SECONDS (`npm run stress`) or SEED for
+ * more.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,4 @@
-/** What belongs to a client's connection, and what must not be left of it on those that all share. */
+/** A client's connection state, which must not leak into shared connections. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -18,7 +18,7 @@ test('a transaction aborted by the server leaves the connection state intact', a
   for (const streams of [false, true]) {
     world.exec(client, 'BEGIN IMMEDIATE; INSERT INTO t VALUES (9); INSERT INTO mine VALUES (8)');
     if (streams) {
-      // Too many rows for one piece: the client is given the first ones and asks for no more.
+      // Too many rows for one batch: the client gets the first rows and requests no more.
       world.exec(client, 'SELECT 1 WHERE 0');
     }
     world.clock.pass(IDLE_MS);
@@ -75,7 +75,7 @@ test('an R-Tree that rejects a row leaves no lock on any connection', async () =
   const [client, other] = world.connectMany('x', 2) as [EngineClient, EngineClient];
   world.exec(client, 'CREATE VIRTUAL TABLE g USING rtree (id, low, high); INSERT INTO g VALUES (1, 0, 1)');
   world.exec(client, 'CREATE TABLE t (a UNIQUE); INSERT INTO t VALUES (1)');
-  // Those for reads look at the newest version.
+  // Shared read connections pin the newest version.
   const { store } = world.database('x');
   const isUnlocked = (): boolean =>
     [...(world.engine.sqlite.connections as Set<SqlConnection>)].every(
@@ -86,7 +86,7 @@ test('an R-Tree that rejects a row leaves no lock on any connection', async () =
   assert.equal(world.exec(client, refused).kind, 'failure');
   assert.ok(isUnlocked());
   assert.deepEqual(world.query(client, 'SELECT a FROM mine'), [[7]]);
-  // In a group that is taken apart.
+  // In a write group that is split up.
   const third = world.connect('x');
   third.exec('INSERT INTO g VALUES (3, 0, 1)');
   other.exec('INSERT OR ROLLBACK INTO t VALUES (1)');
@@ -103,7 +103,7 @@ test('PRAGMA data_version changes after writes by other clients and never repeat
   world.exec(client, 'CREATE TABLE t (a)');
   const numbers = new Set<number>();
   for (let round = 0; round < 4; round++) {
-    // One of those for reads is busy with this, so that another one would be asked.
+    // This keeps one read connection busy, so the next read would use another.
     slow.query('WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 100000) SELECT i FROM n');
     numbers.add(world.query(client, 'PRAGMA data_version')[0]![0] as number);
     assert.equal(numbers.size, round + 1);

@@ -1,7 +1,6 @@
 /**
- * A statement that fails leaves what stock SQLite would leave in autocommit, wherever it runs: in a group with other
- * clients' writes, with RETURNING, or inside a transaction. Random statements that fail half-way are compared with a
- * plain connection of the same build.
+ * A failed statement has the same effect as in stock SQLite in autocommit mode, whether it runs in a write group, with
+ * RETURNING, or inside a transaction. Compares random statements that fail partway with a plain connection of the same build.
  */
 
 import assert from 'node:assert/strict';
@@ -41,7 +40,7 @@ const TABLES = [
   ),
 ] as const;
 
-/** Values of which many make some table's statement fail. */
+/** Many of these values make a statement fail on some table. */
 const CONSTANTS = [
   'NULL',
   "'x'",

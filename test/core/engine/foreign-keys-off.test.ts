@@ -18,7 +18,7 @@ const REBUILD = [
 const [OFF, ON] = ['PRAGMA foreign_keys=OFF', 'PRAGMA foreign_keys=ON'];
 const REFUSED = /PRAGMA foreign_keys=OFF has no effect inside a transaction. Run the pragma before BEGIN/;
 
-/** A client of this project. */
+/** Connects as a dqlite-node client. */
 function connect(world: EngineWorld): EngineClient {
   const client = world.client();
   client.send(requests.client(EXTENSION_ID, feature.storedValues));
@@ -58,11 +58,11 @@ for (const action of ['ON DELETE CASCADE', 'ON DELETE SET NULL', 'ON DELETE SET 
     for (const sql of ['BEGIN', OFF, ...REBUILD.slice(0, 2)]) assert.equal(failure(world, client, sql), 'result', sql);
     assert.match(failure(world, client, REBUILD[2]!), REFUSED);
     assert.match(failure(world, client, 'DELETE FROM parent WHERE id = 1'), REFUSED);
-    // What changes no child row goes on.
+    // Statements that change no child row still succeed.
     assert.equal(failure(world, client, 'DELETE FROM parent WHERE id = 2'), 'result');
     const kept = world.exec(client, 'UPDATE child0 SET parent = 1 WHERE parent = 1');
     assert.equal(kept.kind === 'result' && kept.changes, 1);
-    // Whoever switches them on again, wants the actions.
+    // A client that re-enables foreign keys expects their actions to run.
     assert.equal(failure(world, client, ON), 'result');
     if (action.endsWith('CASCADE')) assert.equal(failure(world, client, 'DELETE FROM parent'), 'result');
     world.exec(client, 'ROLLBACK');

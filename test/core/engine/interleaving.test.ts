@@ -1,6 +1,6 @@
 /**
- * Clients at random, compared with plain SQLite connections: a few seeds here, more with INTERLEAVING_SECONDS
- * (`npm run stress`) or another SEED.
+ * Compares random clients with plain SQLite connections, for a few seeds. Set INTERLEAVING_SECONDS (`npm run stress`) or SEED
+ * for more.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,4 @@
-/** Tables that SQLite makes by itself, in the dumps and schemas that sqlite3 writes. */
+/** SQLite's internal tables in the dumps and schemas that sqlite3 writes. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -20,7 +20,7 @@ test('a client may create the sqlite_sequence table', async () => {
   const client = world.connect('x');
   assert.equal(world.exec(client, DUMP).kind, 'result');
   assert.deepEqual(world.query(client, 'SELECT max(id) FROM task'), [[13]]);
-  // A schema has it without IF NOT EXISTS, and another statement after it.
+  // A schema creates it without IF NOT EXISTS, followed by another statement.
   const schema = 'create table "a" (x); CREATE TABLE sqlite_sequence(name,seq); CREATE TABLE b (x)';
   assert.equal(world.exec(client, schema).kind, 'result');
   assert.deepEqual(world.query(client, "SELECT count(*) FROM sqlite_schema WHERE name IN ('a', 'b')"), [[2]]);

@@ -1,4 +1,4 @@
-/** Threads that read a database by themselves see what is committed, whatever happens to its pages. */
+/** Threads that read a database directly see committed data, whatever happens to its pages. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -71,7 +71,7 @@ test('an in-process read retries if a commit replaces its pages, and falls back 
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (a); CREATE TABLE u (a); INSERT INTO t VALUES (1); INSERT INTO u VALUES (1)');
   const sum = (commits: number): string[] | undefined => {
-    // SQLite would have the pages of an earlier read in its cache, if they belong to the same version.
+    // A reused replica would have cached the pages of an earlier read of the same version.
     const copy = open(world, 'x');
     const both = copy.read(connection => {
       const before = valuesOf(connection, 'SELECT a FROM t');
@@ -226,7 +226,7 @@ test('an in-process transaction sees one version and returns its changed pages t
   assert.equal(counters?.totalChanges, 2);
   assert.equal(written!.pages.length % (PAGE_SIZE + 8), 0);
   assert.deepEqual(values(copy, 'SELECT name FROM sqlite_schema'), ['t', 'u'], 'nobody has committed it');
-  // Others have another table under the same cookie of the schema.
+  // Other clients see a different table under the same schema cookie.
   world.exec(client, 'CREATE TABLE w (a); INSERT INTO w VALUES (7)');
   assert.deepEqual(values(copy, 'SELECT a FROM w'), ['7']);
   copy.close();

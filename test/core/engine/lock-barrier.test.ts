@@ -18,7 +18,7 @@ interface Scene {
   readonly reader: EngineClient;
 }
 
-/** The holder has got the lock on top of `write`, which is not committed. The reader has run `setup` before. */
+/** The holder has acquired the lock on top of the uncommitted `write`. The reader has already run `setup`. */
 async function afterUncommitted(t: TestContext, write: string, setup = ''): Promise<Scene> {
   const world = await EngineWorld.create();
   t.after(() => world.close());

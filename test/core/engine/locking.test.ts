@@ -1,6 +1,4 @@
-/**
- * Transactions and the write lock, where what SQLite does by itself matters (design rules, "Explicit transactions").
- */
+/** Transactions and the write lock, in cases that depend on SQLite's internal behavior (design rules, "Explicit transactions"). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -13,7 +11,7 @@ test('a transaction that has read nothing can write after earlier writers, even 
   const world = await EngineWorld.create();
   const [client, owner] = world.connectMany('x', 2) as [EngineClient, EngineClient];
   world.exec(owner, 'CREATE TABLE t (a)');
-  // BEGIN is known from now on, and the connection has looked at the committed version since.
+  // After this, BEGIN is cached, and the connection has since read the committed version.
   world.exec(client, 'BEGIN');
   world.exec(client, 'ROLLBACK');
   world.exec(owner, 'BEGIN IMMEDIATE');

@@ -1,4 +1,4 @@
-/** Interactive transactions that move to a write runner, on threads of the simulator. */
+/** Interactive transactions that move to a write runner, on simulated threads. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,13 +10,13 @@ import { EngineWorld, type EngineClient, type Outcome } from '../../support/engi
 
 const series = (count: number): string =>
   `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < ${count})`;
-/** SQLite looks at the clock several hundred times. */
+/** SQLite reads the clock several hundred times. */
 const SLOW_WRITE = `${series(20_000)} INSERT INTO log SELECT max(i) FROM s`;
 const SLOW_READ = `${series(20_000)} SELECT max(i) + (SELECT count(*) FROM t) FROM s`;
 const SCHEMA = `CREATE TABLE t (id INTEGER PRIMARY KEY, value); CREATE TABLE log (n);
   CREATE TABLE child (parent REFERENCES t)`;
 
-/** A client whose calls wait for their answers. */
+/** A client whose calls wait for their responses. */
 class Caller {
   readonly world: EngineWorld;
   readonly client: EngineClient;
@@ -71,7 +71,7 @@ class Caller {
     return rowsOf(this.answer());
   }
 
-  /** Sends a request while time races on the main thread, so that it exceeds any limit there. */
+  /** Sends a request while the main thread's clock runs fast, so that it exceeds any time limit there. */
   sendSlowly(sql: string, mode: 'exec' | 'query' = 'exec'): void {
     this.world.clock.tickMs = 10;
     this.client[mode](sql);

@@ -1,4 +1,4 @@
-/** Writes that take long, on threads of the simulator, whose time the test holds. */
+/** Long writes on simulated threads, with a clock that the test controls. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -26,7 +26,7 @@ async function worldWithRows(
   return { world, client, other };
 }
 
-/** Runs a text to its answer. It may have to wait for a thread that begins. */
+/** Runs SQL and returns its response. It may have to wait for a thread to start. */
 async function run(world: EngineWorld, client: EngineClient, sql: string): Promise<Outcome> {
   client.exec(sql);
   return answerOf(world, client);
@@ -37,7 +37,7 @@ async function answerOf(world: EngineWorld, client: EngineClient): Promise<Outco
   return client.take();
 }
 
-/** Passes 100 s, in which threads compute. */
+/** Advances time by 100 s while threads run. */
 async function passTime(world: EngineWorld): Promise<void> {
   for (let second = 0; second < 100; second++) {
     world.clock.pass(1000);
@@ -66,7 +66,7 @@ test('a long write commits atomically while reads continue and other writes wait
 
 const DISK_FULL = new SqlError(13, 'database or disk is full');
 
-/** What ends a long write, with the error for its client. Without one, the client gets EMPTY or nothing. */
+/** The events that end a long write, each with the client's error. Without an error, the client gets EMPTY or nothing. */
 const ENDS: Readonly<
   Record<string, readonly [end: (world: EngineWorld, client: EngineClient) => void, code?: number]>
 > = {
@@ -96,7 +96,7 @@ const ENDS: Readonly<
 for (const [name, [end, code]] of Object.entries(ENDS)) {
   test(`${name} aborts a long write, changes nothing and releases the lock`, async () => {
     const { world, client } = await worldWithRows();
-    // Its thread does not answer soon.
+    // Its thread is slow to respond.
     world.threads.clockReadMs = () => 1;
     client.exec('DELETE FROM t');
     end(world, client);
@@ -152,7 +152,7 @@ test('a long write with large changes is atomic', async () => {
   }
   assert.deepEqual(await run(world, client, insert), { kind: 'result', lastInsertId: 11_000n, changes: 10_000 });
   assert.deepEqual(world.query(other, 'SELECT count(*), sum(length(text)) FROM t WHERE id > 1000'), [[10_000, 3e7]]);
-  // In a database of this size an index is not begun here, unless it is there.
+  // In a database of this size, CREATE INDEX starts on the main thread only if the index already exists.
   Object.assign(world.engine.options, { maxFastWriteMs: 20 });
   for (const isElsewhere of [true, false]) {
     client.exec('CREATE INDEX IF NOT EXISTS i ON t (id)');
@@ -285,7 +285,7 @@ test('a slow write in a commit group reruns alone, and the other writes complete
   const { started } = world.threads;
   other.exec('INSERT INTO t (id) VALUES (1001)');
   assert.ok(world.database('x').hasGroup);
-  // Each look at the clock finds it later.
+  // Each clock read advances the time.
   world.clock.tickMs = 10;
   client.exec('UPDATE t SET text = (SELECT max(id) FROM t AS u WHERE u.text >= t.text)');
   world.clock.tickMs = 0;
@@ -400,7 +400,7 @@ test('a long write whose rows do not fit in memory changes nothing', async () =>
   world.close();
 });
 
-/** An INSERT of 10,000 rows, whose text is longer than what is compiled on the node's own thread. */
+/** An INSERT of 10,000 rows, which is too long to be compiled on the main thread. */
 const MANY = `INSERT INTO t VALUES ${Array.from({ length: 10_000 }, (_, i) => `(${i + 1000}, 'text; ${i}')`).join()}`;
 
 test('a long statement is compiled on a runner thread, alone or in a script', async t => {
@@ -420,7 +420,7 @@ test('a long statement is compiled on a runner thread, alone or in a script', as
     [1, 'c'],
     [500, 'b'],
   ]);
-  // In a transaction that the text has begun, too.
+  // This also applies in a transaction that the same SQL string began.
   const compiled = t.mock.method(SqlConnection.prototype, 'prepare').mock;
   client.exec(`BEGIN IMMEDIATE; DELETE FROM t WHERE id >= ?; ${MANY}; COMMIT`, 1000);
   const { lock } = world.database('x');
@@ -448,7 +448,7 @@ test('a statement that is slow to compile still completes if threads are unavail
   const world = await EngineWorld.create({ maxStepMs: 60_000 });
   const client = world.connect('x');
   world.exec(client, 'CREATE TABLE t (id INTEGER PRIMARY KEY, text)');
-  // Each look at the clock finds it later: each compilation of the text is a long step.
+  // Each clock read advances the time, so each compilation is a long step.
   world.clock.tickMs = 10;
   client.query(`${MANY} RETURNING id + 1 AS next`);
   for (let pause = 0; pause < 3 && client.answers.length === 0; pause++) {

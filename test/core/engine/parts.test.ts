@@ -1,4 +1,4 @@
-/** Large transactions, which travel as several log entries (design rules, "Large transactions"). */
+/** Large transactions, which are split into several log entries (design rules, "Large transactions"). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -7,7 +7,7 @@ import { decodeCommand } from '../../../src/core/disk-format/index.ts';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
 const PAGE = 4096;
-/** Transactions of more than four pages travel in parts of one page. */
+/** Transactions of more than four pages are split into parts of one page. */
 const SMALL_PARTS = { divideBytes: 4 * PAGE };
 /** Changes at least 20 pages. */
 const LARGE =
@@ -21,7 +21,7 @@ async function prepared(): Promise<{ world: EngineWorld; client: EngineClient }>
   return { world, client };
 }
 
-/** Returns what the proposed entries are. */
+/** Describes the proposed entries. */
 function proposed(world: EngineWorld): string[] {
   return world.proposed.map(({ data }) => {
     const command = decodeCommand(data);
@@ -100,7 +100,7 @@ test('after each part of a multi-part transaction, other writers get as much tim
 });
 
 test('a leader deposed during a multi-entry transaction applies the rest as a follower', async () => {
-  // The same transaction twice: once to its end, to have the parts that the next leader commits.
+  // Runs the same transaction twice. The first run completes, to provide the parts that the next leader commits.
   const { world: whole, client: first } = await prepared();
   const { world, client } = await prepared();
   const fixed = LARGE.replace('randomblob(4000)', 'zeroblob(4000)');

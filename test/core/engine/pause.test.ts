@@ -1,4 +1,4 @@
-/** Long steps on the node's own thread: between two of them heartbeats leave, and other clients are served. */
+/** Between long steps on the main thread, the node sends heartbeats and serves other clients. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -53,7 +53,7 @@ for (const place of ['shared connections', 'transactions']) {
           .join(' OR ')})`,
     );
     const sql = `SELECT 1 FROM ${tables.map(i => `t AS t${i}`).join()} WHERE ${conditions.join(' AND ')}`;
-    // SQLite looks at the clock some fifty times while it plans such a statement.
+    // SQLite reads the clock about fifty times while it plans such a statement.
     world.clock.tickMs = 20;
     for (const client of clients) client.query(sql);
     for (let count = 1; count <= clients.length; count++) {
@@ -69,7 +69,7 @@ test('slow writes that queue for the same lock are each followed by a pause in w
   const world = await EngineWorld.create();
   const [owner, other, ...writers] = world.connectMany('x', 5);
   world.exec(owner!, 'CREATE TABLE t (n)');
-  // With a temporary table, a client's writes stay on the node's own thread.
+  // A temporary table keeps a client's writes on the main thread.
   for (const writer of writers) world.exec(writer, 'CREATE TEMP TABLE own (a)');
   world.exec(owner!, 'BEGIN IMMEDIATE');
   for (const writer of writers) writer.exec(`INSERT INTO t ${ENDLESS}`);

@@ -1,4 +1,4 @@
-/** What a client may do with a database, and what happens to its work when its right is taken back. */
+/** Database permissions, and what happens to a client's work when its permission is revoked. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -33,7 +33,7 @@ async function grant(world: EngineWorld, client: string, right: PermissionLevel,
   assert.equal((await change(world, { kind: 'grant', client, right, database })).kind, 'other');
 }
 
-/** A world in which `x` has a table, and clients may only do what is granted. */
+/** Returns a world in which `x` has a table and permissions are enforced. */
 async function limited(): Promise<EngineWorld> {
   const world = await EngineWorld.create();
   const owner = world.connect('x');
@@ -49,7 +49,7 @@ async function limited(): Promise<EngineWorld> {
 
 const isRefused = (answer: Outcome): boolean => answer.kind === 'failure' && answer.code === NO_RIGHT;
 
-/** Statements, each with the right that it needs. */
+/** Statements, each with the permission that it requires. */
 const STATEMENTS: readonly (readonly [PermissionLevel, string])[] = [
   ['read', 'SELECT a FROM t'],
   ['read', 'PRAGMA table_info(t)'],
@@ -83,7 +83,7 @@ test('each statement requires its permission, and each permission includes the l
     const world = await limited();
     await grant(world, ANN, right, right === 'admin' ? undefined : 'x');
     for (const [needed, sql] of STATEMENTS) {
-      // As an owner, first make what the statement is about.
+      // As an owner, first create the object that the statement refers to.
       if (sql === 'DROP TABLE v') world.exec(world.connect('x'), 'CREATE TABLE IF NOT EXISTS v (a)');
       const client = world.connect('x', ANN);
       const answer = world.exec(client, sql);
@@ -155,7 +155,7 @@ test('a revocation rejects statements that were prepared earlier, and rolls back
   assert.ok(insert.kind === 'other' && insert.statement !== undefined);
   assert.equal(ask(world, prepared, requests.exec(insert.statement, 2)).kind, 'result');
   world.exec(inTransaction, 'BEGIN IMMEDIATE; INSERT INTO t VALUES (3)');
-  // Waits for the lock while the right is taken back.
+  // This waits for the lock while the permission is revoked.
   prepared.send(requests.exec(insert.statement, 4));
   other.exec('INSERT INTO t VALUES (5)');
   world.settle();
@@ -276,7 +276,7 @@ test('followers load permissions from the log and snapshots, and admit only memb
   assert.deepEqual(other.engine.permissions.state, leader.engine.permissions.state);
   other.close();
 
-  // A leader of an older version lets everybody write to that database.
+  // A leader of an older version lets any client write to that database.
   const old = leader.connect('dqlite-node-rights');
   leader.engine.permissions.levelOf = () => 4;
   for (const { sessions } of leader.engine.databases.values())
@@ -311,7 +311,7 @@ test('a client with read permission cannot change the database, and one with wri
   await grant(world, ANN, 'read', 'x');
   await grant(world, BOB, 'write', 'x');
   const { store } = world.database('x');
-  /** What only owners may change: the definitions, and the fields of the header from the schema cookie on. */
+  /** What only owners may change: the schema, and the header fields from the schema cookie on. */
   const ofOwners = (): unknown => {
     const page = store.firstPage(store.committed);
     const owner = world.connect('x');

@@ -1,13 +1,13 @@
 /**
- * When an answer may leave (design rules, "When a response may leave", "Leases" and "Order of a commit"), looked at
- * from both sides: the log that commits, and whether this node is known to lead.
+ * How responses wait for both the log commit and the confirmation of leadership (design rules, "When a response may leave",
+ * "Leases" and "Order of a commit").
  */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EngineWorld, type EngineClient } from '../../support/engine/engine-world.ts';
 
-/** A world without a lease, in which a table is there. */
+/** Returns a world with one table and no lease. */
 async function withoutLease(): Promise<[EngineWorld, EngineClient, EngineClient]> {
   const world = await EngineWorld.create();
   const [one, two] = world.connectMany('x', 2) as [EngineClient, EngineClient];
@@ -49,7 +49,7 @@ test('a statement that changes nothing is answered only after earlier commits an
     world.commit();
     world.turn();
     assert.equal(two.answers.length, isRead ? 1 : 0, `${sql}: the entry was proposed before it ran`);
-    // Once more for what was compiled again.
+    // A recompiled statement needs a second confirmation.
     world.confirm(true);
     world.confirm(true);
     assert.equal(two.answers.length, 1, sql);

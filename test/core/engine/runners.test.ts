@@ -1,4 +1,4 @@
-/** Reads that take long, or return much, on runners: threads of the simulator, whose time the test holds. */
+/** Slow or large reads on runners, with simulated threads and a clock that the test controls. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,7 +10,7 @@ import { Interleaving } from '../../support/engine/interleaving.ts';
 
 const ROWS = 3000;
 const MAX_SEEDS = 20;
-/** 3 MB: more than the node's own thread returns at once. */
+/** 3 MB: more than the main thread returns at once. */
 const LARGE = 'SELECT id, text FROM t ORDER BY id';
 
 async function worldWithRows(): Promise<{ world: EngineWorld; client: EngineClient }> {
@@ -29,7 +29,7 @@ function idsOf(client: EngineClient): unknown[] {
   return answer.rows.map(([id]) => Number(id));
 }
 
-/** A client of HTTP that reads its result, a list of rows, piece by piece. */
+/** An HTTP client that reads its list of rows in chunks. */
 class JsonReader {
   readonly #writer = new Writer();
   #source: RowSource | undefined = undefined;
@@ -51,7 +51,7 @@ class JsonReader {
     });
   }
 
-  /** Reads what is there. */
+  /** Reads the available data. */
   read(): void {
     while (!this.isDone) {
       const { offset } = this.#writer;
@@ -110,14 +110,14 @@ test('a read can request a longer time limit than the default', async () => {
 
 test('an unresponsive runner is terminated, its client gets an error, and other clients get their results', async () => {
   const { world, client } = await worldWithRows();
-  // Each runner has the result of a client that does not read on.
+  // Each runner holds the result of a client that has stopped reading.
   const slow = world.connectMany('x', 2);
   for (const reader of slow) {
     reader.pendingBytes = 1_000_000;
     reader.query(LARGE);
   }
   const json = slow.map(() => new JsonReader(world, LARGE));
-  // To begin with, each gets what is produced ahead of it.
+  // Each reader first gets the rows that were produced in advance.
   for (const reader of json) reader.read();
   world.turn();
   for (const reader of json) reader.read();
@@ -188,7 +188,7 @@ test('the main thread reads a large value directly, but leaves expensive work on
 
 test('large count(*) queries and reads sent as EXEC also run on runners', async () => {
   const { world, client } = await worldWithRows();
-  // Each look at the clock finds it much later.
+  // Each clock read advances the time by a large step.
   world.clock.tickMs = 6;
   client.query('SELECT count(*) FROM t');
   assert.equal(client.answers.length, 0);
@@ -245,7 +245,7 @@ test('a transaction that has the write lock reads on runners until it has writte
     client.take();
     world.clock.tickMs = 6;
     client.query(sql);
-    // On the node's own thread a pause follows each long step.
+    // On the main thread, a pause follows each long step.
     for (let steps = 0; steps < 1000 && client.answers.length === 0; steps++) {
       world.settle();
       world.clock.pass(250);

@@ -1,6 +1,6 @@
 /**
- * Whole databases between engines: snapshots, deletions, and what followers make of them (design rules, "Content of a
- * batch" and "Snapshots").
+ * Replication of whole databases: snapshots, deletions, and how followers apply them (design rules, "Content of a batch" and
+ * "Snapshots").
  */
 
 import assert from 'node:assert/strict';
@@ -36,14 +36,14 @@ test('installing a snapshot deletes the databases that it does not contain', asy
   }
   const client = leader.connect('new');
   leader.exec(client, 'CREATE TABLE u (a)');
-  // The follower has heard nothing of all that when it gets the snapshot.
+  // The follower has received none of these changes when it gets the snapshot.
   const installer = follower.engine.beginInstall();
   copySnapshot(leader, installer);
   follower.engine.snapshotInstalled(installer);
   assert.deepEqual(names(follower), ['kept', 'new']);
   for (const name of ['kept', 'new']) assert.deepEqual(pagesOf(follower, name), pagesOf(leader, name), name);
 
-  // It may lead next.
+  // It can become the next leader.
   follower.lead();
   const heir = follower.connect('gone');
   assert.deepEqual(follower.query(heir, 'SELECT count(*) FROM sqlite_schema'), [[0]]);
@@ -61,7 +61,8 @@ test('followers drop a deleted database and can create it again', async () => {
   leader.exec(client, 'BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
   follower.follow(leader);
   assert.deepEqual(names(follower), []);
-  // The leader has it still: a client uses it. What comes next is applied to nothing, with the same result.
+  // The leader still has the database, because a client uses it. The follower applies the next entries to an empty one, with
+  // the same result.
   leader.exec(client, 'CREATE TABLE u (a PRIMARY KEY); INSERT INTO u VALUES (randomblob(9000))');
   follower.follow(leader);
   assert.deepEqual(pagesOf(follower, 'x'), pagesOf(leader, 'x'));

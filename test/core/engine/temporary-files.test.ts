@@ -12,7 +12,7 @@ import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
 const ROWS = 20_000;
-/** 20 MB of distinct keys, in an order that is not theirs. */
+/** 20 MB of distinct, unsorted keys. */
 const KEYS = `WITH RECURSIVE n (i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n LIMIT ${ROWS})
   SELECT printf('%08d%.1000c', i * 7919 % ${ROWS}, 'x') AS key FROM n`;
 const SORT = `SELECT CAST(key AS INTEGER) AS n FROM (${KEYS}) ORDER BY key`;
@@ -30,7 +30,7 @@ async function start(t: TestContext, engine: NodeOptions['engine'] = {}): Promis
   return { db, directory };
 }
 
-/** Counts the open files without a name in a directory. */
+/** Counts the open, unlinked files in a directory. */
 function unnamedFiles(directory: string): number {
   return fs.readdirSync('/proc/self/fd').filter(descriptor => {
     try {

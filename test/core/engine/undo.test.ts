@@ -1,7 +1,7 @@
 /**
- * What becomes of clients when executed transactions are undone: because the log could not be written, or because this
- * node leads no more (design rules, "When a response may leave", "When a leader may execute", "Aborted transactions",
- * "Drain" and "Disk errors"; invariants 1 and 2).
+ * What clients see when executed transactions are undone because a log write failed or the node lost leadership (design rules,
+ * "When a response may leave", "When a leader may execute", "Aborted transactions", "Drain" and "Disk errors"; invariants 1 and
+ * 2).
  */
 
 import assert from 'node:assert/strict';
@@ -12,7 +12,7 @@ import { EngineWorld, type EngineClient } from '../../support/engine/engine-worl
 const full = (): SqlError => new SqlError(13, 'database or disk is full');
 const FULL = { kind: 'failure', code: 13, message: 'database or disk is full' };
 
-/** The write on its way fails, and everything that came after it with it. */
+/** Fails the write in flight, and everything after it. */
 function failWrite(world: EngineWorld): void {
   world.proposed.length = 0;
   world.canPropose = false;
@@ -40,7 +40,7 @@ test('a client waiting for the lock during a rollback of uncommitted writes sees
   failWrite(world);
   for (const client of [waiter, other]) assert.deepEqual(client.take(), FULL);
   recover(world);
-  // With the schema of the undone version this would be written into another table: it has the same number of changes.
+  // Both versions have the same number of schema changes, so a stale schema would send the insert to the wrong table.
   world.exec(other, 'CREATE TABLE kept (a)');
   const answer = world.exec(waiter, 'BEGIN IMMEDIATE; INSERT INTO undone VALUES (1); COMMIT');
   assert.deepEqual(answer, { kind: 'failure', code: 1, message: 'no such table: undone' });
@@ -135,7 +135,7 @@ test('a script that may have partly committed does not report that it had no eff
       client.exec('SELECT 1 WHERE 0');
     }
     world.turn();
-    // The first insert was proposed, the second one, if it has run, was not.
+    // The first insert was proposed. The second was not, even if it ran.
     assert.equal(world.proposed.length, 1, ending);
     world.loseLeadership();
     const [answer] = client.answers;
@@ -157,7 +157,7 @@ test('a timed-out statement reports the timeout, even if its node has lost leade
     world.clock.tickMs = 0;
     world.turn();
     world.confirm(false);
-    // "Not leader" would send the client to the next leader with it.
+    // "Not leader" would make the client retry on the next leader.
     const answer = client.take();
     assert.equal(answer.kind === 'failure' ? answer.code : answer.kind, 9, sql);
     world.close();

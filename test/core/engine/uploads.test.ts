@@ -1,4 +1,4 @@
-/** A large file takes the place of a database in several turns of the event loop, and anything may happen between them. */
+/** Replacing a database with a large file takes several turns of the event loop, and anything may happen between them. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -10,11 +10,11 @@ const PAGES = 10_000;
 interface Replacement {
   readonly world: EngineWorld;
   readonly client: EngineClient;
-  /** How the upload has ended. */
+  /** The outcome of the upload. */
   readonly outcome: (SqlError | undefined)[];
 }
 
-/** Sends a file of 10,000 pages for the database x, whose table has the row 'old'. Its last piece is being written. */
+/** Uploads a file of 10,000 pages to database x, whose table has the row 'old'. Returns while its last chunk is being written. */
 async function replace(): Promise<Replacement> {
   const world = await EngineWorld.create();
   const [source, client] = [world.connect('source'), world.connect('x')];

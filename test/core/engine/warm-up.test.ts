@@ -1,4 +1,4 @@
-/** An engine that has warmed up is as good as new. */
+/** Warm-up leaves no state behind in the engine. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

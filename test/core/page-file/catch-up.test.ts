@@ -25,7 +25,7 @@ async function leaveBehind(world: PagedWorld, work: () => Promise<void>): Promis
   const member = world.follower;
   await member.stop();
   await work();
-  // A leader keeps no more log for a member than its databases are large.
+  // The log that a leader keeps for a member is limited to the size of its databases.
   for (let round = 0; round < 8; round++) await world.exec('a', `UPDATE t SET body = ${round} || body WHERE id <= 50`);
   await world.replaceSnapshots();
   member.records.length = 0;

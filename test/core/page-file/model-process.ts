@@ -23,7 +23,7 @@ export const CLOCK = { wallMs: () => 1, monotonicMs: () => 1 } as Clock;
 /** Does one step at each `next`, so that the steps of all actors interleave. */
 export type Actor = Generator<void, void, void>;
 
-/** What outlives a process. */
+/** The state that survives a restart. */
 export interface History {
   readonly random: SeededRandom;
   readonly hotPages: readonly number[];

@@ -1,4 +1,4 @@
-/** The background tasks of the page file model: flushes, snapshots and upkeep. They reject if the disk fails. */
+/** The background tasks of the page file model: flushes, snapshots and maintenance. They reject if the disk fails. */
 
 import assert from 'node:assert/strict';
 import { DatabaseImage } from '../../../src/core/engine/database/database-image.ts';

@@ -88,7 +88,7 @@ class Run {
     const perform = files.perform.bind(files);
     files.perform = async operation => {
       await this.#tasks.pause();
-      // A directory sync can stall, and just before its end the most is at stake.
+      // A directory sync can stall, and a crash just before it completes loses the most.
       const isDirectorySync = operation.kind === 'syncDirectory';
       while (isDirectorySync && this.#random.chance(0.6)) await this.#tasks.pause();
       this.#cutPower(isDirectorySync ? 0.4 : 0.03);
@@ -113,7 +113,7 @@ class Run {
     if (random.chance(0.5)) await this.#checkLeaks();
     const isKilled = random.chance(0.5);
     const next = isKilled ? this.#files.kill(random) : this.#files.crash(random);
-    // Tasks that need no file operation would go on, and use the random numbers of the next process.
+    // Tasks that need no file operation would keep running, and use the random numbers of the next process.
     process.mustStop = true;
     await new Promise(setImmediate);
     this.#history.count(isKilled ? 'restarts after a kill' : 'restarts after a power failure');

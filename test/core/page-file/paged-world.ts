@@ -17,7 +17,7 @@ import { DIRECTORY } from '../../simulation/node-world.ts';
 import { SimulatedClient, type Value } from '../../simulation/simulated-client.ts';
 import { World } from '../../simulation/world.ts';
 
-// Nodes load this when they need it. That takes real time, in which the simulation would go on.
+// Nodes load this lazily. That takes real time, during which the simulation would advance.
 await import('../../../src/client/cluster/index.ts');
 
 const THRESHOLDS = { flushBytes: 8 * PAGE_SIZE, spillBytes: 8 * PAGE_SIZE, cacheBytes: PAGE_SIZE };

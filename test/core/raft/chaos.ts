@@ -1,4 +1,4 @@
-/** A run of a simulated cluster: faults and work chosen from the seed, then healing, then the proof that it works. */
+/** One run of a simulated cluster: applies seeded faults and work, heals the cluster, and checks that it recovers. */
 
 import assert from 'node:assert/strict';
 import { findServer, type ServerId } from '../../../src/core/raft/index.ts';
@@ -10,10 +10,10 @@ export interface ChaosResult {
   readonly digest: number;
   readonly committed: number;
   readonly reads: number;
-  /** Those of them that were answered because of a lease. */
+  /** The reads that were served under a lease. */
   readonly leaseReads: number;
   readonly terms: number;
-  /** Steps of cores, membership changes and transfers that succeeded. */
+  /** The number of core steps, and of successful membership changes and transfers. */
   readonly events: number;
   readonly finished: number;
 }
@@ -25,12 +25,12 @@ export interface ChaosOptions {
   readonly hasIdentity?: boolean | undefined;
 }
 
-/** Throws SafetyError, AssertionError, or what else shows that something is wrong. */
+/** Throws SafetyError, AssertionError or another error if the run fails. */
 export function chaos({ seed, durationMs = 6000, mutation }: ChaosOptions): ChaosResult {
-  // Where little happens there is time for what takes several steps: every second run.
+  // Every second run has few faults, so that multi-step operations can complete.
   const isCalm = seed % 2 === 1;
   const voters = isCalm ? 2 + (Math.floor(seed / 2) % 4) : 1 + (seed % 5);
-  // In some runs those like C are there from the beginning, in others they come.
+  // C-like nodes are initial members in some runs, and join later in others.
   const exchanges = seed % 6 === 0 || seed % 6 === 3;
   const likeC = exchanges ? [1, 3] : seed % 6 < 3 ? [voters + 1, voters + 2] : [];
   const cluster = new Cluster({ seed, voters, likeC, exchanges, mutation });
@@ -61,15 +61,15 @@ export function resultOf(cluster: Cluster): ChaosResult {
 }
 
 /**
- * Two clusters that know nothing of each other: the address of a dead member of the second belongs to a member of the
- * first. Both were founded in the same way, so that ids, terms and indexes are alike.
+ * Runs two unrelated clusters, where a member of the first has the address of a dead member of the second. Both were
+ * bootstrapped in the same way, so their ids, terms and indexes are similar.
  */
 export function meeting({ seed, durationMs = 6000, mutation }: ChaosOptions): ChaosResult {
   const cluster = new Cluster({ seed, voters: 3, hasIdentity: false, meets: true });
   const other = new Cluster({ seed: seed + 2 ** 24, voters: 3, prefix: 'm', mutation });
   const { random } = cluster;
   const both = [cluster, other];
-  // The second one lives as long as the first is looked at.
+  // The second cluster runs for as long as the first.
   const live = (): void => {
     other.run(5);
     cluster.after(5, live);
@@ -122,7 +122,7 @@ function disturb(cluster: Cluster): void {
   else if (dice < 28 && cluster.leader !== undefined) cluster.isolate(cluster.leader);
 }
 
-/** What may happen to a cluster that is well otherwise. */
+/** Injects a fault into an otherwise healthy cluster. */
 function interrupt(cluster: Cluster): void {
   const { random, leader } = cluster;
   const node = random.pick(cluster.nodes);
@@ -142,8 +142,8 @@ function interrupt(cluster: Cluster): void {
 }
 
 /**
- * A follower that has not heard of its leader for a while asks the others for their votes just when they cannot hear it
- * either, or have just started, while the leader reads on.
+ * A follower that has lost contact with the leader requests votes just when the others have also lost contact or have just
+ * started, while the leader keeps serving reads.
  */
 function ambush(cluster: Cluster): void {
   const { random, leader } = cluster;
@@ -181,7 +181,7 @@ function restart(cluster: Cluster): void {
 function work(cluster: Cluster, isCalm: boolean): void {
   const { random } = cluster;
   if (cluster.leaders.length === 0) return;
-  // An old leader is asked too.
+  // Deposed leaders get requests too.
   const leader = random.pick(cluster.leaders);
   const dice = random.below(100);
   if (dice < 55) cluster.write(leader);
@@ -207,7 +207,7 @@ function changeMembers(cluster: Cluster, leader: SimulatedNode): void {
   else cluster.setRole(leader, id, random.chance(0.5) ? 'standby' : 'spare');
 }
 
-/** Within a few election timeouts there is a leader, a write goes through, and everybody who gets the log has it. */
+/** Checks that within a few election timeouts a leader is elected, and a write commits and reaches every replica. */
 export function recover(cluster: Cluster, seed: number): void {
   const wait = (what: string, condition: () => boolean): void => {
     assert.ok(cluster.run(40 * ELECTION_TIMEOUT_MS, condition), `seed ${seed}: ${what} after healing`);
@@ -237,7 +237,7 @@ export function recover(cluster: Cluster, seed: number): void {
     const { servers } = leader.process!.raft.configuration;
     return servers.every(({ id, role }) => role === 'spare' || hasAll(id));
   });
-  // At the same index the states are the same.
+  // Nodes at the same index must have the same state.
   const states = cluster.running
     .filter(({ process }) => process!.applied === cluster.checker.committed)
     .map(({ process }) => process!.state);

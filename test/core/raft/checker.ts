@@ -17,11 +17,11 @@ interface Applied {
 
 export class Checker {
   readonly #leaders = new Map<Term, ServerId>();
-  /** What was applied anywhere, by index. */
+  /** The entries that any node has applied, by index. */
   readonly #applied: Applied[] = [];
-  /** The last entry of each leadership, which only grows. */
+  /** The last log index of each term's leader, which never decreases. */
   readonly #leaderLast = new Map<Term, Index>();
-  /** The newest write that was acknowledged or read by anybody. */
+  /** The newest write that was acknowledged to or read by any client. */
   #observed: Index = 0;
   reads = 0;
   writes = 0;
@@ -34,14 +34,14 @@ export class Checker {
     return this.#leaders.size;
   }
 
-  /** After every step of a node. */
+  /** Called after every step of a node. */
   stepped(raft: Raft): void {
     if (raft.role !== 'leader') return;
     const { term, id, log } = raft;
     const other = this.#leaders.get(term);
     if (other !== undefined && other !== id) fail('election safety', `${other} and ${id} lead term ${term}`);
     const last = this.#leaderLast.get(term) ?? 0;
-    // One that nobody gets anything from may lose what its disk refused.
+    // A leader without peers may drop entries that it failed to write.
     if (log.lastIndex < last && raft.hasPeers)
       fail('leader append-only', `${id} had ${last} entries, has ${log.lastIndex}`);
     this.#leaderLast.set(term, log.lastIndex);
@@ -54,7 +54,7 @@ export class Checker {
     }
   }
 
-  /** A founder alone may lead its term again, without what it had not made durable: nobody else has that. */
+  /** A single bootstrap node may lead the same term again without its non-durable entries, because no other node has them. */
   restarted(raft: Raft): void {
     for (const [term, id] of this.#leaders) if (id === raft.id) this.#leaderLast.delete(term);
   }

@@ -1,8 +1,8 @@
 /**
- * A cluster of cores on a simulated network and simulated disks, all from one seed: loss, duplication, reordering,
- * partitions, crashes that lose what was not durable, slow disks, membership changes, snapshots, transfers. Some nodes
- * may behave as C dqlite does, now and then in the place of one of ours: they answer with what is durable, compared or
- * not, without saying what they are, vote as soon as they run, and once asked to take over they keep the leave to disrupt.
+ * A cluster of Raft cores on a simulated network and disks, driven by one seed: loss, duplication, reordering, partitions,
+ * crashes that lose non-durable writes, slow disks, membership changes, snapshots and transfers. Some nodes may behave like C
+ * dqlite, and sometimes replace one of ours. They report their last durable entry even if it was not matched, advertise no
+ * features, vote as soon as they start, and keep the disrupt-leader flag after a transfer request.
  */
 
 import { SeededRandom } from '../../../src/base/lib/random.ts';
@@ -27,28 +27,31 @@ import { EventQueue } from '../../../src/base/simulation/event-queue.ts';
 import { Checker } from './checker.ts';
 import { Disk, type StoredSnapshot, type Write } from './disk.ts';
 
-/** Rules that a host may break, to see that the checks notice. */
+/** Rules that the host can break on purpose, to test that the checks detect it. */
 export type Mutation = 'storedTooEarly' | 'readUnconfirmed' | 'wipedVoterAnswers' | 'strangersAreMembers';
 
 export interface ClusterOptions {
   readonly seed: number;
   readonly voters: number;
-  /** Nodes with these ids behave as C does. */
+  /** Nodes with these ids behave like C dqlite. */
   readonly likeC?: readonly number[];
-  /** Whether nodes are exchanged; otherwise entries that those like C do not survive are written while there are none. */
+  /**
+   * Whether nodes switch implementations. If not, entries that C-like nodes cannot handle are written while there are no such
+   * nodes.
+   */
   readonly exchanges?: boolean;
   readonly mutation?: Mutation | undefined;
-  /** Whether members prove by an identity that they belong to this cluster. Default: true. */
+  /** Whether members prove their membership with a cluster identity. Default: true. */
   readonly hasIdentity?: boolean | undefined;
   /** Another cluster may send to its nodes. */
   readonly meets?: boolean;
-  /** What the addresses of its nodes begin with. */
+  /** The prefix of its nodes' addresses. */
   readonly prefix?: string;
 }
 
 export const HEARTBEAT_MS = 50;
 export const ELECTION_TIMEOUT_MS = 300;
-/** The byte of a command that says that it makes a database smaller. */
+/** The command byte that indicates that the command shrinks a database. */
 const SHRINKS = 4;
 const FROM_MEMBERS: readonly RaftInput['kind'][] = ['received', 'snapshotOffered', 'snapshotReceived'];
 
@@ -64,9 +67,9 @@ interface Process {
   readonly proposals: Map<Index, { readonly term: number }>;
   readonly reads: Map<RequestId, { readonly seen: Index; readonly before: Index }>;
   readonly received: Map<Index, StoredSnapshot>;
-  /** The snapshot whose data it wants. */
+  /** The snapshot whose data it is waiting for. */
   receiving: InstallSnapshot | undefined;
-  /** Was asked to take over, and is a candidate since. */
+  /** It has been a candidate since it received a transfer request. */
   isDisruptive: boolean;
   isAnnouncing: boolean;
 }
@@ -77,20 +80,20 @@ export interface SimulatedNode {
   disk: Disk;
   process: Process | undefined;
   isLikeC: boolean;
-  /** Not to be started before. */
+  /** The earliest time at which it may restart. */
   restMs: number;
   isSlow: boolean;
-  /** It gets little processor time: its ticks are late. */
+  /** It gets little CPU time, so its ticks are late. */
   isStarved: boolean;
-  /** Its disk takes no more entries. */
+  /** Its disk is full. */
   isFull: boolean;
   /** Its machine will never start again. */
   isGone: boolean;
-  /** It has lost its disk, and is not added again yet: it answers nothing. */
+  /** It has lost its disk, and does not respond until it is added again. */
   isNew: boolean;
 }
 
-/** Whoever answers at an address. */
+/** The node that listens on an address. */
 interface Place {
   readonly cluster: Cluster;
   readonly node: SimulatedNode;
@@ -100,7 +103,7 @@ export class Cluster {
   readonly random: SeededRandom;
   readonly checker: Checker = new Checker();
   readonly nodes: SimulatedNode[] = [];
-  /** What happened, for the comparison of two runs. */
+  /** A digest of all events, to compare two runs. */
   readonly digest: { value: number } = { value: 0 };
   nowMs = 0;
   lossRate = 0;
@@ -109,15 +112,15 @@ export class Cluster {
   events = 0;
   leaseReads = 0;
   readonly finished: { readonly request: RequestId; readonly error: string | undefined }[] = [];
-  /** Addresses of nodes that are gone, which nodes of other clusters have now. */
+  /** Addresses of dead nodes that now belong to nodes of other clusters. */
   readonly #given = new Map<string, Place>();
   /** Nodes of other clusters that have sent messages to this one, by address. */
   readonly #strangers = new Map<string, Place>();
   readonly #queue = new EventQueue();
   readonly #options: ClusterOptions;
-  /** Nodes in different groups do not hear each other. */
+  /** Nodes in different groups cannot reach each other. */
   #groups = new Map<ServerId, number>();
-  /** Nodes that nobody hears, and that hear nobody. */
+  /** The node whose outgoing messages are dropped, and the one whose incoming messages are. */
   #mute: ServerId | undefined = undefined;
   #deaf: ServerId | undefined = undefined;
   #lastRequest = 0;
@@ -127,7 +130,7 @@ export class Cluster {
     this.#options = options;
     this.random = new SeededRandom(options.seed);
     for (let i = 1; i <= options.voters; i++) this.addNode();
-    // As if the founder had added the others: all have the same first entry.
+    // All nodes have the same first entry, as if the bootstrap node had added the others.
     const servers = this.nodes.map(({ peer }) => ({ ...peer, role: 'voter' as const }));
     for (const { disk } of this.nodes) {
       disk.term = 1;
@@ -177,14 +180,17 @@ export class Cluster {
     return this.leaders.sort((a, b) => b.process!.raft.term - a.process!.raft.term)[0];
   }
 
-  /** The other kind of process goes on with the directory. What one of ours has promised, one of C would not keep. */
+  /**
+   * Switches the node to the other implementation, with the same directory. A C node would not honor our node's promises, so it
+   * starts later.
+   */
   exchange(node: SimulatedNode): void {
     this.crash(node);
     if (!node.isLikeC) node.restMs = this.nowMs + ELECTION_TIMEOUT_MS;
     node.isLikeC = !node.isLikeC;
   }
 
-  /** A node dies for good, and what is sent to it arrives at a node of another cluster from now on. */
+  /** Stops a node permanently, and routes its messages to a node of another cluster. */
   give(node: SimulatedNode, place: Place): void {
     this.crash(node);
     node.isGone = true;
@@ -234,9 +240,9 @@ export class Cluster {
     };
     node.process = process;
     this.checker.restarted(raft);
-    // As if it had been there for so long that it may vote.
+    // A C-like node starts as if it had been up long enough to vote.
     this.input(node, { kind: 'start' }, node.isLikeC ? -ELECTION_TIMEOUT_MS : 0);
-    // Clients read the copies of every second node.
+    // Every second node serves local reads.
     if (node.id % 2n === 0n) this.input(node, { kind: 'wantCommits', isWanted: true });
     const tick = (): void => {
       if (node.process !== process) return;
@@ -246,7 +252,7 @@ export class Cluster {
     this.after(this.random.below(HEARTBEAT_MS) + 1, tick);
   }
 
-  /** The process ends; what was not durable is lost, but for a part of the write under way. */
+  /** Kills the process. Non-durable data is lost, except for part of the write in progress. */
   crash(node: SimulatedNode): void {
     const { process } = node;
     if (process === undefined) return;
@@ -257,7 +263,7 @@ export class Cluster {
     }
   }
 
-  /** The process ends, and the disk is lost. */
+  /** Kills the process and erases its disk. */
   wipe(node: SimulatedNode): void {
     this.crash(node);
     node.disk = new Disk();
@@ -276,12 +282,12 @@ export class Cluster {
     this.input(node, { kind: 'storeRecovered' });
   }
 
-  /** One node alone. */
+  /** Partitions one node from the others. */
   isolate(node: SimulatedNode): void {
     this.#groups = new Map(this.nodes.map(({ id }) => [id, id === node.id ? 1 : 0]));
   }
 
-  /** One node alone, in one direction. */
+  /** Partitions one node from the others in one direction. */
   silence(node: SimulatedNode): void {
     if (this.random.chance(0.5)) this.#mute = node.id;
     else this.#deaf = node.id;
@@ -367,12 +373,12 @@ export class Cluster {
     return request;
   }
 
-  /** Some nodes run without leases. They may take a leader for gone. */
+  /** Some nodes run without leases. They may suspect that the leader is down. */
   #usesLeases({ id, isLikeC }: SimulatedNode): boolean {
     return !isLikeC && (this.#options.seed + Number(id)) % 4 !== 0;
   }
 
-  /** A node takes its leader for gone, rightly or not, and asks for votes soon. */
+  /** Makes a node suspect, correctly or not, that its leader is down, so that it soon requests votes. */
   missLeader(node: SimulatedNode): void {
     const leader = node.process?.raft.leader;
     if (leader === undefined) return;
@@ -508,7 +514,7 @@ export class Cluster {
   }
 
   #storeTerm(node: SimulatedNode, process: Process, term: number, votedFor: ServerId | undefined): void {
-    // One after the other.
+    // These writes complete in order.
     process.termWriteEndMs = Math.max(process.termWriteEndMs, this.nowMs + this.#diskMs(node));
     this.after(process.termWriteEndMs - this.nowMs, () => {
       if (node.process !== process) return;
@@ -532,7 +538,7 @@ export class Cluster {
       process.isWriting = false;
       process.writes.shift();
       if (write.kind === 'append' && node.isFull) {
-        // Nothing that waits can be written either.
+        // The queued appends fail too.
         process.writes.splice(0, Infinity, ...process.writes.filter(({ kind }) => kind !== 'append'));
         process.isFailed = true;
         this.input(node, { kind: 'storeFailed' });
@@ -592,7 +598,7 @@ export class Cluster {
     const isSameCluster = cluster === this ? hasIdentity !== false : mutation === 'strangersAreMembers';
     if (cluster !== this) cluster.#strangers.set(node.peer.address, { cluster: this, node });
     const from = { ...node.peer, isSameCluster };
-    // C's answers do not say what they answer: there may be one for each message at most, as TCP has it.
+    // C's responses do not identify their request, so messages must not be duplicated, as with TCP.
     const isExact = !node.isLikeC && !target.isLikeC;
     const copies = isExact && this.random.chance(this.duplicationRate) ? 2 : 1;
     for (let i = 0; i < copies; i++) {
@@ -614,7 +620,7 @@ export class Cluster {
     });
   }
 
-  /** Undefined: nobody has this address. */
+  /** Returns undefined if no node has this address. */
   #placeOf({ address }: RaftPeer): Place | undefined {
     const node = this.nodes.find(({ peer }) => peer.address === address);
     return this.#given.get(address) ?? (node === undefined ? undefined : { cluster: this, node });
@@ -657,7 +663,10 @@ function shrinks({ type, data }: RaftEntry): boolean {
   return type === 'command' && data[SHRINKS] === 1;
 }
 
-/** What C dqlite would have said: no features, all that is durable, and that the leader asked it if ever it did. */
+/**
+ * Returns the message that C dqlite would send: no features, the last durable index, and the disrupt-leader flag if it ever got
+ * a transfer request.
+ */
 function asC(message: Exclude<RaftMessage, InstallSnapshot>, process: Process): Exclude<RaftMessage, InstallSnapshot> {
   const { raft, isDisruptive } = process;
   if (message.kind === 'requestVote') return { ...message, disruptLeader: isDisruptive };

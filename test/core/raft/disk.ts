@@ -1,6 +1,6 @@
 /**
- * The disk of a simulated node, as the consensus core's host sees it: what is durable, and writes that are under way,
- * one after the other. A crash loses what is under way, but for a part that may have arrived.
+ * The disk of a simulated node, as the consensus core's host sees it: durable state and a queue of pending writes. A crash
+ * loses the pending writes, although part of one may persist.
  */
 
 import { assert } from '../../../src/base/lib/assert.ts';
@@ -62,7 +62,7 @@ export class Disk {
     }
   }
 
-  /** A crash in the middle of a write: a part of it may be there. */
+  /** Simulates a crash during a write, part of which may persist. */
   tear(write: Write, random: SeededRandom): void {
     if (write.kind !== 'append') {
       if (random.chance(0.5)) this.write(write);

@@ -11,7 +11,7 @@ import { recover, resultOf, type ChaosOptions, type ChaosResult } from './chaos.
 import { Cluster, ELECTION_TIMEOUT_MS, type SimulatedNode } from './cluster.ts';
 import type { Disk } from './disk.ts';
 
-/** A change whose answer takes longer got lost with its leader. */
+/** A change with no response after this time was lost with its leader. */
 const ANSWER_MS = 1000;
 
 export interface LostDisksResult extends ChaosResult {
@@ -72,14 +72,14 @@ function disturb(cluster: Cluster, node: SimulatedNode): void {
       else if (dice < 46) cluster.snapshot(node);
 }
 
-/** The leader has no change under way either. */
+/** Also requires that the leader has no change in progress. */
 function hasOnlyVoters({ leader, nodes }: Cluster): boolean {
   const raft = leader?.process?.raft;
   if (raft === undefined || raft.configuration !== raft.committedConfiguration) return false;
   return voters(raft.configuration).length === nodes.length;
 }
 
-/** Waits a while for it. */
+/** Waits a limited time for the cluster to settle. */
 function settles(cluster: Cluster): boolean {
   cluster.heal();
   return cluster.run(20 * ELECTION_TIMEOUT_MS, () => isSettled(cluster));
@@ -95,7 +95,7 @@ function isSettled(cluster: Cluster): boolean {
   });
 }
 
-/** A node that is to be a voter again. */
+/** A node that must become a voter again. */
 class Victim {
   readonly node: SimulatedNode;
   readonly #cluster: Cluster;
@@ -106,7 +106,7 @@ class Victim {
     this.node = node;
   }
 
-  /** Asks for the next change. Says whether the node votes again. */
+  /** Requests the next change. Returns whether the node is a voter again. */
   comesBack(): boolean {
     const { node } = this;
     const cluster = this.#cluster;

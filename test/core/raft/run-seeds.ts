@@ -1,4 +1,4 @@
-/** Many seeds from the command line: `node dist/test/core/raft/run-seeds.js <first> <count> [<failures>]`. */
+/** Runs many seeds from the command line: `node dist/test/core/raft/run-seeds.js <first> <count> [<failures>]`. */
 import { chaos } from './chaos.ts';
 
 const first = Number(process.argv[2] ?? 1);

@@ -47,7 +47,7 @@ import { Disk, type Write } from './disk.ts';
 const HEARTBEAT_MS = 100;
 /** The election timeout. */
 const VOTES_AFTER_MS = 1000;
-/** What is above in a probe's number says in which term it was sent. */
+/** The high bits of a probe's number hold the term in which it was sent. */
 const PROBES_PER_TERM = 2 ** 32;
 
 interface Actor {
@@ -75,7 +75,7 @@ export class Scenario {
   readonly #armed = new Set<Index>();
   readonly #decisions = new Map<Index, WitnessDecision>();
 
-  /** Carries out the lines of one case and gives what came out. */
+  /** Runs the lines of one case, and returns the output. */
   run(input: readonly string[]): string {
     this.#lines = [];
     for (const line of input) this.#command(line.split(/\s+/));
@@ -94,7 +94,7 @@ export class Scenario {
           disk.term = 1;
           disk.write({ kind: 'append', firstIndex: 1, entries: [first] });
           this.#start(id, disk);
-          // They have been up for so long that they may vote.
+          // They have been up long enough to vote.
           this.#actor(id).nowMs += VOTES_AFTER_MS;
         }
         return;

@@ -1,4 +1,4 @@
-/** Scripts of what nodes do step by step: `test/core/raft/scenarios/*.txt`. `npm run rewrite` writes what comes out. */
+/** Runs the step-by-step scripts in `test/core/raft/scenarios/*.txt`. `npm run rewrite` updates their expected output. */
 
 import { readdirSync } from 'node:fs';
 import path from 'node:path';

@@ -11,9 +11,9 @@ import type { Mutation } from './cluster.ts';
 import { losingDisks } from './lost-disks.ts';
 
 const SEEDS = 200;
-/** Of runs that take longer. */
+/** The number of seeds for slower runs. */
 const LONG_SEEDS = 40;
-/** Within so many seeds a broken rule shows. */
+/** A broken rule must be detected within this many seeds. */
 const MUTATION_SEEDS = 400;
 
 test('the Raft safety properties hold under faults, and the cluster recovers afterwards', () => {
@@ -26,7 +26,7 @@ test('the Raft safety properties hold under faults, and the cluster recovers aft
     reads += result.reads;
     changes += result.finished;
   }
-  // That something happened.
+  // Checks that the runs made progress.
   assert.ok(committed > SEEDS * 50 && reads > SEEDS * 20 && changes > SEEDS, `${committed} ${reads} ${changes}`);
 });
 

@@ -1,4 +1,4 @@
-/** A node that was away while members were replaced meets them again, in a cluster without an identity. */
+/** A node that was offline while members were replaced rejoins a cluster that has no identity. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -14,11 +14,11 @@ interface Scene {
   readonly heir: SimulatedNode;
 }
 
-/** While the third voter is away, a fourth takes the place of the first. Most of the log lies before that change. */
+/** While the third voter is offline, a fourth replaces the first. Most of the log precedes that change. */
 function replaceMember(seed: number): Scene {
   const cluster = new Cluster({ seed, voters: 3, hasIdentity: false });
   const [first, , away] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode];
-  /** Goes on, and asks the leader for something every now and then, until it is so. */
+  /** Runs the cluster, and periodically sends the leader a request, until the condition holds. */
   const until = (what: string, condition: () => boolean, ask: (leader: SimulatedNode) => void = () => {}): void => {
     for (const endMs = cluster.nowMs + DEADLINE_MS; !cluster.run(100, condition);) {
       assert.ok(cluster.nowMs < endMs, `seed ${seed}: ${what}`);

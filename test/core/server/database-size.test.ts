@@ -1,4 +1,4 @@
-/** The databases of a node have a limit together, and whoever meets it can make room. */
+/** The total size of a node's databases is limited, and a client that reaches the limit can free space. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -20,7 +20,7 @@ test('writes that exceed maxDatabaseBytes are rejected, and deletes free space',
   for (let row = 0; row < 4; row++) await client.exec(insert);
   await fails(client.exec(insert), 13, FULL);
   await fails(other.exec(insert), 13, FULL);
-  // What does not make a database larger is possible, in a transaction too.
+  // Writes that do not grow a database still succeed, also in a transaction.
   await client.exec('UPDATE t SET v = randomblob(1000000) WHERE id = 1');
   await client.exec('BEGIN');
   await client.exec(insert);

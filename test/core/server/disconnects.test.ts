@@ -13,7 +13,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ engine: { busyTimeoutMs: 1e9 } });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => server.host.files.release());
 after(() => server.close());
 
@@ -123,7 +123,7 @@ test('after a half-close, all remaining rows are sent before the connection clos
   const { clients } = await fresh(1);
   const [client] = clients as [Connection];
   client.pause();
-  // More than sockets hold, and little enough for a busy machine: such a client has 5 s.
+  // More than the socket buffers hold, but small enough for a busy machine, because such a client gets only 5 s.
   client.send(requests.querySql(MANY.replace('20000', '8000')));
   client.half();
   await turns(50);
@@ -191,7 +191,7 @@ test('the database stays intact when many clients in different states disconnect
 test('the remaining requests of a disconnected client are not executed', async () => {
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
-  // The first request waits for the disk; the others are behind it when the client resets.
+  // The first request waits for the disk, and the others are queued behind it when the client resets.
   server.host.files.hold();
   const list = [];
   for (let i = 0; i < 500; i++) list.push(requests.execSql('INSERT INTO t VALUES (?)', i));
@@ -235,7 +235,7 @@ test('a stopping node sends each idle client a failure in advance, so a request 
   const idle = await own.connect('farewell');
   await idle.exec('CREATE TABLE t (a)');
   const before = idle.received;
-  // As if the request crossed the answer: nothing of it is read before the node has left.
+  // Simulates a request that crosses the response in flight: the client reads nothing until the node has shut down.
   idle.pause();
   await own.node.close();
   const answer = idle.exec('INSERT INTO t VALUES (1)').catch((error: unknown) => error);

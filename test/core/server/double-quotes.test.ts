@@ -1,6 +1,6 @@
 /**
- * A name in double quotes that is no column: an error for clients that ask for it, a string for all others. Both kinds
- * of clients send the same texts to the same connections of SQLite.
+ * A double-quoted name that is not a column is an error for clients that opt in, and a string for all others. Both kinds of
+ * client send the same SQL to the same SQLite connections.
  */
 
 import assert from 'node:assert/strict';
@@ -36,7 +36,7 @@ test('the double-quoted string setting applies per client, even for the same cac
   );
   const select = 'SELECT count(*) FROM "drift" WHERE "expired_at" > ?';
   const remove = 'DELETE FROM "drift" WHERE "expired_at" < ?';
-  // More than once: texts are kept.
+  // Repeat, because statements are cached.
   for (let round = 0; round < 3; round++) {
     assert.equal(await usual.value(select, 5), 2);
     await fails(strict.query(select, 5), 1, NO_COLUMN);
@@ -48,18 +48,18 @@ test('the double-quoted string setting applies per client, even for the same cac
   const { statement } = await usual.prepare(select);
   assert.deepEqual((await usual.queryPrepared(statement, 5)).rows.length, 1);
   await fails(strict.prepare(select), 1, NO_COLUMN);
-  // On the client's own connection, in a script, and in definitions.
+  // On a dedicated connection, in a script, and in DDL.
   await strict.exec('BEGIN');
   await fails(strict.exec(remove, 5), 1, NO_COLUMN);
   await fails(strict.exec('UPDATE "drift" SET "id" = "id"; DELETE FROM drift WHERE "expired_at" < 5'), 1, NO_COLUMN);
   await fails(strict.exec('CREATE TABLE t (a CHECK (a <> "expired_at"))'), 1, /no such column/);
   await strict.exec('ROLLBACK');
   assert.equal(await usual.value('SELECT count(*) FROM drift'), 2);
-  // With the column, both have it.
+  // Once the column exists, both clients resolve the name to it.
   await strict.exec('ALTER TABLE "drift" ADD COLUMN "expired_at"');
   await strict.exec('UPDATE "drift" SET "expired_at" = "id"');
   for (const client of [strict, usual]) assert.equal(await client.value(select, 1), 1);
-  // And without it again.
+  // Drop the column again.
   await usual.exec('ALTER TABLE drift DROP COLUMN expired_at');
   await fails(strict.exec(remove, 5), 1, NO_COLUMN);
   assert.equal(await usual.value(select, 1), 2);
@@ -87,7 +87,7 @@ test('a double-quoted column name does not become a string if the column is drop
         ],
         sql,
       );
-      // The lock is free again, and what the schema has now is used.
+      // The lock has been released, and the current schema is used.
       await strict.exec('ALTER TABLE "drift" ADD COLUMN "expired_at"');
       assert.equal((await strict.exec(remove, 5)).changes, 0);
     }

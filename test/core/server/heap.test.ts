@@ -1,4 +1,4 @@
-/** All databases share SQLite's heap. Clients that hold much of it while they do nothing leave room for the others. */
+/** All databases share SQLite's heap. Idle clients that hold much of it must leave enough for the others. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,7 +9,7 @@ import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
 const HEAP = 32 * MIB;
-/** Needs 6 MB for a moment. */
+/** Briefly needs 6 MB. */
 const USUAL = 'SELECT length(hex(zeroblob(2000000)))';
 
 const lostStates = ({ log }: TestNode): number =>
@@ -35,7 +35,7 @@ test('the page caches of idle transactions leave heap space for other databases'
     assert.deepEqual(await client.query('SELECT sum(length(v)) FROM t'), [[8_000_000]]);
     assert.deepEqual(await other.query(USUAL), [[4_000_000]]);
   }
-  // Nobody has lost anything.
+  // No client has lost any state.
   for (const client of clients) {
     assert.deepEqual(await client.query('SELECT count(*) FROM t'), [[8000]]);
     await client.exec('COMMIT');

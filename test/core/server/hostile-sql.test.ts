@@ -1,6 +1,6 @@
 /**
- * SQL that means no good (design rules, "Broken WASM instances" and "Hostile SQL"): each statement runs or fails with a
- * clear error in about the time that one step may take, and another client is served meanwhile.
+ * Malicious SQL (design rules, "Broken WASM instances" and "Hostile SQL"): each statement completes or fails with a clear error
+ * within about one step's time limit, and another client is served meanwhile.
  */
 
 import assert from 'node:assert/strict';
@@ -8,7 +8,7 @@ import { after, before, test } from 'node:test';
 import { Failure, type Connection } from '../../support/client/connection.ts';
 import { smallLimits, TestNode } from '../../support/cluster/node.ts';
 
-/** What a statement may take beyond its limit on a machine that has other things to do. */
+/** How far a statement may exceed its time limit on a busy machine. */
 const SLACK_MS = 1700;
 const TOO_LONG = /maxStepMs|maxStatementMs/;
 const TOO_BIG = /^string or blob too big$/;
@@ -18,7 +18,7 @@ const zeros = (bytes: number): string => `hex(zeroblob(${bytes / 2}))`;
 const nested = (depth: number, open: string, close: string, core = '1'): string =>
   open.repeat(depth) + core + close.repeat(depth);
 
-/** SQL and what it is answered; undefined: it runs. A script goes by EXEC_SQL, all else by QUERY_SQL. */
+/** SQL and its expected error, or undefined if it succeeds. Scripts use EXEC_SQL, and everything else uses QUERY_SQL. */
 const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = [
   // Time
   [`${ENDLESS} SELECT max(i) FROM n`, TOO_LONG],
@@ -53,7 +53,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
   [`SELECT ${zeros(2_000_000)} LIKE '%${'0'.repeat(900)}1'`, TOO_LONG],
   [`SELECT ${zeros(2_000_000)} GLOB '*${'[0-9]'.repeat(180)}x'`, TOO_LONG],
   [`SELECT 'a' LIKE '${'%a'.repeat(12_000)}'`, /pattern too complex/],
-  // Thousands of them between two looks at the clock
+  // Thousands of calls between two clock reads
   [
     `SELECT ${Array.from({ length: 2000 }, (_, i) => `length(hex(zeroblob(${900_000 + i})))`).join()}`,
     /maxStepMs|out of memory/,
@@ -105,14 +105,14 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
      SELECT json_patch(j, replace(j, 'a', 'b')) FROM o`,
     /would take too long/,
   ],
-  // Triggers and foreign keys without end
+  // Unbounded triggers and foreign keys
   [
     `SCRIPT PRAGMA recursive_triggers = 1; CREATE TABLE r (a);
      CREATE TRIGGER rt AFTER INSERT ON r BEGIN INSERT INTO r VALUES (new.a + 1); END; INSERT INTO r VALUES (1)`,
     /triggers nested too deep/,
   ],
   ['SCRIPT CREATE VIEW v1 AS SELECT * FROM v1; CREATE TABLE v2 AS SELECT * FROM v1', /circularly defined/],
-  // Out of the database
+  // Access outside the database
   ["ATTACH '/etc/passwd' AS p", /not authorized|attach/i],
   ["ATTACH 'file:x?mode=memory' AS p", /not authorized|attach/i],
   ["VACUUM INTO '/tmp/copy'", /authorization denied/],
@@ -126,7 +126,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
     /not authorized|prohibited|may not be modified|no such table/,
   ],
   ['SELECT * FROM sqlite_dbpage', /not authorized|prohibited|no such table/],
-  // Settings of everybody
+  // Settings that affect all clients
   ['SCRIPT PRAGMA writable_schema = 1; DELETE FROM sqlite_schema', /not authorized|may not be modified/],
   ['PRAGMA hard_heap_limit = 1', /not authorized/],
   ['PRAGMA soft_heap_limit = 1', /not authorized/],
@@ -158,7 +158,7 @@ const CASES: readonly (readonly [sql: string, failure: RegExp | undefined])[] = 
 let node: TestNode;
 before(async () => {
   node = await TestNode.start({ engine: smallLimits });
-  // The node measures steps by the processor time that they take.
+  // The node measures steps in CPU time.
   const { clock } = node.host;
   const offsetMs = clock.monotonicMs() - processorMs();
   clock.monotonicMs = () => offsetMs + processorMs();
@@ -176,7 +176,7 @@ async function answerOf(connection: Connection, sql: string): Promise<string | u
   }
 }
 
-/** Processor time of this process, in which the node runs: a busy machine does not lengthen it. */
+/** Returns the CPU time of this process, in which the node runs. Other load on the machine does not increase it. */
 function processorMs(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1000;
@@ -188,9 +188,9 @@ test(
   async () => {
     const other = await node.connect('other');
     await other.exec('CREATE TABLE t (a)');
-    // The first long read starts a thread, which takes processor time of its own.
+    // The first long read starts a thread, which takes extra CPU time.
     await answerOf(other, `${ENDLESS} SELECT max(i) FROM n`);
-    // Two threads use the processors at the same time: one runs the statement, the other one writes.
+    // Two threads use CPU time concurrently: one runs the statement, and the other writes.
     const limitMs = 2 * (smallLimits.maxStepMs + SLACK_MS);
     const wrong: string[] = [];
     let written = 0;

@@ -18,7 +18,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ engine: { busyTimeoutMs: BUSY_TIMEOUT_MS, transactionIdleTimeoutMs: 0 } });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => server.host.files.release());
 after(() => server.close());
 
@@ -104,7 +104,7 @@ test('a failing write does not affect concurrent writes from other clients', asy
     const blocker = first!.exec('INSERT INTO t VALUES (1)');
     await server.host.files.stuck();
     const outcomes = statements.map(async ([sql, code], index) => {
-      // The first connection waits for its own answer.
+      // The first connection is still waiting for its response.
       const client = index === 0 ? await server.connect(`locking ${names - 1}`) : clients[index]!;
       if (code === undefined) await client.exec(sql);
       else await fails(client.exec(sql), code, /./);
@@ -227,7 +227,7 @@ test('a statement that timed out leaves nothing behind on its connection', async
   const sessions = server.database(name).sessions as Set<Session>;
   const owner = [...sessions].find(({ client }) => client.needsDedicated)!;
   await holder.exec('BEGIN IMMEDIATE');
-  // Neither is kept compiled: one is long, one uses a temporary table.
+  // Neither statement is cached: one is long, and the other uses a temporary table.
   const texts = [`INSERT INTO t VALUES (1) -- ${'x'.repeat(20_000)}`, 'INSERT INTO t SELECT a FROM x'];
   for (const leave of ['timeout', 'interrupt'] as const) {
     for (const sql of texts) {
@@ -242,7 +242,7 @@ test('a statement that timed out leaves nothing behind on its connection', async
       }
     }
   }
-  // What is kept: the probes of the schema and of full-text tables.
+  // Only the probes for the schema and for full-text tables are cached.
   assert.equal(owner.client.openConnection!.statements.size, 2);
   await holder.exec('ROLLBACK');
 });
@@ -285,7 +285,7 @@ test('upgrading a stale snapshot to a write fails only that statement, immediate
   await other.exec('INSERT INTO t VALUES (1)');
   await fails(client.exec('INSERT INTO t VALUES (2)'), 517, LOCKED);
   await fails(client.query('INSERT INTO t VALUES (2) RETURNING a'), 517, LOCKED);
-  // Also while somebody else holds the lock: there is no point in waiting.
+  // This also applies while another client holds the lock, because waiting would not help.
   await third.exec('BEGIN IMMEDIATE');
   await fails(client.exec('INSERT INTO t VALUES (2)'), 517, LOCKED);
   await third.exec('ROLLBACK');
@@ -319,7 +319,7 @@ test('upgrading a current snapshot waits for the lock, and fails if the lock hol
   await client.exec('ROLLBACK; INSERT INTO t VALUES (5)');
   assert.deepEqual(await values(client), [2, 3, 5]);
 
-  // A transaction that wrote nothing leaves the snapshot the newest.
+  // A transaction that wrote nothing does not make the snapshot stale.
   await client.exec('BEGIN');
   await values(client);
   await other.exec('BEGIN IMMEDIATE');

@@ -1,4 +1,4 @@
-/** Writes that take long on a real node, with real threads. */
+/** Long writes on a real node, with real threads. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -7,7 +7,7 @@ import { TestNode } from '../../support/cluster/node.ts';
 import { within } from '../../support/wait.ts';
 
 const ENDLESS = 'WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s)';
-/** Each never ends by itself. The first one changes pages all the time, the second one never gives a row. */
+/** Neither statement terminates. The first keeps changing pages, and the second never returns a row. */
 const WRITES = [
   `${ENDLESS} INSERT INTO t (n) SELECT n % 10 FROM s`,
   `${ENDLESS} DELETE FROM t WHERE id = (SELECT max(n) FROM s)`,

@@ -1,4 +1,4 @@
-/** After a burst of work a node gives back the memory that only the burst has needed. */
+/** After a burst of work, a node releases the memory that only the burst needed. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-/** Transactions that hold no lock while their clients think (design rules, "Optimistic transactions"). */
+/** Transactions that hold no lock between statements (design rules, "Optimistic transactions"). */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';

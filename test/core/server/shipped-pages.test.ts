@@ -1,4 +1,4 @@
-/** CHANGES: pages that a client has changed in a transaction which it runs itself. */
+/** CHANGES ships the pages that a client-side transaction has changed. */
 
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
@@ -36,7 +36,7 @@ const pagesOf = (content: Buffer): Page[] =>
     content: content.subarray(4096 * i, 4096 * (i + 1)),
   }));
 
-/** By default the pages are built on everything that is committed now. */
+/** By default, the pages are based on the latest committed state. */
 function changes(pages: readonly Page[], size = file.length / 4096): Extract<WireRequest, { kind: 'changes' }> {
   const bytes = Buffer.alloc(pages.length * 4104);
   for (const [i, { number, content }] of pages.entries()) {
@@ -129,7 +129,7 @@ test('shipped pages are rejected unless they are based on the newest version of 
   const current = changes(pagesOf(file));
   for (const request of [outdated, { ...current, base: current.base! + 1 }]) {
     await client.exec('BEGIN IMMEDIATE');
-    // An index that the client has asked for does not make up for the base that it states.
+    // Requesting a read index does not make a wrong base acceptable.
     await client.call({ kind: 'readIndex', id: NODE_ID });
     await fails(client.call(request), 516, /was not up to date/);
     await fails(client.exec('COMMIT'), 516, /was not up to date/);

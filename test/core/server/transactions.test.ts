@@ -1,6 +1,6 @@
 /**
- * Explicit transactions, and those that the server has ended (wire spec section 5.6, design rules, "Aborted
- * transactions", "Slow clients", "Transaction size limits" and "Explicit transactions").
+ * Explicit transactions, including those that the server aborts (wire spec section 5.6, design rules, "Aborted transactions",
+ * "Slow clients", "Transaction size limits" and "Explicit transactions").
  */
 
 import assert from 'node:assert/strict';
@@ -11,7 +11,7 @@ import { breakSqlite, smallLimits, TestNode } from '../../support/cluster/node.t
 import { turns, until } from '../../support/wait.ts';
 
 const IDLE_MS = 30_000;
-/** Longer than the pause between two looks at idle transactions. */
+/** Longer than the interval between checks for idle transactions. */
 const TICK_MS = 1000;
 
 let server: TestNode;
@@ -22,7 +22,7 @@ before(async () => {
     expectErrors: true,
   });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => {
   server.host.files.release();
   server.host.clock.thaw();
@@ -110,7 +110,7 @@ test('a transaction sees one snapshot plus its own writes', async () => {
   await fails(client.query('SELECT b FROM u'), 1, 'no such table: u');
 });
 
-/** The client's transaction was ended by the server: nothing works until ROLLBACK. */
+/** Checks that the server has aborted the client's transaction, so that statements fail until ROLLBACK. */
 async function expectAborted(client: Connection, name: string, cause: RegExp): Promise<void> {
   assert.equal(server.database(name).lock.owner, undefined, 'the lock is free');
   const refused = [
@@ -131,7 +131,7 @@ async function expectAborted(client: Connection, name: string, cause: RegExp): P
   await fails(client.call(requests.query(statement)), 516, /rolled back: .*; send ROLLBACK to continue$/);
   await client.call(requests.finalize(statement));
   await fails(client.exec('BEGIN; INSERT INTO t VALUES (79)'), 516, cause);
-  // What says nothing of the transaction works.
+  // Requests unrelated to the transaction still work.
   assert.equal((await client.call(requests.leader)).kind, 'server');
   await client.call(requests.interrupt);
 }
@@ -150,7 +150,7 @@ test('a write transaction that is idle too long is aborted', async () => {
   server.host.clock.leap(IDLE_MS - TICK_MS);
   await turns(20);
   assert.equal(server.database(name).lock.waiting, 1);
-  // Each statement starts the time anew.
+  // Each statement resets the timer.
   await client.exec('INSERT INTO t VALUES (3)');
   server.host.clock.leap(IDLE_MS - TICK_MS);
   assert.deepEqual(await values(client), [1, 3]);
@@ -191,7 +191,7 @@ test('the time in which a transaction waits for the disk does not count as idle'
 });
 
 test('a transaction that exceeds its size limit is aborted', async () => {
-  // On a busy machine a statement could meet the limit of time before that of its size.
+  // On a busy machine, a statement could reach the time limit before the size limit.
   server.host.clock.freeze();
   const { name, clients } = await fresh(2);
   const [client, other] = clients as [Connection, Connection];
@@ -279,7 +279,7 @@ test('an SQLite restart fails running queries but keeps writes that are waiting 
   server.host.files.release();
   assert.equal((await written).changes, 1);
   for (const client of [stream, inTransaction]) client.resume();
-  // Results this large come from a runner, which has an SQLite of its own.
+  // Results this large come from a runner, which has a separate SQLite instance.
   assert.equal((await stream.rows()).rows.length, 400);
   assert.equal((await inTransaction.rows()).rows.length, 400);
   await fails(inTransaction.query('SELECT 1'), 516, /the SQL engine failed and was restarted/);
@@ -348,7 +348,7 @@ test('a transaction that the client rolled back itself needs no further ROLLBACK
   await fails(client.query('INSERT OR ROLLBACK INTO t VALUES (1) RETURNING a'), 2067, 'UNIQUE constraint failed: t.a');
   await other.exec('INSERT INTO t VALUES (4)');
   await client.exec('BEGIN; INSERT INTO t VALUES (5)');
-  // ABORT, the default, undoes the statement; FAIL keeps what came before; IGNORE and REPLACE go on.
+  // ABORT, the default, undoes the statement. FAIL keeps its earlier changes. IGNORE and REPLACE continue.
   await fails(client.exec('INSERT INTO t VALUES (6), (1)'), 2067, /./);
   await fails(client.exec('INSERT OR FAIL INTO t VALUES (7), (1), (8)'), 2067, /./);
   await client.exec('INSERT OR IGNORE INTO t VALUES (9), (1), (10); COMMIT');
@@ -401,7 +401,7 @@ test('reading a result slowly inside a write transaction counts as idle time', a
   client.send(requests.querySql('SELECT a, zeroblob(50000) FROM t'));
   const waiting = other.exec('INSERT INTO t VALUES (-1)');
   await server.queued(name, 1);
-  // The rows come from a runner. When the client's socket has taken all that it can, nothing moves any more.
+  // The rows come from a runner, which stalls once the client's socket is full.
   const owner = server.database(name).lock.owner as Session;
   let since: number | undefined;
   await until(async () => {
@@ -412,7 +412,7 @@ test('reading a result slowly inside a write transaction counts as idle time', a
   server.host.clock.leap(IDLE_MS + 2 * TICK_MS);
   await waiting;
   client.resume();
-  // The runner reads a committed version, so the result stays right without the transaction.
+  // The runner reads a committed version, so the result stays correct without the transaction.
   assert.equal((await client.rows()).rows.length, 400);
   await fails(client.exec('COMMIT'), 516, /idle/);
   await client.exec('ROLLBACK');

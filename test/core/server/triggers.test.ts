@@ -18,7 +18,7 @@ test('a schema that takes too long to load cannot be extended further', async t 
   };
   await fails(create(), 18, /uses more than 100000 bytes of memory \(maxSchemaBytes\)/);
   await fails(client.exec('ALTER TABLE t0 ADD COLUMN another'), 18, /maxSchemaBytes/);
-  // Everything else works, and dropping a few tables makes room.
+  // Everything else works, and dropping a few tables frees capacity.
   await client.exec('INSERT INTO t0 (column_1) VALUES (1)');
   await client.exec('CREATE TEMP TABLE own (a)');
   for (let number = 0; number < 10; number++) await client.exec(`DROP TABLE t${number}`);
@@ -42,7 +42,7 @@ test('chains of triggers and cascades have a depth limit', async t => {
   await client.exec('BEGIN');
   await fails(client.exec('INSERT INTO t0 VALUES (1)'), 18, REFUSAL);
   await client.exec('COMMIT');
-  // A shorter chain works, and so does everything that mends the schema.
+  // A shorter chain works, and so does every statement that fixes the schema.
   await client.exec('INSERT INTO t20 VALUES (1)');
   assert.deepEqual(await client.query('SELECT (SELECT count(*) FROM t0), (SELECT count(*) FROM t60)'), [[0, 1]]);
   await client.exec('DROP TRIGGER g30');

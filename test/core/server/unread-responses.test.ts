@@ -1,4 +1,4 @@
-/** Clients that ask for large answers and do not read them take a limited part of the memory, all together. */
+/** The total memory for large responses that clients do not read is limited. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -8,7 +8,7 @@ import { TestNode } from '../../support/cluster/node.ts';
 import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
-/** More than the operating system takes for a client that does not read. */
+/** More than the operating system buffers for a client that does not read. */
 const ROW = 16 * MIB;
 const LIMIT = 36 * MIB;
 const REFUSAL = /would exceed 37748736 bytes \(maxUnreadBytes\)/;
@@ -21,7 +21,7 @@ async function greedy(server: TestNode): Promise<Connection> {
 }
 
 test("large unread rows do not use up the memory for other clients' responses", async t => {
-  // Another thread would need time to start, in which clients lose their answers.
+  // Another thread would take time to start, during which clients would lose their responses.
   const engine = { maxUnreadBytes: LIMIT, maxFastWriteMs: 2000 };
   const server = await TestNode.start({ engine, http: { address: '127.0.0.1:0' } });
   t.after(() => server.close());
@@ -36,7 +36,7 @@ test("large unread rows do not use up the memory for other clients' responses", 
   for (let count = 0; count < 4; count++) clients.push(await greedy(server));
   await fails(other.query(`SELECT zeroblob(${ROW})`), 7, REFUSAL);
   assert.ok(server.host.net.pendingBytes < LIMIT + MIB, `${server.host.net.pendingBytes} bytes wait`);
-  // Nothing of a write is kept if its rows are refused.
+  // A write is rolled back if its rows are rejected.
   const returning = `INSERT INTO t (v) VALUES (printf('%.*c', ${7 * MIB}, 'x')) RETURNING v`;
   await fails(other.query(returning), 7, REFUSAL);
   assert.deepEqual(await other.query('SELECT count(*) FROM t'), [[0]]);
@@ -49,7 +49,7 @@ test("large unread rows do not use up the memory for other clients' responses", 
   for await (const piece of cursor) text += String(piece);
   assert.match(text, /^\{"baton".*\n\{"type":"step_error","step":0,.*maxUnreadBytes.*\n$/);
 
-  // Who does not read for ten seconds makes room for others.
+  // A client that does not read for ten seconds loses its memory to other clients.
   server.host.clock.leap(11_000);
   assert.equal((await other.query(`SELECT length(a) FROM (SELECT zeroblob(${ROW}) AS a)`))[0]![0], ROW);
   assert.equal((await other.query(`SELECT zeroblob(${ROW})`)).length, 1);

@@ -1,4 +1,4 @@
-/** SQLite files that are sent to a node: nothing of the old content is lost unless the new one is whole. */
+/** Uploads of SQLite files: the old content is replaced only if the new file is intact. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ const ROWS =
 
 let node: TestNode;
 let client: Connection;
-/** A file of more than one piece. */
+/** A file of more than one chunk. */
 let file: Buffer;
 
 before(async () => {
@@ -35,7 +35,7 @@ before(async () => {
 
 after(() => node.close());
 
-/** Returns the answer to a file that is sent over HTTP, or by UPLOAD. */
+/** Sends a file over HTTP or with UPLOAD, and returns the response. */
 type Send = (name: string, body: Buffer, replaces: boolean) => Promise<string>;
 
 const put: Send = async (name, body, replaces) => {
@@ -62,7 +62,7 @@ const upload: Send = async (name, body, replaces) => {
   }
 };
 
-/** Returns a copy whose page `page` has other bytes. */
+/** Returns a copy in which page `page` is corrupt. */
 function damaged(page: number): Buffer {
   const copy = Buffer.from(file);
   copy.fill(0x5a, (page - 1) * 4096, page * 4096);
@@ -98,7 +98,7 @@ for (const send of [put, upload]) {
   });
 }
 
-/** Returns page 1 of a file that states to have `bytes` bytes. */
+/** Returns page 1 of a file whose header states a size of `bytes` bytes. */
 function withSize(bytes: number): Buffer {
   const page = Buffer.from(file.subarray(0, 4096));
   page.writeUInt32BE(bytes / 4096, 28);

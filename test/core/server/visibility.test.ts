@@ -1,7 +1,7 @@
 /**
- * What may be seen and answered while writes are on their way to the disk (design rules, "When a response may leave",
- * "When a leader may execute", "Order of a commit", "What a statement sees" and "Explicit transactions"; invariants 1
- * and 2): the disk is held back, so that everything executed stays uncommitted.
+ * What clients may see and which responses may be sent while disk writes are pending (design rules, "When a response may
+ * leave", "When a leader may execute", "Order of a commit", "What a statement sees" and "Explicit transactions"; invariants 1
+ * and 2). The tests block the disk, so everything that is executed stays uncommitted.
  */
 
 import assert from 'node:assert/strict';
@@ -15,7 +15,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ expectErrors: true });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => {
   server.host.files.fault = undefined;
   server.host.files.release();
@@ -33,7 +33,7 @@ const another = (): Promise<Connection> => server.connect(`visibility ${names - 
 const values = async (connection: Connection): Promise<unknown[]> =>
   (await connection.query('SELECT a FROM t ORDER BY a')).map(([value]) => value);
 
-/** From here on the disk is busy with a write that was asked for through another connection. */
+/** Blocks the disk with a write from another connection. */
 async function holdBehind(sql: string): Promise<{ release(): Promise<void> }> {
   const writer = await another();
   server.host.files.hold();
@@ -47,7 +47,7 @@ async function holdBehind(sql: string): Promise<{ release(): Promise<void> }> {
   };
 }
 
-/** Nothing has been answered, and nothing will be before the disk is done. */
+/** Checks that no response arrives while the disk is blocked. */
 async function expectSilence(...clients: Connection[]): Promise<void> {
   await turns(30);
   for (const client of clients) assert.equal(client.arrived, 0);
@@ -61,7 +61,7 @@ test('a read returns the committed state without waiting', async () => {
   client.send(requests.query(statement));
   assert.deepEqual((await client.rows()).rows, [[{ type: 1, value: 1n }]]);
   await client.exec('SELECT a FROM t WHERE a = 1');
-  // With state of its own on the connection too.
+  // The same applies to a client with connection state.
   await client.query('PRAGMA case_sensitive_like=1');
   assert.deepEqual(await values(client), [0]);
   await held.release();
@@ -110,7 +110,7 @@ test('PREPARE, EXEC and QUERY on an uncommitted table wait for its commit and th
   prepare.send(requests.prepare('SELECT * FROM fresh'));
   query.send(requests.querySql('SELECT count(*) FROM fresh'));
   exec.send(requests.execSql('INSERT INTO fresh VALUES (1)'));
-  // What looks wrong may be right in a moment, too.
+  // A statement that looks invalid also waits, because the commit may make it valid.
   reader.send(requests.querySql('SELECT b FROM t'));
   await expectSilence(prepare, query, exec, reader);
   await held.release();
@@ -198,7 +198,7 @@ test('a script that ends with BEGIN or SAVEPOINT still waits for its earlier wri
   insert.send(requests.execSql('INSERT INTO t VALUES (1); BEGIN'));
   savepoint.send(requests.execSql('INSERT INTO t VALUES (2); SAVEPOINT s'));
   commit.send(requests.execSql('BEGIN; INSERT INTO t VALUES (3); COMMIT; BEGIN; ROLLBACK'));
-  // SQLite takes a byte order mark for a blank.
+  // SQLite treats a byte order mark as whitespace.
   blank.send(requests.execSql('INSERT INTO t VALUES (4);\u{feff}'));
   await expectSilence(...clients);
   await held.release();
@@ -217,7 +217,7 @@ test('a transaction on fully committed data runs immediately, and only its COMMI
   await server.host.files.stuck();
   await expectSilence(client);
   assert.deepEqual(await values(other), [0]);
-  // The lock is free: others may execute on top of it.
+  // The lock is released, so other writes may execute on top of this one.
   other.send(requests.execSql('INSERT INTO t VALUES (2)'));
   await expectSilence(other);
   server.host.files.release();
@@ -311,7 +311,7 @@ test('a full disk fails every waiting write and leaves none hanging', async () =
   await fails(d.result(), 13, 'database or disk is full');
   await fails(e.result(), 13, 'database or disk is full');
   await assert.rejects(f.response());
-  // Transactions that stood on what is undone are gone.
+  // Transactions that depended on the undone writes are aborted.
   await fails(c.query('SELECT 1'), 516, /./);
   await fails(d.query('SELECT 1'), 516, /./);
   for (const client of [c, d]) await client.exec('ROLLBACK');

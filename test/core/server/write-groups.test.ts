@@ -1,6 +1,6 @@
 /**
- * Autocommit writes of several clients that run as one SQLite transaction: each is answered as if it had run alone.
- * While the disk is busy with an earlier write, all that come gather in one group.
+ * Autocommit writes of several clients run as one SQLite transaction, and each gets the same response as if it had run alone.
+ * Writes that arrive while the disk is busy with an earlier write form one group.
  */
 
 import assert from 'node:assert/strict';
@@ -14,7 +14,7 @@ let server: TestNode;
 before(async () => {
   server = await TestNode.start({ engine: { ...smallLimits, busyTimeoutMs: 1e9 }, expectErrors: true });
 });
-// What a test that failed holds back would stop the others too.
+// Disk writes that a failed test still holds would block later tests.
 afterEach(() => {
   server.host.clock.hurry(0);
   server.host.files.fault = undefined;
@@ -24,7 +24,7 @@ after(() => server.close());
 
 let names = 0;
 let name = '';
-/** Clients of a database of their own, and one more that keeps the disk busy. */
+/** Returns clients of a new database, and one more that keeps the disk busy. */
 async function fresh(count: number, sql = 'CREATE TABLE t (a UNIQUE, b)'): Promise<Connection[]> {
   name = `group ${names++}`;
   const clients = await server.connectMany(name, count);
@@ -32,13 +32,13 @@ async function fresh(count: number, sql = 'CREATE TABLE t (a UNIQUE, b)'): Promi
   return clients;
 }
 
-/** From here on the disk is busy. */
+/** Blocks the disk until the returned function is called. */
 async function hold(): Promise<() => Promise<void>> {
   const writer = await server.connect(name);
   server.host.files.hold();
   const written = writer.exec('INSERT INTO busy VALUES (1)');
   const database = server.database(name);
-  // A write that is held may be a new segment's; this one is on its way when nothing is left to propose.
+  // A held disk write may belong to a new segment. This write is in flight once nothing is left to propose.
   await until(() => database.hasUncommitted && !database.hasGroup && !database.hasBatch, 'the write on its way');
   await server.host.files.stuck();
   return async () => {
@@ -60,7 +60,7 @@ async function answerOf(client: Connection): Promise<Answer> {
   }
 }
 
-/** The writes, one of each client in their order, in one group. Fails if they do not make one version together. */
+/** Runs one write per client, in order, in one group. Fails unless they produce a single version. */
 async function together(clients: readonly Connection[], ...texts: readonly string[]): Promise<Answer[]> {
   const { store } = server.database(name);
   const release = await hold();
@@ -79,7 +79,7 @@ async function together(clients: readonly Connection[], ...texts: readonly strin
   return answers;
 }
 
-/** The same for writes of which one takes the whole group apart: all run again, each for itself. */
+/** The same, but one write splits the group, so that all run again separately. */
 async function apart(clients: readonly Connection[], ...texts: readonly string[]): Promise<Answer[]> {
   const { store } = server.database(name);
   const release = await hold();
@@ -243,7 +243,7 @@ test('in a commit group, an oversized statement fails alone, and a slow statemen
   const [first, slow, last] = clients as [Connection, Connection, Connection];
   first.send(requests.execSql('INSERT INTO t VALUES (3, 3)'));
   await turns(5);
-  // Each look at the clock finds it later.
+  // Each clock read advances the time.
   server.host.clock.hurry(smallLimits.maxStepMs / 2);
   slow.send(requests.execSql(`INSERT INTO t ${rows}, 1 FROM c`));
   await turns(5);
@@ -252,7 +252,7 @@ test('in a commit group, an oversized statement fails alone, and a slow statemen
   await turns(5);
   await release();
   assert.deepEqual(await answerOf(first), [3, 1]);
-  // The slow one starts again on another thread. The last one may overtake it.
+  // The slow write restarts on another thread. The last write may finish before it.
   const inserted = [await answerOf(slow), await answerOf(last)];
   const isInvalidated = inserted[0]?.[0] === 5004;
   assert.deepEqual(
@@ -273,7 +273,7 @@ test('in a commit group, an oversized statement fails alone, and a slow statemen
 test('statements that are too large together for one commit group run separately', async () => {
   const clients = await fresh(8);
   const release = await hold();
-  // Each changes a good half of what a transaction may; pages stay in SQLite's cache up to a quarter of a megabyte.
+  // Each changes just over half of the transaction size limit. SQLite's cache holds up to a quarter of a megabyte of pages.
   for (const [index, client] of clients.entries()) {
     client.send(requests.execSql(`INSERT INTO t VALUES (${index}, zeroblob(1900000))`));
   }
@@ -295,11 +295,11 @@ test('change counters are per client, wherever its statements run', async () => 
   assert.deepEqual(await one.query(counters), [[2, 2, 2]]);
   assert.deepEqual(await two.query(counters), [[1, 1, 3]]);
   assert.deepEqual(await three.query(counters), [[3, 3, 0]]);
-  // On the connection of the client: its counters go on, also inside the statement.
+  // The counters carry over to the client's dedicated connection, even inside the statement.
   await one.exec('INSERT INTO seen SELECT changes(), total_changes(), last_insert_rowid()');
   assert.deepEqual(await one.query('SELECT * FROM seen'), [[2, 2, 2]]);
   assert.deepEqual(await one.query(counters), [[1, 3, 1]]);
-  // And in the next group.
+  // They also carry over to the next group.
   await together(clients, 'DELETE FROM t WHERE a = 77', 'INSERT INTO t VALUES (3, 3)', 'INSERT INTO t VALUES (4, 4)');
   assert.deepEqual(await one.query(counters), [[0, 3, 1]]);
   assert.deepEqual(await two.query(counters), [[0, 1, 3]]);
@@ -307,7 +307,7 @@ test('change counters are per client, wherever its statements run', async () => 
   await two.exec('BEGIN; INSERT INTO t VALUES (5, 5), (6, 6); COMMIT');
   assert.deepEqual(await two.query(counters), [[2, 3, 6]]);
   assert.deepEqual(await two.exec('CREATE TABLE u (a)'), { lastInsertId: 6, changes: 2 });
-  // Inside a trigger they start from what the trigger\u2019s own statements do.
+  // Inside a trigger, the counters reflect the trigger's own statements.
   await two.exec(`CREATE TRIGGER look AFTER DELETE ON t BEGIN
     INSERT INTO seen VALUES (changes(), total_changes(), last_insert_rowid());
     INSERT INTO seen VALUES (changes(), total_changes(), last_insert_rowid()); END; DELETE FROM seen`);
@@ -327,7 +327,7 @@ test('change counters are correct after statements with side effects or rolled-b
   )) as [Connection, Connection];
   const counters = 'SELECT changes(), total_changes(), last_insert_rowid()';
   await client.exec('INSERT INTO t VALUES (1, 1), (2, 2)');
-  // Alone this fails when it is committed.
+  // Run alone, this fails at commit.
   await fails(client.query('INSERT INTO q VALUES (9) RETURNING p'), 787, 'FOREIGN KEY constraint failed');
   assert.deepEqual(await client.query(counters), [[0, 2, 1]]);
   await client.exec('INSERT INTO p VALUES (1), (2), (3)');
@@ -376,7 +376,7 @@ test('clients that disconnect while their statement is in a commit group do not 
   one.reset();
   two.close();
   await until(() => sessions.size < count, 'clients gone');
-  // Taken apart, only what somebody waits for must run again.
+  // When the group is split, only writes whose clients are still waiting must run again.
   four.send(requests.interrupt);
   await release();
   assert.equal((await answerOf(three))[1], 1);
@@ -408,7 +408,7 @@ test('a failed disk write rolls back the commit group', async () => {
     [2, 1],
     [0, 2],
   ]);
-  // Counters of what was undone: nothing has happened.
+  // An undone write leaves the counters unchanged.
   assert.deepEqual(await four.query('SELECT changes(), total_changes()'), [[0, 0]]);
 });
 
@@ -455,7 +455,7 @@ test('commit groups pick up schema changes made between them', async () => {
     [3, 1],
     [2, 2],
   ]);
-  // While a group is open: it is over first, and what was compiled before means the new table.
+  // A schema change first closes the open group. Statements compiled earlier then refer to the new table.
   const release = await hold();
   one.send(requests.execSql('UPDATE t SET b = 0'));
   await turns(5);
@@ -468,7 +468,7 @@ test('commit groups pick up schema changes made between them', async () => {
   assert.equal((await answerOf(two))[1], 1);
   assert.deepEqual(await answerOf(three), [0, 1]);
   assert.deepEqual(await one.query('SELECT * FROM t'), [[0, 7]]);
-  // What a trigger makes of it is looked at again, too.
+  // The effect of triggers on the statement is also analyzed again.
   await two.exec(
     'CREATE TABLE ids (id); CREATE TRIGGER look AFTER UPDATE ON t BEGIN INSERT INTO ids VALUES (last_insert_rowid()); END',
   );
@@ -485,7 +485,7 @@ test('commit groups pick up a recreated schema that reuses the old schema versio
   assert.deepEqual(await one.query(reads), [[1]]);
   assert.deepEqual(await two.query(reads), [[1]]);
   await other.exec('BEGIN IMMEDIATE; PRAGMA delete_database; COMMIT');
-  // As many changes of the schema as before, the tables in the other order.
+  // The same number of schema changes as before, with the tables in reverse order.
   await other.exec('CREATE TABLE t (x, y, a UNIQUE); CREATE TABLE busy (a)');
   await other.exec("INSERT INTO t VALUES ('x', 'y', 'a'); INSERT INTO busy VALUES ('busy')");
   assert.deepEqual(await one.query(reads), [['a']]);
@@ -535,7 +535,7 @@ test('a new commit group starts when the statement or size limit is reached', as
   const { store } = server.database(name);
   const release = await hold();
   const { newest } = store;
-  // Larger than a batch, in members that are each far below.
+  // The group is larger than a batch, although each member is much smaller.
   for (let round = 0; round < 4; round++) {
     for (const client of clients) client.send(requests.execSql('INSERT INTO t VALUES (NULL, zeroblob(500000))'));
   }
@@ -548,7 +548,7 @@ test('a new commit group starts when the statement or size limit is reached', as
 
 test('all pipelined requests are answered, in order', async () => {
   const [client] = (await fresh(1)) as [Connection];
-  // Answers that need no disk come while the group is being closed, and with them the next requests.
+  // Responses that need no disk write arrive while the group is closing, and trigger the next requests.
   for (let length = 1; length < 8; length++) {
     const list = Array.from({ length }, () => requests.execSql('UPDATE t SET b = 0 WHERE a = 77'));
     client.send(...list, requests.execSql('INSERT INTO t VALUES (?, 1)', length), ...list);

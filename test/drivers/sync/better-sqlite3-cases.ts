@@ -11,7 +11,7 @@ type Note = (step: () => unknown) => void;
 
 export interface Case {
   readonly name: string;
-  /** Databases of the cluster cannot do this: the driver says why. */
+  /** Replicated databases do not support this. The driver's error explains why. */
   readonly onlyInMemory?: true;
   readonly run: (db: Database, note: Note, Database: typeof DatabaseClass) => unknown;
 }
@@ -217,7 +217,7 @@ export const CASES: readonly Case[] = [
         try {
           addAll(['f', 'stop']);
         } catch {
-          // The inner one is rolled back alone.
+          // Only the inner transaction is rolled back.
         }
         return count.get();
       });

@@ -1,6 +1,6 @@
 /**
- * `dqlite-node/sync` does what better-sqlite3 does. The expected values come from better-sqlite3 itself, which is no
- * dependency. To write them again: `RECORD=folder/node_modules/better-sqlite3/lib/index.js npm test -- sync/better`.
+ * `dqlite-node/sync` behaves like better-sqlite3. The expected values come from better-sqlite3 itself, which is not a
+ * dependency. To record them again: `RECORD=folder/node_modules/better-sqlite3/lib/index.js npm test -- sync/better`.
  */
 
 import assert from 'node:assert/strict';

@@ -1,4 +1,4 @@
-/** Databases of a cluster do what those of better-sqlite3 and node:sqlite do, but for what `onlyInMemory` leaves out. */
+/** Replicated databases behave like those of better-sqlite3 and node:sqlite, except in the `onlyInMemory` cases. */
 
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -18,7 +18,7 @@ const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join
 const expected = (library: string): Record<string, Outcome> =>
   JSON.parse(readFileSync(path.join(ROOT, `test/fixtures/sync/${library}.json`), 'utf8')) as Record<string, Outcome>;
 
-/** Fewer tests than cases, because each database of the cluster costs a few milliseconds. */
+/** There are fewer tests than cases, because each replicated database costs a few milliseconds. */
 test('the driver matches better-sqlite3 in a cluster', async t => {
   const outcomes = expected('better-sqlite3');
   for (const [i, { name, onlyInMemory, run }] of BETTER_SQLITE3.entries()) {
@@ -45,7 +45,7 @@ test('the error of a script does not claim that its committed statements were ro
   const db = new Database('script.db', options).exec('CREATE TABLE t (a UNIQUE)');
   const twice = (a: number): string => `INSERT INTO t VALUES (${a}); INSERT INTO t VALUES (${a})`;
   assert.throws(() => db.exec(twice(1)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: 'unknown' });
-  // With a function the statements are sent one by one.
+  // With a user function, the statements are sent one by one.
   db.function('unused', () => 0);
   assert.throws(() => db.exec(twice(2)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: 'unknown' });
   assert.throws(() => db.exec(twice(2)), { code: 'SQLITE_CONSTRAINT_UNIQUE', committed: false });
@@ -116,7 +116,7 @@ test('reads run in-process with user-defined functions, even with concurrent wri
   });
   const sum = db.prepare('SELECT sum(twice(temp)) FROM weather').pluck();
   assert.equal(sum.get(), 24_000);
-  // Each attempt is overtaken, until the writers have to wait.
+  // A write invalidates each attempt, until the reader blocks the writers.
   writes = 3;
   assert.equal(sum.get(), 24_000);
   const values = [...db.prepare('SELECT twice(at) FROM weather').pluck().iterate()];

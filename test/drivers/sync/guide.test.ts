@@ -1,4 +1,4 @@
-/** The program in docs/guides/synchronous-driver.md works as it is printed there. */
+/** The program in docs/guides/synchronous-driver.md works as printed. */
 
 import assert from 'node:assert/strict';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
@@ -17,7 +17,7 @@ test("three instances of the guide's example share one database", async t => {
   const { text } = blocksOf('docs/guides/synchronous-driver.md', ROOT).find(block =>
     block.text.startsWith('// app.mjs\n'),
   )!;
-  // Inside `dist`, so that the package's name means the package.
+  // Inside `dist`, so that the package name resolves to this package.
   const file = path.join(ROOT, 'dist/programs/app.mjs');
   mkdirSync(path.dirname(file), { recursive: true });
   writeFileSync(file, text.replace('listen(8080)', 'listen(process.env.PORT)'));

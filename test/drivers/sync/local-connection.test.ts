@@ -1,4 +1,4 @@
-/** Reads in the program's own thread, beside commits that overtake them. */
+/** Reads in the application's thread, while concurrent commits invalidate them. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

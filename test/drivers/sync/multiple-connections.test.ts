@@ -1,4 +1,4 @@
-/** Several connections to one database: their locks, and what programs beside the one with the node can do. */
+/** Several connections to one database: their locks, and what secondary processes can do. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -11,7 +11,7 @@ import { freePort } from '../../support/ports.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
-/** Only the timeouts of the programs end a wait for the lock. */
+/** Only the applications' timeouts end a wait for the lock. */
 const engine = { busyTimeoutMs: 3_600_000, transactionIdleTimeoutMs: 0 };
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node'), engine };
 

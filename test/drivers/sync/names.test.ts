@@ -14,7 +14,7 @@ const directory = temporaryDirectory({ after: work => process.once('exit', () =>
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') };
 const DRIVER = path.join(ROOT, 'dist/src/drivers/sync/index.js');
 
-/** Opens databases in another process, each from a folder. Returns what each one has, or the code of the error. */
+/** Opens databases in another process, each from a given directory. Returns the content or the error code of each. */
 function elsewhere(files: readonly (readonly [folder: string, file: string, database?: string])[]): string[] {
   const program = `import Database from ${JSON.stringify(DRIVER)};
     for (const [folder, file, database] of ${JSON.stringify(files)}) {
@@ -43,7 +43,7 @@ test('a second file that maps to the same database name is rejected, in every pr
     [bobs, 'store.sqlite'],
     [bobs, 'store.sqlite', 'bob/store.sqlite'],
     [bobs, '../ada/store.sqlite'],
-    // The program says that this is the same file, once.
+    // The application needs to declare only once that this is the same file.
     [directory, 'moved/store.sqlite', 'store.sqlite'],
     [directory, 'moved/store.sqlite'],
   ]);

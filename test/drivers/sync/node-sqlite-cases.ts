@@ -7,7 +7,7 @@ import type { backup, DatabaseSync, StatementSync } from '../../../src/drivers/s
 
 type Note = (step: () => unknown) => void;
 
-/** The exports that both have. */
+/** The exports that both libraries share. */
 export interface Library {
   readonly DatabaseSync: typeof DatabaseSync;
   readonly StatementSync: typeof StatementSync;
@@ -16,7 +16,7 @@ export interface Library {
 
 export interface Case {
   readonly name: string;
-  /** Databases of the cluster cannot do this: the driver says why. */
+  /** Replicated databases do not support this. The driver's error explains why. */
   readonly onlyInMemory?: true;
   readonly run: (db: DatabaseSync, note: Note, library: Library) => unknown;
 }

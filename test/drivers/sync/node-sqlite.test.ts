@@ -1,6 +1,6 @@
 /**
- * `DatabaseSync` of `dqlite-node/sync` does what that of node:sqlite does. The expected values come from Node 26. To write
- * them again, run this file with it: `RECORD=node:sqlite node dist/test/drivers/sync/node-sqlite.test.js`.
+ * `DatabaseSync` of `dqlite-node/sync` behaves like that of node:sqlite. The expected values come from Node 26. To record them
+ * again, run this file with that version: `RECORD=node:sqlite node dist/test/drivers/sync/node-sqlite.test.js`.
  */
 
 import assert from 'node:assert/strict';

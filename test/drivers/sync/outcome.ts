@@ -2,7 +2,7 @@
 
 export type Outcome = unknown;
 
-/** The name of the class and the code of an error; messages are each library's own. */
+/** The class name and the code of an error. Messages differ between libraries. */
 interface Thrown {
   readonly throws: string;
   readonly code?: unknown;
@@ -27,7 +27,7 @@ function thrown(error: unknown): Thrown {
   return { throws: name, ...(code === undefined ? {} : { code }) };
 }
 
-/** Runs a case. What it does in steps, it gives to `note`. */
+/** Runs a case, which passes each of its steps to `note`. */
 export async function outcomeOf(work: (note: (step: () => unknown) => void) => unknown): Promise<Outcome> {
   const notes: unknown[] = [];
   const note = (step: () => unknown): void => {

@@ -1,4 +1,4 @@
-/** The PRAGMAs that applications run at startup work or do nothing, and none reports an effect that it lacks. */
+/** The PRAGMAs that applications run at startup work or do nothing, and none falsely reports an effect. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';

@@ -1,4 +1,4 @@
-/** Programs with the synchronous driver in several processes: on one machine, and as the instances of a cluster. */
+/** Applications with the synchronous driver in several processes: on one machine, and as the instances of a cluster. */
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -13,7 +13,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 
 const PROGRAM = path.join(ROOT, 'dist/test/support/sync/sync-process.js');
 const START = 'CREATE TABLE IF NOT EXISTS visit (name)';
-/** How long a call waits for a leader at least. */
+/** The minimum time that a call waits for a leader. */
 const LEADER_MS = 5000;
 
 class Instance {
@@ -30,7 +30,7 @@ class Instance {
     const answers = (): string[] => this.child.stdout.split('\n').filter(line => line.startsWith('answer '));
     while (answers().length < number) {
       const more = once(this.child.process.stdout, 'data');
-      // The instance may have failed, and prints nothing more then.
+      // An instance that has failed prints nothing more.
       const end = this.child.exited.then(() => assert.fail(`the instance has ended: ${this.child.stderr}`));
       await Promise.race([more, end]);
     }
@@ -110,7 +110,7 @@ test('a transaction that loses its leader stays atomic, whatever the application
       assert.deepEqual(codes.slice(0, 7), Array(7).fill(LOST));
       assert.equal(end, LOST);
     } else assert.ok(end === LOST || end === 'done', `the end: ${end}`);
-    // If the application has not noticed the loss, the next leader takes its pages.
+    // If the application has not noticed the loss, the next leader accepts its pages.
     const rollback = end === 'done' ? 'SQLITE_ERROR' : 'done';
     if (end === 'done') names.push('debit', 'first', 'second', 'script', 'inner');
     names.push('after');
@@ -136,7 +136,7 @@ test("three instances continue when the leader's process is killed, and keep eac
       }),
   );
   await Promise.all(instances.map(instance => instance.ask({ sql: START })));
-  // The first node of the list founds the cluster, and leads.
+  // The first node in the list bootstraps the cluster and is its leader.
   const [leader, ...others] = instances as [Instance, Instance, Instance];
   const writing = others.map((instance, i) =>
     instance.ask({ sql: 'INSERT INTO visit VALUES (? || ?)', values: [`${i} `], times: 40 }),
@@ -154,7 +154,7 @@ test("three instances continue when the leader's process is killed, and keep eac
   const [last, next] = others;
   next.child.signal('SIGKILL');
   await next.child.exited;
-  // Reads go on without a majority, also when a statement shows that the schema may have changed.
+  // Reads continue without a quorum, even when a statement suggests that the schema has changed.
   assert.deepEqual((await last.ask({ sql: 'SELECT nmae FROM visit' })).codes, ['SQLITE_ERROR']);
   assert.equal(((await last.ask({ sql: 'SELECT name FROM visit LIMIT 1' })).rows as unknown[]).length, 1);
 });

@@ -1,6 +1,6 @@
 /**
- * Random statements, alone and in transactions, on a database of the cluster and on one of SQLite in memory: results,
- * counters and errors must be the same. To repeat a run: `SEED=... npm test -- random-statements`.
+ * Random statements, alone and in transactions, on a replicated database and an in-memory SQLite database. Results, counters
+ * and errors must match. To repeat a run: `SEED=... npm test -- random-statements`.
  */
 
 import assert from 'node:assert/strict';
@@ -18,7 +18,7 @@ const STEPS = 80;
 const directory = temporaryDirectory({ after: work => process.once('exit', () => void work()) });
 const options = { address: `127.0.0.1:${await freePort()}`, directory: path.join(directory, 'node') };
 
-/** Runs a text, and returns all that the program learns. */
+/** Runs an SQL string, and returns everything that the application can observe. */
 function outcomeOf(db: Database, sql: string, isScript: boolean): unknown {
   try {
     if (isScript) return { ran: db.exec(sql) === db, inTransaction: db.inTransaction };

@@ -1,4 +1,4 @@
-/** A leader that has gone without a word does not hold up a synchronous program for ever. */
+/** A leader that disappears silently does not block a synchronous application forever. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -17,7 +17,7 @@ test('a call fails when no leader responds, but not while the leader is still ex
   let isGone = false;
   server.react = ({ kind }) => {
     if (isGone) return 'silence';
-    // The statement computes until the client has asked twice whether the server is there.
+    // The statement runs until the client has sent two liveness checks.
     if (kind === 'leader' && ++questions === 2) isGone = true;
     return kind === 'execSql' ? 'silence' : 'default';
   };

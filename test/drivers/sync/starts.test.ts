@@ -1,4 +1,4 @@
-/** Instances of a program that start and stop together, or one after the other. */
+/** Instances of an application that start and stop together, or one after the other. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -31,7 +31,7 @@ async function twoMachines(t: TestContext): Promise<NodeJS.ProcessEnv[]> {
   }));
 }
 
-/** Serves until its input ends. Closes its database first, as programs do that handle signals. */
+/** Serves until stdin closes. Closes its database before it exits, like applications that handle signals. */
 const SERVE = `db.exec("CREATE TABLE IF NOT EXISTS visit (name); INSERT INTO visit VALUES ('me')"); console.log('serves');
   process.stdin.on('end', () => { db.close(); process.exit(); }).resume();`;
 
@@ -74,14 +74,14 @@ test('no instance starts with an empty database while another machine has an exi
   const [, words] = /load it with "npx dqlite-node (import .*)", or move/.exec(refused.stderr)!;
   await next.line(/is waiting up to 60 s: app.db must first be imported from /);
   const load = new Child(t, process.execPath, [path.join(ROOT, 'dist/src/cli/main.js'), ...words!.split(' ')]);
-  // Otherwise the import would use the node of a program that ends.
+  // Otherwise the import would use the node of an application that is exiting.
   await load.line(/^waiting up to 5s for the application that is using /);
   refused.input('');
   assert.equal((await load.end()).code, 0, load.stderr);
   await next.line(/^serves$/);
   const first = program(t, full, "console.log(db.prepare('SELECT name FROM visit').pluck().all().join())");
   await first.line(/^old,me$/);
-  // Its file was loaded, so nothing is to be said about it.
+  // Its file has been imported, so there is no warning.
   assert.equal(first.stderr, '');
 });
 
@@ -152,7 +152,7 @@ test("an application waits for another process's lock and then sees its writes",
   );
   const events: string[] = [];
   const late = db.lock('rooms', async () => {
-    // An asynchronous client of the same program waits for it.
+    // An asynchronous client in the same application waits for the lock.
     const other = client.lock('rooms', () => Promise.resolve(events.push('other')));
     await client.exec("INSERT INTO room VALUES ('Grace')");
     events.push('own');

@@ -89,7 +89,7 @@ test('three instances accept each order exactly once, and restart without user-v
   const book = async (guest: string): Promise<void> => {
     const seats: number[] = [];
     while (!isOver) {
-      /** The browser sends each order twice, as if the first answer had been lost. */
+      /** The browser sends each order twice, as if the first response had been lost. */
       const order = async <T>(to: string, what: object): Promise<{ readonly body: T; readonly cookie: string }> => {
         const headers = { 'idempotency-key': `${guest} ${seats.length}` };
         const init = { method: 'POST', headers, body: JSON.stringify(what) };

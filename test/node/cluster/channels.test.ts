@@ -32,7 +32,7 @@ function dialAs(from: 'member' | 'client') {
     });
 }
 
-/** An application with a page of its own, and with a node. */
+/** An application that serves a page and embeds a node. */
 class Application {
   readonly server: https.Server;
   node: Node | undefined;
@@ -87,7 +87,7 @@ async function serveThree(t: Scope, thread: boolean): Promise<void> {
   const db = await connect({ servers, database: 'x.db', dial: dialAs('client') });
   t.after(() => db.close());
   await db.exec('CREATE TABLE t (bytes)');
-  // More than one write of the network.
+  // Larger than one network write.
   await db.exec('INSERT INTO t VALUES (?)', [new Uint8Array(3_000_000).fill(7)]);
   assert.equal(await nodes.find(({ isLeader }) => isLeader)!.handover(), true);
   const row = await db.query<{ bytes: Uint8Array }>('SELECT bytes FROM t').first();
@@ -106,7 +106,7 @@ async function serveThree(t: Scope, thread: boolean): Promise<void> {
   );
 }
 
-/** Asks for the database as another node does. Returns the status of the answer, and the TLS session of the connection. */
+/** Requests a database connection as another node would. Returns the response status and the connection's TLS session. */
 async function askForDatabase(
   address: string,
   options: tls.ConnectionOptions,
@@ -152,7 +152,7 @@ test("a node that shares an HTTPS server's port accepts only traffic from other 
   const stranger = await askForDatabase(address, {});
   assert.equal(stranger.status, 'HTTP/1.1 403 Forbidden');
   assert.ok(stranger.session !== undefined, 'the server has issued a session');
-  // Node.js calls this client authorized.
+  // Node.js reports this client as authorized.
   const again = await askForDatabase(address, { session: stranger.session });
   assert.equal(again.status, 'HTTP/1.1 403 Forbidden');
   const expired = readFileSync(path.join(ROOT, 'test/fixtures/certificates/expired.pem'), 'utf8');

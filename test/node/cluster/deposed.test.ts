@@ -1,4 +1,4 @@
-/** A leader that was suspended, and a voter that has lost its disk meanwhile, as processes. */
+/** A suspended leader, and a voter that loses its disk in the meantime, with real processes. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -34,7 +34,7 @@ async function leaderAmong(nodes: readonly JoiningNode[]): Promise<JoiningNode> 
 test('a voter that has lost its disk does not confirm stale reads for a deposed leader', async t => {
   const [firstAddress, firstBind] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
   const proxy = await StoppableProxy.listen(t, firstAddress, firstBind);
-  // With a new id the voter could not answer for the lost member anyway.
+  // With a new id, the voter could not respond as the lost member anyway.
   const cluster = await JoiningCluster.found(t, 3, { hasIds: true, firstAddress, firstBind });
   const [deposed, ...others] = cluster.nodes as [JoiningNode, ...JoiningNode[]];
   const leads = async (): Promise<boolean> => {
@@ -74,7 +74,7 @@ test('a voter that has lost its disk does not confirm stale reads for a deposed 
   proxy.release();
   await lost.start();
 
-  // Now it reaches only the voter without its disk. The two would be a majority.
+  // Now it reaches only the voter that lost its disk. The two would form a quorum.
   const answers = readers.map(reader => reader.query('SELECT x FROM t').catch((error: unknown) => error));
   deposed.child.signal('SIGCONT');
   for (const answer of await Promise.all(answers)) {

@@ -1,4 +1,4 @@
-/** `node.connect`: programs that use the database of their own node, wherever the leader is. */
+/** `node.connect`: applications that use the database through their embedded node, whichever node is the leader. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -15,8 +15,8 @@ import { until } from '../../support/wait.ts';
 const DEADLINE_MS = 60_000;
 
 /**
- * Three programs that were started at the same time, with the same list. Each has a node and a client. The nodes have the
- * default times: with shorter ones a busy machine has elections that nobody planned, which clients notice.
+ * Three applications started together with the same server list. Each has a node and a client. The nodes use the default
+ * timeouts, because shorter ones cause unplanned elections on a busy machine, which clients notice.
  */
 class Programs {
   readonly folder: string;
@@ -48,7 +48,7 @@ class Programs {
       ...this.#options,
     });
     this.nodes[position] = node;
-    // A node that stops gives its clients 5 s, in which a busy machine does not open many encrypted connections.
+    // A stopping node allows its clients 5 s, in which a busy machine cannot open many encrypted connections.
     this.clients[position] = await node.connect('app.db', { acquireTimeoutMs: DEADLINE_MS, maxConnections: 4 });
   }
 
@@ -57,7 +57,7 @@ class Programs {
   }
 }
 
-/** Runs a statement that waits only until all servers have answered once, however long a busy machine takes for that. */
+/** Runs a statement that waits only until all servers have responded once, however long that takes on a busy machine. */
 async function hastily(node: Node, sql: string): Promise<void> {
   for (let acquireTimeoutMs = 1000; ; acquireTimeoutMs *= 2) {
     await using db = await node.connect('app.db', { acquireTimeoutMs });
@@ -94,12 +94,12 @@ for (const [place, thread] of Object.entries(PLACES)) {
     await Promise.all(waiting);
     await programs.voters();
 
-    // New connections need the new secret, and the nodes that restart know no other.
+    // New connections need the new secret, and restarted nodes accept no other.
     writeFileSync(secretFile, createSecret());
     for (const node of nodes) node.renew({ secretFile });
     for (const position of [0, 1, 2]) {
       const steady = await SteadyWriter.start(await nodes[(position + 1) % 3]!.connect(`steady${position}.db`));
-      // These calls are under way when their own node is asked to stop.
+      // These calls are in flight when their local node begins to stop.
       const own = Array.from({ length: 20 }, (_, i) => clients[position]!.exec('INSERT INTO t VALUES (?)', [i]));
       await Promise.all([nodes[position]!.close(), ...own]);
       await assert.rejects(clients[position]!.exec('DELETE FROM t'), /the client was closed/);
@@ -121,7 +121,7 @@ test("an in-process client reaches its node even if nothing listens at the node'
   t.after(() => node.close());
   await using db = await node.connect('app.db');
   assert.deepEqual(await db.sql`SELECT 1 AS one`, [{ one: 1 }]);
-  // More than the streams between client and node hold at once.
+  // More than the streams between client and node can buffer.
   const big = new Uint8Array(3_000_000).fill(7);
   await db.exec('CREATE TABLE t (bytes)');
   await db.exec('INSERT INTO t VALUES (?)', [big]);

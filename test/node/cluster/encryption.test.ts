@@ -1,4 +1,4 @@
-/** Clusters with a secret: who may connect, and how a cluster gets its first secret or another one while it works. */
+/** Clusters with a secret: who may connect, and how a running cluster gets its first secret or rotates it. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -97,7 +97,7 @@ const SNAPSHOT: InstallSnapshot = {
   configuration: { servers: [{ id: 9n, address: '127.0.0.1:1', role: 'voter' }] },
 };
 const ENTRY: RaftEntry = { term: 99, type: 'change', data: new Uint8Array(8) };
-/** Every message between members. Any of them would change the term, the log or the leader if it were taken. */
+/** Every kind of peer message. Each would change the term, the log or the leader if it were accepted. */
 const PEER_MESSAGES: readonly Exclude<RaftMessage, InstallSnapshot>[] = [
   ...[true, false].map(preVote => ({
     ...({ kind: 'requestVote', term: 99, candidate: 2n, lastIndex: 1000, lastTerm: 99 } as const),
@@ -111,7 +111,7 @@ const PEER_MESSAGES: readonly Exclude<RaftMessage, InstallSnapshot>[] = [
   { kind: 'timeoutNow', term: 99, lastIndex: 1000, lastTerm: 99 },
 ];
 
-/** Says that it is a member, and sends bytes as one would. Resolves when the server has ended the connection. */
+/** Impersonates a member and sends bytes as one would. Resolves when the server has closed the connection. */
 async function pretend(net: Net, server: string, member: string, message: readonly Uint8Array[]): Promise<void> {
   const hello = new Writer();
   hello.uint64(protocolVersion.current);
@@ -172,7 +172,7 @@ test('a cluster enables encryption and then rotates its secret while clients wri
   writeFileSync(secretFile, first, { mode: 0o600 });
   for (const position of [0, 1, 2]) {
     await nodes.restart(position, { secret: first, plainTextUntil });
-    // The command by which an operator waits before the next node, although some do not speak TLS yet.
+    // The command that an operator uses to wait before the next node. It must work while some nodes do not use TLS yet.
     const isHealthy = async (): Promise<boolean> =>
       (await dqliteNode(t, 'status', '-s', servers.join(), '--secret-file', secretFile)).code === 0;
     await until(isHealthy, `healthy with ${position + 1} encrypted nodes`, 30_000);
@@ -183,7 +183,7 @@ test('a cluster enables encryption and then rotates its secret while clients wri
   const after = await writer('after.db', forClients(first));
   for (const position of [0, 1, 2]) await nodes.restart(position, { secret: first });
   assert.match(await refusal(servers), /this node requires TLS/);
-  // Accept both, then show the new one, then forget the old one.
+  // Accept both secrets, then present the new one, then remove the old one.
   for (const secret of [first + second, second + first]) nodes.renew(secret);
   await after.more(1);
   await after.stop();

@@ -1,4 +1,4 @@
-/** The leader goes, with and without notice, under load: clients hardly notice, and nothing that they were told is wrong. */
+/** The leader stops under load, gracefully and abruptly. Clients are barely affected, and every response is correct. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-/** Clusters that meet leave each other alone, and old clusters get the identity by which they tell each other apart. */
+/** Separate clusters do not interfere with each other, and old clusters get an identity that distinguishes them. */
 
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
@@ -16,12 +16,12 @@ import { until } from '../../support/wait.ts';
 
 const DEADLINE_MS = 30_000;
 
-/** As if version 0.1.0 had founded the cluster. */
+/** As if version 0.1.0 had bootstrapped the cluster. */
 function forget({ directory }: { readonly directory: string }): void {
   rmSync(path.join(directory, 'dqlite-node-id'));
 }
 
-/** Writes until it is done: there may be elections meanwhile. */
+/** Retries the write until it succeeds, because there may be elections. */
 async function write(cluster: AnyCluster, table: string): Promise<void> {
   const db = await cluster.client('x.db');
   const statements = [
@@ -51,7 +51,7 @@ for (const isOld of [false, true]) {
   test(`two clusters stay separate when a member reuses the address of the other's dead member${which}`, async t => {
     const [first, second] = await Promise.all([ServedCluster.start(t, 2), ServedCluster.start(t, 3)]);
     await Promise.all([write(first, 'first'), write(second, 'second')]);
-    // The second cluster is down for a while, and one of its machines for good.
+    // The second cluster is down for a while, and one of its machines permanently.
     for (const { server } of second.members) await server.kill();
     const dead = second.members.pop()!;
     const heir = await first.join(dead.address);
@@ -61,7 +61,7 @@ for (const isOld of [false, true]) {
       await second.restart(member);
     }
     await write(second, 'second');
-    // It starts again without a leader that it knows, and is needed.
+    // The node restarts without a known leader, and is needed for a quorum.
     for (const { server } of first.members) await server.kill();
     await first.restart(heir);
     await write(second, 'second');
@@ -104,7 +104,7 @@ test('a cluster without an identity gets one, even across leader changes', async
   const [after] = ids();
   assert.match(after!, /^[0-9a-f]{32}$/);
   assert.notEqual(after, before);
-  // One that has forgotten it, and one that joins, learn it from their leader.
+  // A member that has lost the identity and a new member both learn it from their leader.
   const member = await cluster.follower();
   await member.stop();
   forget(member);

@@ -1,4 +1,4 @@
-/** Nodes that lose their data come back by the command that they were started with, and no acknowledged row is lost. */
+/** Nodes that lose their data rejoin with their original command, and no acknowledged row is lost. */
 
 import assert from 'node:assert/strict';
 import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -84,7 +84,7 @@ test('a voter that has lost its disk does not help elect a leader that is missin
   await second!.wipe();
   await third!.start();
   await second!.start();
-  // Several election timeouts: without the mend these two have a leader by now.
+  // This takes several election timeouts. Without the safeguard, these two would have elected a leader by now.
   await second!.child.line(/this node waits to become a member of its cluster/, WAIT_MS);
   await assert.rejects(connect({ servers: cluster.addresses, database: 'x.db', acquireTimeoutMs: 3000 }), {
     code: 'NO_LEADER',
@@ -102,10 +102,10 @@ test('no data is lost if one node dies while another rejoins after disk loss, an
   const [first, second] = cluster.nodes;
   await first!.wipe();
   await first!.start();
-  // In the middle of it: the old member is removed, or the new one gets the data.
+  // In the middle of the rejoin: the old member is being removed, or the new one is receiving the data.
   await first!.child.line(/removing the member that this node was/, WAIT_MS);
   await second!.kill();
-  // Either writes go on, or nobody leads until the second one is back.
+  // Either writes continue, or there is no leader until the second node is back.
   await second!.start();
   await cluster.joined(first!);
   await cluster.voters(3);
@@ -228,7 +228,7 @@ test('a node at a new address rejoins as a new member with its log, but a copy o
   );
   assert.doesNotMatch(moved.stderr, /snapshot/);
   assert.deepEqual(await db.query('SELECT x FROM t'), [{ x: 1 }]);
-  // Its directory knows the new address.
+  // Its directory records the new address.
   moved.signal('SIGTERM');
   assert.equal((await moved.end(WAIT_MS)).code, 0);
   const again = new Child(t, process.execPath, [MAIN, ...command(node.directory)]);

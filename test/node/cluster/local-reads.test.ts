@@ -1,4 +1,4 @@
-/** `node.connect(..., { reads: 'local' })`: reads on the own node's copy, and what is said about its age. */
+/** `node.connect(..., { reads: 'local' })`: reads from the local replica, and their reported staleness. */
 
 import assert from 'node:assert/strict';
 import diagnostics from 'node:diagnostics_channel';
@@ -21,7 +21,7 @@ async function open(member: Member, options: OwnClientOptions = {}): Promise<Cli
 const fresh = (db: Client): Promise<void> =>
   until(() => db.stalenessMs < Infinity, 'the node knows the age of its copy', DEADLINE_MS);
 
-/** Waits until reads of the client run on its own node. */
+/** Waits until the client's reads run on the local node. */
 async function local(scope: Scope, db: Client, { address }: Member): Promise<string[]> {
   const servers = observe(scope);
   const isLocal = async (): Promise<boolean> => {
@@ -67,7 +67,7 @@ test('reads run on the local node and all other statements on the leader', async
   await assert.rejects(db.sql`SELECT b FROM t`.then(), /no such column: b/);
   assert.deepEqual(new Set(servers.splice(0)), new Set([follower.address]));
 
-  // These need the connection on which they run.
+  // These statements depend on the connection that runs them.
   const single = await open(follower, { maxConnections: 1 });
   const asked = await local(t, single, follower);
   assert.equal((await single.query('SELECT changes() AS n')).length, 1);
@@ -117,7 +117,7 @@ test('a partitioned leader returns no uncommitted data', async t => {
   await local(t, db, leader);
   cluster.isolate(leader);
   const written = writer.exec('INSERT INTO t VALUES (1)').catch((error: unknown) => error);
-  // Until it notices that it is alone, it holds the row, and waits for the others.
+  // Until the leader notices that it is isolated, it holds the uncommitted row and waits for the followers.
   do assert.equal(await count(db), 0);
   while (leader.node.isLeader);
   assert.ok((await written) instanceof DqliteError);

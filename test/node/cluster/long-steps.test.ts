@@ -1,4 +1,4 @@
-/** Many clients whose statements take long on the leader's own thread do not take the leadership from it. */
+/** Slow statements from many clients on the leader's main thread do not cause a loss of leadership. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -14,7 +14,7 @@ test('adding, promoting, removing and replacing members, including the leader, l
   const spare = await cluster.join('spare');
   assert.deepEqual(await cluster.roles(), { 1: 'voter', 2: 'voter', 3: 'voter', 4: 'standby', 5: 'spare' });
   await writes.more(20);
-  // A standby has everything, a spare nothing.
+  // A standby has all data, and a spare has none.
   const target = (await cluster.leader()).node.metrics().commitIndex;
   await until(() => standby.node.metrics().commitIndex >= target, 'the standby follows');
   assert.equal(standby.node.role, 'standby');

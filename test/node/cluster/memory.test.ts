@@ -1,4 +1,4 @@
-/** What a leader keeps of its log in memory is bounded: the rest goes, whether followers are there or not. */
+/** A leader keeps a bounded part of its log in memory, and evicts the rest whether or not its followers are up. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -8,7 +8,7 @@ import { TestCluster } from '../../support/cluster/cluster.ts';
 import { until } from '../../support/wait.ts';
 
 const MIB = 1024 * 1024;
-/** Log data that each of two nodes may keep, with what their buffers have to spare, the databases, and some air. */
+/** The log data that each of two nodes may keep, plus unused buffer capacity, the databases, and some margin. */
 const LIMIT_BYTES = 200 * MIB;
 
 test('memory use of the leader and followers does not grow with the volume of writes', async t => {

@@ -11,7 +11,7 @@ import { ROOT } from '../../support/paths.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 
 const DEADLINE_MS = 60_000;
-/** The second one takes a while, and would have another result if it ran twice. */
+/** The second migration is slow, and would have a different result if it ran twice. */
 const MIGRATIONS = {
   '1_item.sql': 'CREATE TABLE item (cents INTEGER); INSERT INTO item VALUES (350)',
   '2_cents.sql': `UPDATE item SET cents = cents * 100 + 0 * (WITH RECURSIVE s(n) AS

@@ -1,4 +1,4 @@
-/** Plays the commands and the routing code of docs/guides/tenants.md under concurrent writers. */
+/** Runs the commands and the routing code of docs/guides/tenants.md under concurrent writers. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -105,7 +105,7 @@ test('moving a tenant loses no write, while the old leader is killed and writers
   assert.equal(commands.length, 5);
   for (const [, command] of commands) {
     const args = [...command!.matchAll(/"([^"]*)"|\S+/g)].map(([word, quoted]) => quoted ?? addresses[word] ?? word);
-    // The guide says to repeat a step that fails. A busy machine can hold an election at any time.
+    // The guide says to retry a step that fails. A busy machine can cause an election at any time.
     for (let attempt = 1; ; attempt++) {
       const { code, stderr } = await commandLine.run(args, { cwd });
       if (code === 0) break;
@@ -140,7 +140,7 @@ test('freezing a database requires a response from every voter, because a silent
   await (await cluster.client(TENANT)).exec(TABLE);
   const former = await cluster.leader();
   await former.stop();
-  // The leader hands over as it stops, and may have answered its successor.
+  // The leader transfers leadership as it stops, and may have responded to its successor.
   const next = await cluster.leader();
   await next.stop();
   await next.start();

@@ -23,7 +23,7 @@ function encodeName(name: string): Buffer {
   return Buffer.concat([...labels, Buffer.from([0])]);
 }
 
-/** Answers the questions of this process for `SERVICE` with these servers, and says of all other names that there are none. */
+/** Resolves this process's DNS queries for `SERVICE` to these servers, and reports all other names as nonexistent. */
 async function serveNames(scope: Scope, servers: readonly string[]): Promise<void> {
   const socket = createSocket('udp4');
   socket.on('message', (query, from) => {
@@ -32,7 +32,7 @@ async function serveNames(scope: Scope, servers: readonly string[]): Promise<voi
     const answers = (isKnown ? servers : []).map(server => {
       const [host, port] = server.split(':');
       const data = Buffer.concat([uint16(0), uint16(0), uint16(Number(port)), encodeName(host!)]);
-      // The name is the one at offset 12, the answer counts for 0 s.
+      // The name is a pointer to offset 12, and the TTL is 0 s.
       return Buffer.concat([
         Buffer.from([0xc0, 12]),
         uint16(SRV),

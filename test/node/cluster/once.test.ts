@@ -1,4 +1,4 @@
-/** What runs by `once` takes effect once, however many leaders are killed. KILLS says how many (default 3). */
+/** Work run with `once` takes effect exactly once, however many leaders are killed. KILLS sets the number (default 3). */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -1,4 +1,4 @@
-/** A peer that floods, stalls, or sends garbage or what no member says, harms its own connection only. */
+/** A peer that floods, stalls, or sends garbage or invalid messages affects only its own connection. */
 
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
@@ -14,7 +14,7 @@ import { Connection, requests, words } from '../../support/client/connection.ts'
 import { freshSeed } from '../../support/fresh-seed.ts';
 import { peerMessage, STRANGER } from '../../support/faults/fuzzer.ts';
 
-/** A raft connection that says it is another member. */
+/** A Raft connection that impersonates another member. */
 async function impostor(to: Member, as: Member): Promise<Connection> {
   const connection = await Connection.connect(to.address);
   connection.send(requests.connect(as));
@@ -36,11 +36,11 @@ test('garbage, floods and stalls on Raft connections do not disturb client write
     const huge = await impostor(victim, as);
     huge.write(words(3n, 2 ** 40, 0));
     await huge.closed();
-    // A message that never ends, and a peer that says nothing.
+    // A message that never ends, and a peer that sends nothing.
     const stalled = await impostor(victim, as);
     stalled.write(words(3n));
     const silent = await impostor(victim, as);
-    // Results of a term long gone, as many as the connection takes.
+    // Results from an old term, as many as the connection accepts.
     const flood = await impostor(victim, as);
     for (let i = 0; i < 2000; i++) flood.write(Buffer.concat([words(0x0302n, 24), words(1, 0, 0)]));
     await writes.more(20);
@@ -53,7 +53,7 @@ test('garbage, floods and stalls on Raft connections do not disturb client write
   await cluster.same('x.db');
 });
 
-/** The term that a node has stored last. */
+/** The last term that a node has stored. */
 function termOf({ directory }: Member): number {
   const files = readdirSync(directory).filter(name => name.startsWith('metadata'));
   const all = files.map(name => decodeMetadata(readFileSync(path.join(directory, name))));

@@ -1,4 +1,4 @@
-/** Rights of clients in a cluster with a secret: given on the command line, in force on every node, taken back at once. */
+/** Client permissions in a cluster with a secret: granted on the command line, enforced on every node, and revoked immediately. */
 
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
@@ -179,7 +179,7 @@ test('permissions apply on every node and after a leader change, and a revocatio
   const transaction = writer.transaction(async tx => {
     await tx.exec('INSERT INTO t VALUES (3)');
     await admin.revoke({ client: ann.client });
-    // Others get the lock at once. Otherwise this write would fail: they wait for 5 s.
+    // The lock is released immediately. Otherwise this write would fail after waiting for 5 s.
     await owner.exec('INSERT INTO t VALUES (4)');
     await tx.exec('INSERT INTO t VALUES (5)');
   });

@@ -151,7 +151,7 @@ test(
     const { files } = nodeHost();
     const [from, to] = ['from', 'to'].map(name => path.join(temporaryDirectory(t), name)) as [string, string];
     const whileOpen = async (file: string, change: () => Promise<void>): Promise<void> => {
-      // UV_FS_O_EXLOCK shares the file with nobody.
+      // UV_FS_O_EXLOCK opens the file exclusively.
       const descriptor = fs.openSync(file, fs.constants.O_RDONLY | 0x1000_0000);
       assert.throws(() => fs.unlinkSync(file), { code: 'EBUSY' });
       await Promise.all([change(), sleep(realClock, 300, true).then(() => fs.closeSync(descriptor))]);

@@ -1,4 +1,4 @@
-/** What one instance writes is seen on the copy of another: soon, and with a token at once. */
+/** One instance's write becomes visible on another's replica: soon by default, and immediately with a read token. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

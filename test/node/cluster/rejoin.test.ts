@@ -1,4 +1,4 @@
-/** A member that was away for so long that it has to join its cluster again. */
+/** A member that was down for so long that it must rejoin its cluster. */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
@@ -10,7 +10,7 @@ import { until } from '../../support/wait.ts';
 const DEADLINE_MS = 30_000;
 
 test('a member without a cluster identity whose known peers are all gone logs how to rejoin', async t => {
-  // The log does not reach back to the members that it knows.
+  // The log does not go back to the configuration that the absent member knows.
   const cluster = await TestCluster.start(t, 3, { snapshotThreshold: 4, snapshotTrailing: 1 });
   const [first, away, third] = cluster.members as [Member, Member, Member];
   await away.stop();

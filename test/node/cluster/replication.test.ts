@@ -1,4 +1,4 @@
-/** Three and five of our nodes: what is written is everywhere, and stays while nodes come and go. */
+/** Clusters of three and five nodes: writes reach every node, and survive while nodes stop and start. */
 
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
@@ -62,9 +62,9 @@ test('a follower that was down catches up from the log or a snapshot while the c
   await cluster.same('x.db');
   await writes.verify();
   assert.equal(writes.doubtful, 0);
-  // Its log begins anew behind what it was given.
+  // Its log restarts after the snapshot that it received.
   const warnings = cluster.members.flatMap(member => member.warnings);
-  // On a slow machine the follower is away for so long that the leader says so.
+  // On a slow machine, the follower is down long enough that the leader logs a warning.
   assert.equal(warnings.filter(text => !text.startsWith('a member is gone')).join('\n'), '');
   await follower.stop();
   await follower.start();
@@ -140,7 +140,7 @@ test('a leader without followers steps down, rolls back and fails uncommitted wr
   cluster.isolate(old);
   await fails(writer.exec('INSERT INTO t VALUES (2)'), 10506, 'leadership lost');
   await until(() => !old.node.isLeader, 'the old leader has stepped down');
-  // Wire spec 5.8: the connections are there, what they had opened is not.
+  // Wire spec 5.8: the connections survive, but everything opened on them is closed.
   await fails(reader.queryPrepared(statement), 10250, 'not leader');
   await fails(open.exec('COMMIT'), 10250, 'not leader');
   await cluster.leader(() => cluster.members.filter(member => member !== old));

@@ -1,4 +1,4 @@
-/** The leader gives the members their roles by itself, with real processes. All cases are in `src/client/cluster/roles.test.ts`. */
+/** The leader assigns roles automatically, with real processes. `src/client/cluster/roles.test.ts` covers all cases. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,7 +9,7 @@ import { dqliteNode } from '../../support/cluster/serve.ts';
 
 const WAIT_MS = 30_000;
 
-/** Three vote, and the other one has all data. */
+/** Three members are voters, and the other one has all data. */
 function isWhole(members: readonly Server[]): boolean {
   const roles = members.map(({ role }) => role).toSorted();
   return roles.join() === 'standby,voter,voter,voter';

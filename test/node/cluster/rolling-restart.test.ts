@@ -8,7 +8,7 @@ import { until } from '../../support/wait.ts';
 
 const WAIT_MS = 60_000;
 const CLIENTS = 4;
-/** As by default. With shorter election timeouts a busy machine has elections that nobody planned, which clients notice. */
+/** The default. Shorter election timeouts cause unplanned elections on a busy machine, which clients notice. */
 const LATENCY_MS = '200';
 
 test('a rolling restart under load causes no client errors', async t => {
@@ -41,7 +41,7 @@ test('a rolling restart under load causes no client errors', async t => {
   };
   for (const node of cluster.nodes) {
     await more();
-    // The leader goes each time.
+    // Restart the current leader each time.
     const leader = await cluster.leader();
     if (leader !== node)
       await cluster.admin.transfer((await cluster.admin.servers()).find(({ address }) => address === node.address)!.id);

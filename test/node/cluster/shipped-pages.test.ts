@@ -14,7 +14,7 @@ import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
 const VERSIONS = { 'this version': ROOT, '0.3.0': releaseFolder(RELEASES[2]) };
-/** A deposed leader that hears from nobody steps down after 15 times as long. */
+/** A deposed leader that receives no messages steps down after 15 times this latency. */
 const LATENCY_MS = 2000;
 const INSERT = 'INSERT INTO t (v) VALUES (?)';
 const ALL = 'SELECT v FROM t NOT INDEXED ORDER BY id';

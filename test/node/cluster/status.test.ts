@@ -1,4 +1,4 @@
-/** The status of a cluster as an embedded node gives it, and what clients see of members that are down. */
+/** The cluster status that an embedded node reports, and how clients see members that are down. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -20,7 +20,7 @@ test('every node reports the status of the whole cluster, even when a member is 
   );
 
   await stopped.stop();
-  // At once: whoever restarts one node after the other waits for a healthy cluster in between.
+  // This must show immediately, because a rolling restart waits for a healthy cluster between nodes.
   assert.equal((await follower.node.status()).mayFail, 0);
   const { problems, canWrite } = await leader.node.status();
   assert.equal(canWrite, true);

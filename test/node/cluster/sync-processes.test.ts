@@ -42,7 +42,7 @@ test('a secondary process can close and reopen a database, and keeps the lock of
   }
   const db = new Database('app.db', options).exec('BEGIN; DELETE FROM t');
   const other = await connect({ servers: [options.address], database: 'other.db' });
-  // The leader looks at the idle transactions of all databases at the same time.
+  // The leader checks the idle transactions of all databases at the same time.
   const ordinary = await other.reserve();
   await ordinary.exec('BEGIN IMMEDIATE');
   await other.exec('CREATE TABLE t (v)');

@@ -1,4 +1,4 @@
-/** Nodes in threads of their own: what the application does not disturb, and what it learns of. */
+/** Nodes in worker threads: how they are isolated from the application, and what they report to it. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -24,7 +24,7 @@ const LONG_MS = 60_000;
 
 async function start(scope: Scope, options: Partial<NodeOptions> = {}): Promise<Node> {
   const started: Node[] = [];
-  // The node ends before its directory goes.
+  // Close the node before its directory is removed.
   scope.after(() => started[0]?.close().catch(() => {}));
   const address = `127.0.0.1:${await freePort()}`;
   const node = await Node.start({ address, directory: temporaryDirectory(scope), ...options });

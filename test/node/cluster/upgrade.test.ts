@@ -1,4 +1,4 @@
-/** A cluster of version 0.1.0 gets this version, one member after the other, while clients of both versions write. */
+/** A rolling upgrade from version 0.1.0 to this version, while clients of both versions write. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -45,7 +45,7 @@ class Member {
   }
 }
 
-/** Writes numbers, one after the other, and notes every error. */
+/** Writes consecutive numbers, and records every error. */
 class Writer {
   readonly #client: Client;
   readonly #name: string;
@@ -125,7 +125,7 @@ test('a rolling upgrade from version 0.1.0 works under load, and 0.1.0 can rejoi
       await more();
     }
   }
-  // Back again, because something else did not work with the new version.
+  // Downgrade, as after an unrelated problem with the new version.
   await members[2]!.stop();
   await members[2]!.start(oldMain, ...oldArgs(2));
   await members[1]!.stop();
@@ -148,7 +148,7 @@ test('with a member that cannot enforce permissions, enabling them fails or stat
   writeFileSync(tokenFile, token);
   const httpAddress = `127.0.0.1:${await freePort()}`;
   const http = ['--http', httpAddress, '--http-token-file', tokenFile];
-  // Of two members the first one votes, so it leads all the time.
+  // Only the first of two members is a voter, so it is always the leader.
   await first.start(MAIN, ...args);
   await second.start(oldMain, ...args);
   const admin = administer({ servers: [first.address], secret, acquireTimeoutMs: DEADLINE_MS });
@@ -168,7 +168,7 @@ test('with a member that cannot enforce permissions, enabling them fails or stat
   await second.stop();
   await second.start(oldMain, ...args, ...http);
   await until(async () => obstacle.test((await statusOf()).problems.join('\n')), 'the status warns', DEADLINE_MS);
-  // The old follower does not say whose request it passes on, so that client has the rights of everybody: none.
+  // The old follower does not identify the client whose request it forwards, so that client gets the default permissions: none.
   const query = (): Promise<Response> =>
     fetch(`http://${httpAddress}/app/query`, {
       method: 'POST',
@@ -190,15 +190,15 @@ test('version 0.1.0 gets a snapshot instead of the parts of large transactions',
   const isWhole = async (): Promise<boolean> => (await db.cluster.servers()).filter(isVoter).length === 3;
   await until(isWhole, 'three voters', DEADLINE_MS);
   await db.exec('CREATE TABLE t (b)');
-  // More than 8 MiB, which is what one entry has at most.
+  // More than the maximum entry size of 8 MiB.
   const write = (): Promise<unknown> => db.exec(`INSERT INTO t SELECT zeroblob(4000) FROM (${TABLE_OF_3000})`);
   await write();
   await members[2]!.stop();
   await write();
   await members[2]!.start(mainOf(old), ...args(2));
-  // While that version is a member, transactions of this size travel as one entry.
+  // While a member runs that version, transactions of this size are replicated as one entry.
   await write();
-  // It can lead when it has everything.
+  // It can become the leader once it has caught up.
   const leads = (): Promise<boolean> =>
     db.cluster.transfer(3n).then(
       () => true,

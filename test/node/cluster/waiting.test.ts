@@ -1,4 +1,4 @@
-/** A node that waits to become a member says why. */
+/** A node that is waiting to become a member logs the reason. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -22,7 +22,7 @@ interface Warning {
   readonly hint?: string;
 }
 
-/** What a node logs that waits for these servers. */
+/** Returns the warning that a node logs while it waits for these servers. */
 async function warningOf(servers: SimulatedServers, isNew = true): Promise<Warning> {
   let waits: (warning: Warning) => void = () => {};
   const waiting = new Promise<Warning>(resolve => (waits = resolve));

@@ -1,4 +1,4 @@
-/** HTTP on three nodes: each answers, whoever leads, and a transaction goes on through any of them. */
+/** HTTP on three nodes: any node serves requests and can continue a transaction, whichever is the leader. */
 
 import assert from 'node:assert/strict';
 import net from 'node:net';
@@ -26,7 +26,7 @@ test('every node serves HTTP requests, including those of a single transaction',
     assert.deepEqual([status, text], [200, 'ready\n']);
   }
 
-  // A file that goes up through one follower and comes down through another is on all nodes.
+  // A file is uploaded through one follower, downloaded through another, and replicated to all nodes.
   const followers = cluster.members.filter(member => member !== leader).map(({ node }) => node.httpAddress!);
   const { body } = await ask(followers[0]!, '/app/file');
   assert.equal((await ask(followers[0]!, '/copy/file', { method: 'PUT', body })).status, 201);
@@ -34,7 +34,7 @@ test('every node serves HTTP requests, including those of a single transaction',
   assert.equal((await ask(followers[1]!, '/copy/file')).body.length, body.length);
   await cluster.same('copy');
 
-  // A leader that goes: what has begun is over, with a clear error, and everything else goes on.
+  // When the leader is lost, open transactions fail with a clear error, and everything else continues.
   ({ baton } = await pipeline(turn(), [execute('BEGIN IMMEDIATE'), execute('INSERT INTO t VALUES (3)')]));
   await leader.stop();
   const lost = await ask(followers[0]!, '/app/v3/pipeline', { body: JSON.stringify({ baton, requests: [] }) });
@@ -68,7 +68,7 @@ test('a request whose first write may have committed is not retried on the next 
   await results(address, execute('CREATE TABLE t (a)'));
   await cluster.caughtUp();
   const { lastIndex } = leader.node.metrics();
-  // The others store the first write, but the leader does not learn it.
+  // The followers store the first write, but the leader gets no acknowledgement.
   for (const { net: to } of others) to.cut(leader.address);
   const answer = results(address, execute('INSERT INTO t VALUES (1)'), execute('INSERT INTO t VALUES (2)'));
   await until(() => others.every(({ node }) => node.metrics().lastIndex > lastIndex), 'the others have the write');
@@ -86,7 +86,7 @@ test('a read in progress when the leader fails is retried on the next leader', a
   const address = others[0]!.node.httpAddress!;
   await results(address, execute('CREATE TABLE t (a)'));
   const hasRequest = leader.net.await('SELECT count(*) FROM t');
-  // Without its followers the leader cannot answer.
+  // The leader cannot respond without its followers.
   for (const other of others) leader.net.cut(other.address);
   const read = results(address, execute('SELECT count(*) FROM t'));
   const plain = ask(address, '/app/query', { body: '{"sql":"SELECT count(*) FROM t"}' });

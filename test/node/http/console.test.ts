@@ -1,4 +1,4 @@
-/** The files of the console as a node sends them, and who may ask the node from them. */
+/** How a node serves the console's files, and who may send it requests from them. */
 
 import assert from 'node:assert/strict';
 import { before, test } from 'node:test';

@@ -1,4 +1,4 @@
-/** Requests that no honest client sends are refused, in bounded memory and time, and others do not notice. */
+/** Malicious requests are rejected in bounded memory and time, without affecting other clients. */
 
 import assert from 'node:assert/strict';
 import net from 'node:net';
@@ -17,7 +17,7 @@ test('without tokens, the HTTP endpoint serves only local programs and rejects r
     (await ask(address, '/app/v2/pipeline', { headers, body })).status;
   assert.equal(await statusOf({}), 200);
   assert.equal(await statusOf({ host: 'localhost:8081' }), 200);
-  // A page of another site; one whose name the attacker has made to point here; one of a program on this machine.
+  // A cross-site page, a page that uses DNS rebinding, and a page of another local program.
   assert.equal(await statusOf({ origin: 'https://example.com' }), 403);
   assert.equal(await statusOf({ 'sec-fetch-site': 'cross-site' }), 403);
   assert.equal(await statusOf({ host: 'example.com' }), 403);
@@ -161,7 +161,7 @@ test('the node survives rejected and reset WebSocket handshakes and endless hell
     await within(closed, 'the connection ends');
   };
   for (let i = 0; i < 50; i++) await ended(upgrade('Authorization: Bearer wrong\r\n'));
-  // A masked text frame of 32 MiB, of which a part comes before any token was seen.
+  // A masked text frame of 32 MiB, part of which arrives before any token.
   const frame = Buffer.alloc(1024 * 1024, ' ');
   frame.set([0x81, 0xff, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0]);
   await ended(upgrade(''), frame);
@@ -198,12 +198,12 @@ test('stored SQL strings have a size limit shared by all clients', async t => {
   assert.equal((await results(address, store(100_000)))[0]?.error?.code, 'LIMIT');
   // Each client may always store a little.
   assert.equal((await results(address, store(1000)))[0]?.type, 'ok');
-  // A stream that is closed gives its memory back.
+  // Closing a stream releases its memory.
   await pipeline(address, [{ type: 'close' }], first.baton);
   assert.equal((await results(address, store(100_000)))[0]?.type, 'ok');
 });
 
-/** The node keeps the memory of its requests to itself; it is caught while a request ends. */
+/** The node's request memory is private, so this captures it when a request ends. */
 async function memoryOf(address: string): Promise<RequestMemory> {
   const { ended } = RequestMemory.prototype;
   const memories = new Set<RequestMemory>();
@@ -229,11 +229,11 @@ test('a stalled partial request is dropped when other requests need its memory',
   const handshake =
     'GET /app/ HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n' +
     'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n';
-  // Frames with a mask of zeros: a greeting, and the beginning of a text of 8 MiB.
+  // Frames with a zero mask: a hello message, and the start of an 8 MiB text frame.
   const greeting = Buffer.concat([Buffer.from([0x81, 0x90, 0, 0, 0, 0]), Buffer.from('{"type":"hello"}')]);
   const large = Buffer.from([0x81, 0xff, 0, 0, 0, 0, 0, 0x80, 0, 0, 0, 0, 0, 0]);
   for (const beginning of [head('POST /app/query'), head('PUT /copy/file'), handshake]) {
-    // Others hold nearly all memory.
+    // Other requests hold nearly all memory.
     requests.used += 250 * MIB;
     const socket = net.connect(Number(port), host).on('error', () => {});
     socket.write(beginning);
@@ -252,7 +252,7 @@ test('a stalled partial request is dropped when other requests need its memory',
     };
     await until(() => isRefused(5.5 * MIB), 'the node has the unfinished request');
     assert.equal(await isRefused(0), false);
-    // The last bytes may still be on their way.
+    // The last bytes may still be in flight.
     const isFree = async (): Promise<boolean> => {
       node.host.clock.leap(10_000);
       return !(await isRefused(5.5 * MIB));

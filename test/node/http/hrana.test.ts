@@ -1,4 +1,4 @@
-/** Hrana over HTTP: what each request answers, and how transactions live on between requests. */
+/** Hrana over HTTP: the response to each request, and transactions that span requests. */
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';
@@ -298,7 +298,7 @@ test('a client that keeps sending an expired baton gets a new stream', async t =
   node.host.clock.leap(11_000);
   const renewed = await pipeline(to, [insert], idle);
   assert.deepEqual([renewed.results[0]!.type, renewed.baton === null], ['ok', false]);
-  // The same request again may have been sent twice. The client learns it once, and then has no baton any more.
+  // A reused baton may indicate a duplicate request. The client gets the error once, and no new baton.
   const twice = await pipeline(to, [insert, insert], idle);
   assert.deepEqual(
     [twice.results.map(({ error }) => error?.code), twice.baton],
@@ -309,7 +309,7 @@ test('a client that keeps sending an expired baton gets a new stream', async t =
     'ok',
   );
 
-  // What belongs to a transaction that is gone must not run by itself.
+  // Statements of a lost transaction must not run in autocommit mode.
   const { baton } = await pipeline(to, [execute('BEGIN IMMEDIATE'), insert], renewed.baton);
   node.host.clock.leap(11_000);
   const { baton: described, results: found } = await pipeline(
@@ -328,7 +328,7 @@ test('a client that keeps sending an expired baton gets a new stream', async t =
   );
   assert.equal((await pipeline(to, [{ type: 'close' }], baton)).results[0]!.type, 'ok');
 
-  // A client that commits or begins believes that no earlier transaction is open afterwards.
+  // A client that sends COMMIT or BEGIN assumes that no earlier transaction stays open.
   const begun = async (): Promise<string | null> => {
     const { baton: open } = await pipeline(to, [execute('BEGIN'), insert]);
     node.host.clock.leap(11_000);

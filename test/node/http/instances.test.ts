@@ -1,4 +1,4 @@
-/** What several instances need over HTTP: writes that take effect once, and reads on a node's own copy that see a write. */
+/** Idempotent writes and read-your-writes on a local replica, over HTTP. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -35,7 +35,7 @@ test('a write with an Idempotency-Key takes effect once, and retries get the fir
   assert.equal((await send('query', { sql: 'DELETE FROM t' }, 'execute')).status, 422);
   assert.deepEqual(await count(), [[3]]);
 
-  // What failed can be tried again.
+  // A failed request can be retried.
   const taken = { statements: ['INSERT INTO t (b) VALUES (3)', 'INSERT INTO t (b) VALUES (1)'] };
   assert.match((await send('batch', taken, 'new')).text, /statement 2: UNIQUE constraint failed/);
   assert.equal((await send('query', insert, 'new')).status, 400);
@@ -72,7 +72,7 @@ test('a reused key is rejected with 422 if the SQL or the values differ, however
   assert.equal(await send('three', `{"statements":[${sql},${sql}]}`, 'batch'), 422);
   assert.deepEqual(rowsOf(await post(address, '/app/query', { sql: 'SELECT count(*) FROM t' })), [[3]]);
 
-  // A node that stores no fingerprints has taken the key again after it had expired.
+  // A node that stores no fingerprints has reused the key after it expired.
   await post(address, '/app/query', { sql: "UPDATE dqlite_once SET until = until + 90000 WHERE key = 'one'" });
   assert.equal(await send('one', positional('[5,5]')), 200);
   await post(address, '/app/query', { sql: 'UPDATE dqlite_once SET until = 1' });
@@ -141,7 +141,7 @@ test('a local read with a read token sees the write that issued the token', asyn
   }
   assert.equal(hasAsked(), false, 'the leader has nothing to do with them');
 
-  // What the copy cannot do, the leader does.
+  // The leader runs statements that the local replica cannot.
   await assertLeader(leader, near, 'SELECT last_insert_rowid() AS session', local(''));
   await assertLeader(leader, near, `${sql} WHERE 'forged'`, local(`${tokenOf(created)}000`));
   await assertLeader(leader, near, `${sql} WHERE 'usual'`, {});
@@ -153,7 +153,7 @@ test('a local read with a read token sees the write that issued the token', asyn
     body: JSON.stringify({ requests: [execute(sql)] }),
   });
   assert.equal(status, 200, text);
-  // The stream of such a read goes on at the leader.
+  // The stream of such a read continues on the leader.
   const { baton } = JSON.parse(text) as { baton: string };
   const written = await pipeline(near, [execute('INSERT INTO t VALUES (1)'), execute(sql)], baton);
   assert.deepEqual(valuesOf(written.results[1]), [['52']]);

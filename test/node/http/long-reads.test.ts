@@ -1,4 +1,7 @@
-/** Long statements over HTTP on other threads: the same results as on the node's own thread, the same limits, and an end with the client. */
+/**
+ * Long HTTP statements on runners have the same results and limits as on the main thread, and are canceled when the client
+ * disconnects.
+ */
 
 import assert from 'node:assert/strict';
 import { test, type TestContext } from 'node:test';
@@ -16,13 +19,13 @@ async function start(t: TestContext, engine: Partial<EngineOptions>): Promise<Te
   return node;
 }
 
-/** Returns the answer to a request. Closes the stream that a cursor leaves open, and leaves out its baton. */
+/** Returns the response to a request. Closes the stream that a cursor leaves open, and omits its baton. */
 async function answerOf(address: string, path: string, body: object): Promise<string> {
   const { status, text } = await ask(address, `/app/${path}`, { body: JSON.stringify(body) });
   if (path !== 'v3/cursor') return `${status} ${text}`;
   const [first = '', ...entries] = text.split('\n');
   await pipeline(address, [{ type: 'close' }], (JSON.parse(first) as { readonly baton: string }).baton);
-  // How many rows come before an error is nobody's concern.
+  // The number of rows before an error is unspecified.
   const hasFailed = entries.some(entry => entry.startsWith('{"type":"step_error"'));
   return [status, ...entries.filter(entry => !hasFailed || !entry.startsWith('{"type":"row"'))].join('\n');
 }
@@ -35,7 +38,7 @@ const SETUP = `
     INSERT INTO t SELECT n, printf('%.50c', 'b'), n, n % 2, n / 7.0 FROM s;
 `;
 
-/** Statements, and what they bind. */
+/** Statements and their parameters. */
 const READS: readonly (readonly [sql: string, ...args: (number | string | null)[]])[] = [
   ['SELECT * FROM t WHERE id < 10'],
   ['SELECT * FROM t'],
@@ -108,7 +111,7 @@ test('each HTTP request gets the same response bytes from a runner thread as fro
     sql: 'INSERT INTO t (id) VALUES (3000); DELETE FROM t WHERE id = 3000 RETURNING id; CREATE TABLE v (x)',
   });
   await same('query', { sql: 'SELECT count(*), sum(id), total(any) FROM t' });
-  // The same statements in dqlite's own protocol.
+  // The same statements over the wire protocol.
   const connections = [];
   for (const node of nodes) connections.push(await node.connect('app'));
   for (const [sql, ...args] of READS) {
@@ -168,11 +171,11 @@ test('a long statement in a transaction with a temporary table fails after maxSt
 });
 
 test('a client disconnect cancels its running read and the reads queued behind it', async t => {
-  // Without an end of their own: only the disconnection can end them.
+  // With no time limit, only the disconnection can end them.
   const node = await start(t, { maxFastMs: 0, maxStatementMs: 0 });
   const address = node.node.httpAddress!;
   for (const [path, body] of Object.entries(ENDLESS_REQUESTS)) {
-    // As many as there are threads for them.
+    // One for each runner.
     const controllers = [new AbortController(), new AbortController()];
     const requests = controllers.map(({ signal }) =>
       begin(address, `/app/${path}`, { body: JSON.stringify(body), signal }).then(

@@ -1,4 +1,4 @@
-/** Figures, status and slow statements. */
+/** Metrics, status and slow statements. */
 
 import assert from 'node:assert/strict';
 import http from 'node:http';
@@ -9,7 +9,7 @@ import { TestNode } from '../../support/cluster/node.ts';
 import { temporaryDirectory } from '../../support/temporary.ts';
 import { until } from '../../support/wait.ts';
 
-/** The value of a sample; undefined: there is none. */
+/** Returns the value of a sample, or undefined if it is missing. */
 function sample(text: string, name: string): number | undefined {
   const line = text.split('\n').find(candidate => candidate.startsWith(`${name} `));
   return line === undefined ? undefined : Number(line.slice(name.length + 1));

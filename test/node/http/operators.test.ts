@@ -1,4 +1,4 @@
-/** What operators ask any node, and do through it: who leads, figures, events, and the past. */
+/** Operator requests to any node: leadership, metrics, events and point-in-time recovery. */
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';

@@ -1,4 +1,4 @@
-/** Rights of clients that use HTTP: each token has its own, whichever node is asked. */
+/** Permissions of HTTP clients: each token has its own, and they apply on every node. */
 
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
@@ -13,7 +13,7 @@ const [WRITER, READER, STRANGER] = ['writer', 'reader', 'stranger'].map(name => 
 
 const clientOf = (token: string): string => `token:${createHash('sha256').update(token).digest('hex')}`;
 
-/** Two nodes that answer HTTP with tokens; the first one leads. */
+/** Starts two nodes that serve HTTP with tokens. The first is the leader. */
 async function limited(t: Parameters<typeof TestCluster.start>[0]): Promise<{
   cluster: TestCluster;
   addresses: string[];

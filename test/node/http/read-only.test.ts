@@ -1,4 +1,4 @@
-/** Requests that only look: the list of databases, and statements that may change nothing. */
+/** Read-only requests: the list of databases, and statements that are not allowed to write. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

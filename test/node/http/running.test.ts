@@ -1,4 +1,4 @@
-/** What runs at the leader, as any node shows it, and how an operator ends it. */
+/** Listing the leader's running work through any node, and canceling it. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -31,7 +31,7 @@ async function running(address: string): Promise<Running> {
   return JSON.parse(text) as Running;
 }
 
-/** Waits until a client is listed that does this. */
+/** Waits until a matching client is listed. */
 async function listed(address: string, isIt: (client: Client) => boolean): Promise<Client> {
   let found: Client | undefined;
   await until(async () => (found = (await running(address)).clients.find(isIt)) !== undefined, 'it is listed');

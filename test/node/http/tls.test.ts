@@ -1,4 +1,4 @@
-/** HTTPS with a certificate of its own, clients with certificates, and changing them while the node runs. */
+/** HTTPS with a dedicated certificate, client certificates, and certificate rotation while the node runs. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
@@ -16,7 +16,7 @@ interface Pair {
   readonly key: string;
 }
 
-/** A certificate that is its own authority. */
+/** Creates a self-signed certificate. */
 function certificate(directory: string, name: string): Pair {
   const [cert, key] = [path.join(directory, `${name}.pem`), path.join(directory, `${name}.key`)];
   const subject = ['-subj', `/CN=${name}`, '-addext', 'subjectAltName=DNS:localhost,IP:127.0.0.1'];

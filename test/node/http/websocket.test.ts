@@ -17,7 +17,7 @@ test('streams and cursors share one WebSocket, on the leader and through a follo
   await results(leader.node.httpAddress!, execute('CREATE TABLE t (a)'));
   for (const { node } of [leader, follower]) {
     const client = new HranaClient(t, node.httpAddress!);
-    // All at once: nothing is lost while the leader is looked for.
+    // Send everything at once: no request may be lost during the leader search.
     await client.send(
       { type: 'hello', jwt: null },
       client.request({ type: 'open_stream', stream_id: 1 }),
@@ -133,7 +133,7 @@ test('a client that disappears without closing does not keep the write lock', as
   node.host.clock.leap(2000);
   await within(pinged, 'a ping');
   await client.ask(onStream(1, { type: 'get_autocommit' }));
-  // It reads nothing any more, pings included.
+  // The client stops reading, even pings.
   client.socket.pause();
   const [written] = await results(address, execute('CREATE TABLE t (a)'));
   assert.equal(written?.type, 'ok', JSON.stringify(written));
@@ -255,7 +255,7 @@ test('a write that is waiting for the lock is canceled if its client closes the 
     writer.request({ type: 'close_stream', stream_id: 1 }),
     writer.request({ type: 'open_stream', stream_id: 2 }),
   );
-  // The answer to the last request: the node has read the others.
+  // This is the response to the last request, so the node has read the others.
   assert.equal((await writer.next()).response?.type, 'open_stream');
   await node.queued('app', 1);
   writer.socket.terminate();

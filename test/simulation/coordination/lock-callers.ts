@@ -65,7 +65,7 @@ export class LockCallers {
     this.#stage.count('locks: acquired');
     const endMs = world.scheduler.nowMs + random.float() * random.pick([0.1, 2, 5]) * leaseMs;
     const isLate = (): boolean => world.scheduler.nowMs >= endMs;
-    // A careless function continues after its signal, so that its release meets the next owner.
+    // A careless callback ignores its abort signal, so that its release races with the next owner.
     const isCareless = random.chance(0.3);
     if (random.chance(0.1)) await expectingErrors(this.#writeLong(instance, 1.5 * Math.min(leaseMs, 1000)));
     // An owner keeps its lock throughout a fault, which would otherwise often miss it.

@@ -28,9 +28,9 @@ export interface Scene {
   readonly image: readonly Disk[];
   /** Tries to write a few rows. The same client first runs `mistake`, whose errors it ignores. */
   write(mistake?: string): Promise<void>;
-  /** Waits out the time for which the fault may go unnoticed. Then tests the cluster if it says that it is healthy. */
+  /** Waits for as long as the fault may go unnoticed. Then tests the cluster if it reports that it is healthy. */
   observe(noticeMs?: number): Promise<void>;
-  /** Lets time pass at once. */
+  /** Advances time in one jump. */
   skip(ms: number): Promise<void>;
   /** Rows that are not in the image may be missing from now on. */
   revertToImage(): void;
@@ -228,7 +228,7 @@ export const ACCIDENTS: Readonly<Record<string, Accident>> = {
         await clone.withClient(db => db.exec('INSERT OR IGNORE INTO t VALUES (-1, NULL)'), 30_000);
         await site.world.sleep(random.pick([5000, 100_000]));
       } catch (error) {
-        // An earlier clone makes this one refuse.
+        // This clone fails if there was an earlier one.
         if (!(error instanceof DqliteError)) throw error;
       }
       clone.destroy();

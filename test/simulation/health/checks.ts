@@ -18,15 +18,15 @@ const ELECTION_MS = 60_000;
 /** Longer than an automatic restore of these small databases takes. */
 const AUTO_RESTORE_MS = 30_000;
 
-/** A cluster that has just been called healthy. */
+/** A cluster that has just reported that it is healthy. */
 export interface Claim {
   readonly site: Site;
   readonly status: ClusterStatus;
-  /** The rows that were acknowledged before `status` was asked. */
+  /** The rows that were acknowledged before `status` was requested. */
   readonly rows: readonly number[];
   /** Those of them that are older than the archive's reported lag. */
   readonly archivedRows: readonly number[];
-  /** A log index that was committed longer ago than a member may be behind. */
+  /** A log index whose commit is older than the maximum lag allowed for a member. */
   readonly settledIndex: number;
 }
 
@@ -120,7 +120,7 @@ export interface RestorePoint {
   readonly rows: readonly number[];
 }
 
-/** After a wrong clock, a time may be refused as ambiguous. The error must then offer the right restore point. */
+/** After a clock error, a time may be rejected as ambiguous. The error must then offer the right restore point. */
 function choicesIn(error: unknown): (Date | number)[] {
   if (!(error instanceof DqliteError) || !error.message.includes('is ambiguous')) throw error;
   const entries = /after entries (.+)$/.exec(error.message)?.[1];

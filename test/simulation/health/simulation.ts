@@ -165,7 +165,7 @@ class HealthSimulation extends World implements Scene {
     this.#restorePoints.push({ at: this.#writes.at(-1)!.index, rows: this.#rowsUntil(Infinity) });
   };
 
-  /** Asks at growing intervals, so that it catches the first moments of health too. */
+  /** Polls at growing intervals, so that it also catches a cluster that has only just become healthy. */
   async #awaitHealth(limitMs: number, isRequired: boolean): Promise<boolean> {
     const endMs = this.scheduler.nowMs + limitMs;
     for (let pauseMs = 100; this.scheduler.nowMs < endMs; pauseMs = Math.min(2 * pauseMs, 20_000)) {
@@ -178,7 +178,7 @@ class HealthSimulation extends World implements Scene {
     return false;
   }
 
-  /** Returns whether the cluster says that it is healthy. Rejects with `Violation` if that is not true. */
+  /** Returns whether the cluster reports that it is healthy. Rejects with `Violation` if that report is false. */
   async #test(): Promise<boolean> {
     const { site, random } = this;
     const askedMs = this.scheduler.nowMs;

@@ -28,7 +28,7 @@ export class Writer extends IdleInstance {
   readonly acknowledged: Map<string, number[]> = new Map(DATABASES.map(name => [name, []]));
   /** The number of rows of earlier epochs that it found at its start, by database. */
   readonly inherited: Map<string, number> = new Map();
-  /** Only the server can end it, as if the supervisor and the guard had failed. */
+  /** Only the server can stop it, as if the supervisor and the guard had failed. */
   isOrphan = false;
   readonly #stage: Stage;
   #lastId = 0;

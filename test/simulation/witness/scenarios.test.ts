@@ -236,7 +236,7 @@ scenario(
     follower.replaceDisk(copy);
     world.store.faults.set(follower.name, 'unmounted');
     await Promise.all([leader.start(), follower.start()]);
-    // Without an answer, neither voter learns that only one of them is bound.
+    // Without a response, neither voter learns that only one of them is bound.
     for (const { replica } of world.members) replica!.witness.answer = () => Promise.resolve('{"error":"lost"}');
     await world.writes(20_000);
     await leader.node!.handover();

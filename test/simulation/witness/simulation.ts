@@ -179,7 +179,7 @@ class WitnessSimulation {
     return names.some(name => name.endsWith(`${key}.armed`)) && !names.some(name => name.endsWith(`${key}.decision`));
   }
 
-  /** Without other faults, the loss of either machine must end within the promised time. */
+  /** Without other faults, the cluster must recover from the loss of either machine within the promised time. */
   async #loseMachine(): Promise<void> {
     const [world, random] = [this.#world, this.#random];
     if (!(await this.#isAtRest())) return;
@@ -191,7 +191,7 @@ class WitnessSimulation {
     await world.writes(how === 'kill' && world.options.leases !== true ? AFTER_KILL_MS : AFTER_SILENCE_MS);
   }
 
-  /** Waits for the end of leases and requests from the time of the faults. The store may have been emptied unnoticed. */
+  /** Waits until the leases and requests that began during the faults have ended. The store may have been emptied unnoticed. */
   async #isAtRest(): Promise<boolean> {
     const { store, members } = this.#world;
     await this.#world.sleep(5500);
@@ -294,7 +294,7 @@ class WitnessSimulation {
       });
   }
 
-  /** Adds a third machine, or removes any one of three, without waiting for the end. */
+  /** Adds a third machine, or removes any one of three, without waiting for completion. */
   async #growOrShrink(): Promise<boolean> {
     const world = this.#world;
     this.#forgetCopies();

@@ -17,7 +17,7 @@ import { SimulatedClient } from '../simulated-client.ts';
 import { verifyHistory, World } from '../world.ts';
 import { FaultyStore } from './store.ts';
 
-// Nodes load these when they need them. That takes real time, in which the simulation would go on.
+// Nodes load these lazily. That takes real time, during which the simulation would advance.
 await Promise.all([import('../../../src/client/cluster/index.ts'), import('../../../src/node/local-node.ts')]);
 
 export const LOCATION = '/witness';
@@ -50,7 +50,7 @@ export class Machine {
   node: Node | undefined = undefined;
   replica: Replica | undefined = undefined;
   isRunning = false;
-  /** Whether the next process behaves like a version that knows no witness. */
+  /** Whether the next process behaves like a version without witness support. */
   isOldVersion = false;
   /** Whether the next process has the `witness` option. */
   hasOption: boolean;
@@ -216,7 +216,7 @@ export class WitnessWorld extends World {
     this.#leaders.set(term, name);
   }
 
-  /** A node with another disk may have forgotten its terms. */
+  /** A node whose disk was replaced may have lost its terms. */
   forgetLeaders(): void {
     this.#leaders.clear();
   }
@@ -225,7 +225,7 @@ export class WitnessWorld extends World {
     return this.members.find(({ replica }) => replica?.engine.isLeading === true);
   }
 
-  /** Whether all members run, agree on their configuration, and could do without any one of them. */
+  /** Whether all members are running and agree on their configuration, and the cluster can survive the loss of any one. */
   get isProtected(): boolean {
     const index = this.leader?.replica!.raft.committedConfigurationIndex;
     return this.members.every(
@@ -301,7 +301,7 @@ export class WitnessWorld extends World {
     this.#hasClients = false;
   }
 
-  /** A call that takes too long keeps its connection, because its late answer must be correct too. */
+  /** A call that takes too long keeps its connection, because its late response must be correct too. */
   async #keepCalling(machine: Machine, call: (client: SimulatedClient) => Promise<void>): Promise<void> {
     let idle: SimulatedClient | undefined;
     const attempt = async (): Promise<void> => {

@@ -1,4 +1,4 @@
-/** An accident and what brings the data back, for archives in a folder and in S3. */
+/** Accidental data loss and its recovery, for archives in a directory and in S3. */
 
 import assert from 'node:assert/strict';
 import { rmSync, writeFileSync } from 'node:fs';
@@ -13,7 +13,7 @@ import { until } from '../wait.ts';
 
 const ARCHIVED_MS = 20_000;
 
-/** `place`: what `--archive` gets. `options`: those for S3, and the environment of all commands. */
+/** `place`: the value of `--archive`. `options`: the S3 options, and the environment of all commands. */
 export async function tryArchive(
   t: Scope & { test(name: string, run: () => Promise<void>): Promise<void> },
   place: string,

@@ -74,7 +74,7 @@ export class FakeS3 {
   }
 }
 
-/** A clock that a test can put forward, and on which the pauses between retries take no time. */
+/** A clock that a test can advance, and on which the pauses between retries take no time. */
 export function hastyClock(): Clock & { aheadMs: number } {
   const { clock } = nodeHost();
   return {

@@ -100,7 +100,7 @@ export function headerPage(size: number, from: Uint8Array = ZEROS): Uint8Array {
 export const DATABASES: readonly string[] = ['a.db', 'ab.db', 'c'];
 const MAX_PAGES = 12;
 
-/** Mostly small changes. `oddities` is the share of transactions that resize, delete, or travel in parts. */
+/** Mostly small changes. `oddities` is the share of transactions that resize, delete, or are split into parts. */
 export class Workload {
   readonly model: Model = new Model();
   /** The share of transactions that are forks. */

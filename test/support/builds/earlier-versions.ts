@@ -5,7 +5,7 @@ import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync }
 import path from 'node:path';
 import { MAIN, ROOT } from '../paths.ts';
 
-/** The versions whose data and programs must go on working. A version with a new format on disk adds its line here. */
+/** The versions whose data and programs must keep working. Add a line for each version with a new disk format. */
 export const RELEASES = [
   { version: '0.1.0', commit: 'adc27ab' },
   { version: '0.2.0', commit: '8b4047f' },
@@ -19,7 +19,7 @@ export const RELEASES = [
 
 export type Release = (typeof RELEASES)[number];
 
-/** The last commit without rights of clients. */
+/** The last commit without client permissions. */
 const WITHOUT_RIGHTS = 'cb29a02';
 const CONSOLE_SCRIPT = 'scripts/console.ts';
 const COMPILED = path.join(ROOT, 'dist/earlier-versions');
@@ -27,24 +27,24 @@ const COMPILED = path.join(ROOT, 'dist/earlier-versions');
 export const version010 = (): string | undefined => versionAt(RELEASES[0].commit);
 export const versionWithoutRights = (): string | undefined => versionAt(WITHOUT_RIGHTS);
 
-/** Returns the folder of a compiled release, which has its documents too. */
+/** Returns the directory of a compiled release, including its documentation. */
 export function releaseFolder({ version, commit }: Release): string {
   const folder = versionAt(commit);
   if (folder !== undefined) return folder;
   throw new Error(`this copy of the repository lacks commit ${commit}, version ${version}: run git fetch --unshallow`);
 }
 
-/** The command line of a version, by its folder. */
+/** Returns the CLI entry point of the version in a directory. */
 export const mainOf = (folder: string): string => path.join(folder, path.relative(ROOT, MAIN));
 
 /**
- * Returns the folder of the compiled package. It stays for later runs. Undefined: this copy of the repository does not
- * have the commit.
+ * Returns the directory of the compiled package, which is cached for later runs. Returns undefined if this clone does not have
+ * the commit.
  */
 function versionAt(commit: string): string | undefined {
   const folder = path.join(COMPILED, commit);
   if (existsSync(folder)) return folder;
-  // Several files of tests may do this at the same time.
+  // Several test files may do this concurrently.
   const unfinished = `${folder}-${process.pid}`;
   mkdirSync(unfinished, { recursive: true });
   try {

@@ -1,4 +1,4 @@
-/** Packages of others for the tests in `test/interop`: they have a folder of their own, and are installed only for these. */
+/** Third-party packages for the tests in `test/interop`. They are installed in a separate directory, and only for these tests. */
 
 import { copyFileSync, cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
@@ -8,12 +8,12 @@ import { blocksOf } from '../docs/readme.ts';
 import { ROOT } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 
-/** Where the clients of others are installed, and the programs that use them. */
+/** The directory with the third-party clients and the programs that use them. */
 export const CLIENTS: string = path.join(ROOT, 'test/interop/clients');
 
 /**
- * Makes a project that has this package and, by name, folders of `clients/node_modules`, and copies files of `clients`
- * into it. Returns its folder.
+ * Creates a project with this package, the named directories of `clients/node_modules`, and copies of files in `clients`.
+ * Returns its directory.
  */
 export function projectWith(scope: Scope, packages: Readonly<Record<string, string>>, files: string[]): string {
   const project = temporaryDirectory(scope);
@@ -47,7 +47,7 @@ export function projectFrom(scope: Scope, name: string): string {
   return project;
 }
 
-/** Writes those examples of a guide into a project whose first line is a comment with a file name. */
+/** Writes a guide's examples into a project, if their first line is a comment with a file name. */
 export function writeExamples(project: string, guide: string): void {
   for (const { text } of blocksOf(guide)) {
     const name = /^\/\/ (\S+\.m?js)\n/.exec(text)?.[1];
@@ -57,7 +57,7 @@ export function writeExamples(project: string, guide: string): void {
   }
 }
 
-/** Loads a package. Its types are not there when this project is compiled: the caller says what it uses. */
+/** Loads a package. Its types are unavailable when this project is compiled, so the caller declares what it uses. */
 export async function load<Exports>(name: string): Promise<Exports> {
   if (!existsSync(path.join(CLIENTS, 'node_modules'))) {
     throw new Error('the clients are not installed: npm ci --ignore-scripts --prefix test/interop/clients');
@@ -66,7 +66,7 @@ export async function load<Exports>(name: string): Promise<Exports> {
   return (await import(pathToFileURL(file).href)) as Exports;
 }
 
-/** What the tests use of `@libsql/client`. */
+/** The part of `@libsql/client` that the tests use. */
 export interface Libsql {
   createClient(options: {
     url: string;

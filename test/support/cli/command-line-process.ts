@@ -1,6 +1,6 @@
 /**
- * The program behind `CommandLine`: runs one command line after the other, each as a process of its own would. Requests
- * come as lines of JSON, and so go the answers.
+ * The program behind `CommandLine`. It runs commands sequentially, each as if in a separate process. Requests and responses are
+ * lines of JSON.
  */
 
 import { createInterface } from 'node:readline';
@@ -12,7 +12,7 @@ import type { Finished } from '../child.ts';
 
 const END_MS = 5000;
 
-/** Takes what is written to a stream. Gives the text so far. */
+/** Captures writes to a stream. The returned function returns the text so far. */
 function capture(stream: NodeJS.WriteStream): () => string {
   const pieces: Buffer[] = [];
   const write = (piece: string | Uint8Array, ...rest: unknown[]): boolean => {
@@ -25,7 +25,7 @@ function capture(stream: NodeJS.WriteStream): () => string {
   return () => Buffer.concat(pieces).toString();
 }
 
-/** What a process would not end with. */
+/** Returns the resources that would keep a process from exiting. */
 function openResources(): string[] {
   return process.getActiveResourcesInfo().filter(name => name !== 'Immediate');
 }

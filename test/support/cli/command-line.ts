@@ -1,7 +1,7 @@
 /**
- * Many runs of `dqlite-node` in one process, for transcripts of dozens: the start of a process takes longer than most
- * commands. What comes out and the exit code are the same; that nothing is left open which would keep a process from
- * ending is checked. Signals, terminals and `main.ts` itself need a `Child`.
+ * Runs many `dqlite-node` commands in one process, for long transcripts, because starting a process takes longer than most
+ * commands. Output and exit codes are the same. Checks that no open resource would keep a process from exiting. Signals,
+ * terminals and `main.ts` itself need a `Child`.
  */
 
 import path from 'node:path';
@@ -28,7 +28,7 @@ export class CommandLine {
     this.#child = new Child(scope, process.execPath, [PROGRAM]);
   }
 
-  /** As the `dqliteNode` of serve.ts, for a test that needs no process of its own. */
+  /** Like `dqliteNode` in serve.ts, for tests that need no separate process. */
   readonly dqliteNode = (...args: string[]): Promise<Finished> => this.run(args);
 
   async run(

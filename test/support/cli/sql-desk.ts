@@ -1,4 +1,4 @@
-/** Plays cases of test/cli/sql.txt: `dqlite-node sql` and `cluster` against one server, in one folder. */
+/** Runs the cases of test/cli/sql.txt: `dqlite-node sql` and `cluster` against one server, in one directory. */
 
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -20,8 +20,8 @@ export class SqlDesk {
   }
 
   /**
-   * The first line is a command, the others are its input. `sql` and `cluster` are this project's; of `sql`, what follows
-   * the database is one argument; `> file` keeps what it prints. `write` makes a file of the input, `cat` shows one.
+   * The first line is a command, and the rest is its input. `sql` and `cluster` are CLI commands. For `sql`, everything after
+   * the database is one argument, and `> file` saves the output. `write` saves the input to a file, and `cat` prints a file.
    */
   async play([first = '', ...rest]: readonly string[]): Promise<string> {
     const [command = '', ...words] = first.replaceAll('<address>', this.#address).split(' ');

@@ -17,7 +17,7 @@ import path from 'node:path';
 import { ROOT } from '../paths.ts';
 
 export interface Case {
-  /** Line of the file. */
+  /** The line number in the file. */
   readonly line: number;
   readonly comments: readonly string[];
   /** The lines before `----`. */
@@ -71,7 +71,7 @@ function format(cases: readonly Case[]): string {
     .concat('\n');
 }
 
-/** Runs the cases of a file in order and compares all that came out at the end. */
+/** Runs a file's cases in order, and compares all output at the end. */
 export async function playTranscript(
   file: string,
   play: (input: readonly string[], comments: readonly string[]) => Promise<string>,

@@ -1,6 +1,6 @@
 /**
- * A connection to a server, down to the bytes: sends requests or anything else, gives the messages that come back as
- * they are or decoded. Knows nothing of leaders and repairs nothing.
+ * A low-level connection to a server. It sends requests or arbitrary bytes, and returns raw or decoded messages. It does no
+ * leader discovery or error recovery.
  */
 
 import assert from 'node:assert/strict';
@@ -42,34 +42,34 @@ export class Failure extends Error {
   }
 }
 
-/** The server has ended the connection. */
+/** The server has closed the connection. */
 export class Ended extends Error {}
 
 export type Plain = null | number | bigint | string | boolean | Uint8Array;
 
-/** What tests bind. A number is an INTEGER if it is whole, a `ParameterValue` is sent as it is. */
+/** A value that tests can bind. A whole number is sent as an INTEGER, and a `ParameterValue` is sent unchanged. */
 export type Bound = Plain | ParameterValue;
 
 export interface Rows {
   readonly columns: readonly string[];
   readonly rows: WireValue[][];
-  /** Messages that brought them. */
+  /** The number of messages that contained the rows. */
   readonly parts: number;
 }
 
 export interface Result {
-  /** A number as long as it is exact. */
+  /** A number if it can be represented exactly. */
   readonly lastInsertId: number | bigint;
   readonly changes: number;
 }
 
 export interface ConnectOptions {
-  /** Undefined: nothing is sent. */
+  /** If undefined, no version is sent. */
   readonly version?: bigint | undefined;
   readonly deadlineMs?: number;
 }
 
-/** A value as tests write it. */
+/** Converts a test's value to a parameter. */
 export function parameter(value: Bound): ParameterValue {
   switch (typeof value) {
     case 'number':
@@ -92,7 +92,7 @@ export function parameters(values: readonly Bound[], schema?: number): Parameter
   return ParameterTuple.of(values.map(parameter), schema);
 }
 
-/** A value as tests compare it: small integers as numbers. */
+/** Converts a value for comparison in tests. Small integers become numbers. */
 export function plain({ value }: WireValue): Plain {
   return typeof value === 'bigint' ? plainInteger(value) : value;
 }
@@ -145,7 +145,7 @@ export const requests = {
   }),
 };
 
-/** The bytes of requests, one behind the other. */
+/** Encodes and concatenates requests. */
 export function encoded(...list: readonly WireRequest[]): Buffer {
   const writer = new Writer();
   for (const request of list) encodeRequest(writer, request);
@@ -154,7 +154,7 @@ export function encoded(...list: readonly WireRequest[]): Buffer {
 
 interface MessageOptions {
   readonly schema?: number;
-  /** What the header says of the body's size. */
+  /** The body size to put in the header. */
   readonly words?: number;
   readonly extra?: number;
 }
@@ -178,7 +178,7 @@ export function words(...values: (number | bigint)[]): Buffer {
   return bytes;
 }
 
-/** Text as it travels: NUL-terminated and padded. Characters above 255 are not for here. */
+/** Encodes text for the wire: NUL-terminated and padded. Characters above 255 are not supported. */
 export function text(value: string | Uint8Array): Buffer {
   const bytes = typeof value === 'string' ? Buffer.from(value) : value;
   const padded = Buffer.alloc(Math.ceil((bytes.length + 1) / 8) * 8);
@@ -195,7 +195,7 @@ export class Connection {
   /** Why there will be no more messages. */
   #end: Error | undefined = undefined;
   #wake: (() => void) | undefined = undefined;
-  /** Answers are read one after the other, in the order of the requests. */
+  /** Responses are read sequentially, in request order. */
   #reading: Promise<unknown> = Promise.resolve();
   /** Bytes received. */
   received = 0;
@@ -209,7 +209,7 @@ export class Connection {
     socket.on('close', () => this.#over(new Ended('closed')));
   }
 
-  /** Connects to `host:port` or `@name` and says which protocol it will speak. */
+  /** Connects to `host:port` or `@name`, and sends the protocol version. */
   static async connect(address: string, options: ConnectOptions = {}): Promise<Connection> {
     const socket = net.connect({ ...target(address), noDelay: true, allowHalfOpen: true });
     await within(
@@ -242,12 +242,12 @@ export class Connection {
     this.write(encoded(...list));
   }
 
-  /** Sends no more, but reads on. */
+  /** Half-closes the connection: stops sending, but keeps reading. */
   half(): void {
     this.socket.end();
   }
 
-  /** Closes, as a program that ends does. */
+  /** Closes the connection as an exiting process would. */
   close(): void {
     this.socket.destroy();
   }
@@ -257,7 +257,7 @@ export class Connection {
     this.socket.resetAndDestroy();
   }
 
-  /** Stops and goes on taking what the server sends. */
+  /** Pauses and resumes reading from the server. */
   pause(): void {
     this.socket.pause();
   }
@@ -289,7 +289,7 @@ export class Connection {
     }
   }
 
-  /** Messages that have arrived and were not taken. */
+  /** The number of received messages that have not been consumed. */
   get arrived(): number {
     return this.#messages.length;
   }
@@ -298,7 +298,7 @@ export class Connection {
     return this.#end !== undefined;
   }
 
-  /** The server ends the connection, and says nothing before that. */
+  /** Expects the server to close the connection without sending anything. */
   async ended(): Promise<void> {
     const stray = await this.next().catch((error: unknown) => {
       if (error instanceof Ended) return undefined;
@@ -316,7 +316,7 @@ export class Connection {
     return response;
   }
 
-  /** All messages of the next answer, which is to a query: undecoded. */
+  /** Returns all raw messages of the next response, which belongs to a query. */
   async parts(): Promise<Message[]> {
     const parts: Message[] = [];
     for (;;) {
@@ -352,7 +352,7 @@ export class Connection {
 
   // --- Both -----------------------------------------------------------------------------------------------------
 
-  /** Sends a request; its answer is read when those before it were. */
+  /** Sends a request. Its response is read after all earlier ones. */
   ask<T>(request: WireRequest, answer: () => Promise<T>): Promise<T> {
     this.send(request);
     const read = this.#reading.then(answer);
@@ -385,7 +385,7 @@ export class Connection {
     return this.ask(requests.querySql(sql, ...values), async () => (await this.rows()).rows.map(row => row.map(plain)));
   }
 
-  /** QUERY_SQL: all that came. */
+  /** QUERY_SQL: the full result. */
   queryTyped(sql: string, ...values: Bound[]): Promise<Rows> {
     return this.ask(requests.querySql(sql, ...values), () => this.rows());
   }
@@ -404,7 +404,7 @@ export class Connection {
     return this.ask(requests.query(statement, ...values), () => this.rows());
   }
 
-  /** The one value of a query. */
+  /** Returns the single value of a query. */
   async value(sql: string, ...values: Bound[]): Promise<Plain> {
     const rows = await this.query(sql, ...values);
     assert.equal(rows.length, 1, sql);
@@ -451,7 +451,7 @@ function target(address: string): { host: string; port: number } | { path: strin
   return { host: address.slice(0, colon), port: Number(address.slice(colon + 1)) };
 }
 
-/** Expects a FAILURE. `wanted`: its code, and its message or what that matches. */
+/** Expects a FAILURE with this code. `wanted` is its message, or a pattern for it. */
 export async function fails(answer: Promise<unknown>, code: number, wanted: string | RegExp): Promise<void> {
   try {
     await answer;

@@ -1,4 +1,4 @@
-/** Three simulated servers that go wrong at random, and know what was committed. */
+/** Three simulated servers that fail at random, and record what was committed. */
 
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 import type { WireRequest, WireResponse } from '../../../src/protocol/wire/index.ts';
@@ -13,17 +13,17 @@ const noDatabase = failure(12, 'no database opened');
 /** SQLite rolls the transaction back by itself. */
 const full = failure(13, 'database or disk is full');
 
-/** What a server knows of one connection: its transaction, and its prepared statements. */
+/** The server-side state of one connection: its transaction and its prepared statements. */
 class FakeSession {
   readonly statements: string[] = [];
   /** Writes of the open transaction. */
   writes: string[] | undefined = undefined;
   /** How many writes there were at each savepoint. */
   readonly #savepoints = new Map<string, number>();
-  /** The server has lost the lead, and forgotten the database. */
+  /** The server has lost leadership and closed the database. */
   isLost = false;
 
-  /** Runs a text. Returns what was committed, or the failure. */
+  /** Runs SQL. Returns the committed writes, or the failure. */
   run(sql: string): readonly string[] | WireResponse {
     const committed: string[] = [];
     for (const statement of sql.split('\n;\n')) {
@@ -63,7 +63,7 @@ export class Disorder {
   readonly random: SeededRandom;
   /** How often each write was committed. */
   readonly commits: Map<string, number> = new Map();
-  /** How often each poisonous read has made a server hang up. */
+  /** How often each poison read has made a server disconnect. */
   readonly hangUps: Map<string, number> = new Map();
   readonly #hanging = new Set<FakeServer>();
   readonly #sessions = new WeakMap<object, FakeSession>();
@@ -137,7 +137,7 @@ export class Disorder {
     return sql.includes('endless') ? 'endless' : 'default';
   }
 
-  /** Something happens to the servers. */
+  /** Applies a random event to the servers. */
   change(): void {
     const { random, servers } = this;
     const server = random.pick(servers.list);
@@ -153,10 +153,10 @@ export class Disorder {
     random.pick(changes)();
   }
 
-  /** From now on everything works. */
+  /** Ends all faults. */
   calm(): void {
     this.#isCalm = true;
-    // What was never answered will not be.
+    // Hanging requests will never get a response.
     for (const server of this.#hanging) server.hangUp();
     this.#hanging.clear();
     for (const server of this.servers.list) void server.restart();

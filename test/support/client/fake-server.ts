@@ -1,7 +1,4 @@
-/**
- * A server that speaks the protocol and does what a test tells it, to bring a client into situations that a real one
- * gets into once in a year.
- */
+/** A scriptable server that speaks the wire protocol, to put a client into situations that are rare with a real server. */
 
 import assert from 'node:assert/strict';
 import { nodeHost } from '../../../src/base/host/node.ts';
@@ -24,8 +21,8 @@ import {
   type WireResponse,
 } from '../../../src/protocol/wire/index.ts';
 
-/** What to do with a request: answer, say nothing, or close the connection. */
-/** `endless`: rows as fast as the client takes them. `first rows`: some of them, and then nothing. */
+/** How to handle a request: respond, stay silent, or close the connection. */
+/** `endless`: sends rows as fast as the client reads them. `first rows`: sends some rows, and then stalls. */
 export type Reaction =
   | WireResponse
   | 'silence'
@@ -60,25 +57,25 @@ interface Client {
   readonly connection: Connection;
   hasDatabase: boolean;
   isStreaming: boolean;
-  /** Sends more rows: the system has taken the last ones. */
+  /** Sends more rows once the send buffer has drained. */
   drained: () => void;
 }
 
 export class FakeServer {
   readonly address: string;
-  /** What its cluster calls it. */
+  /** Its name in its cluster. */
   name: string;
   /** The identity of its cluster; undefined for a server of C dqlite. */
   clusterId: string | undefined = undefined;
-  /** What it grants to clients that ask for features. */
+  /** The features that it grants on request. */
   features = 0;
-  /** The name of the server that it says leads. */
+  /** The name of the server that it reports as the leader. */
   leader: string;
-  /** Decides about requests; `default` leaves it to the usual. */
+  /** Decides how to handle each request. `default` selects the normal behavior. */
   react: (request: WireRequest, sql: string, connection: Connection) => Reaction = () => 'default';
-  /** The members it names; itself if none. */
+  /** The members that it reports. If empty, it reports itself. */
   members: readonly string[] = [];
-  /** What was asked, connection by connection together. */
+  /** The requests received on all connections. */
   readonly requests: { readonly kind: string; readonly sql: string }[] = [];
   /** The sockets that were switched to multiplexing. */
   readonly sockets: Connection[] = [];
@@ -105,7 +102,7 @@ export class FakeServer {
     return this.#clients.size;
   }
 
-  /** The statements that came, without those of the pool itself. */
+  /** Returns the received statements, except the pool's internal ones. */
   statements(): string[] {
     return this.requests.filter(({ sql }) => sql !== '').map(({ sql }) => sql);
   }
@@ -195,7 +192,7 @@ export class FakeServer {
     connection.send(writer.copy());
   }
 
-  /** As every server does without a database; whether it leads comes first. */
+  /** Fails as any server does without an open database. The leadership check comes first. */
   #refuse(connection: Connection): void {
     const writer = new Writer();
     encodeResponse(writer, this.leader === this.name ? noDatabase : notLeader);
@@ -214,7 +211,7 @@ export class FakeServer {
     const more = (): void => {
       if (!client.isStreaming || !this.#clients.has(client)) return;
       this.streamedBytes += message.length;
-      // A turn later: an INTERRUPT must have a chance.
+      // Wait for the next turn, so that an INTERRUPT can arrive.
       if (client.connection.send(message)) this.#host.clock.defer(more);
       else client.drained = more;
     };

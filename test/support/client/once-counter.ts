@@ -1,4 +1,4 @@
-/** Callers that add to a counter by `once`, again and again until they are told that it is done. Each addition must count once. */
+/** Callers that increment a counter with `once`, and retry until it succeeds. Each increment must count exactly once. */
 
 import assert from 'node:assert/strict';
 import type { Client } from '../../../src/client/index.ts';
@@ -9,9 +9,9 @@ const CALLERS = 6;
 const DEADLINE_MS = 120_000;
 
 export class OnceCounter {
-  /** Additions whose callers know that they are done. */
+  /** The number of acknowledged increments. */
   added = 0;
-  /** Calls that have failed, and were made again. */
+  /** The number of calls that failed and were retried. */
   failures = 0;
   #isOver = false;
   readonly #db: Client;
@@ -50,13 +50,13 @@ export class OnceCounter {
     }
   }
 
-  /** Resolves when so many more additions are done. */
+  /** Resolves after this many more increments. */
   async more(count: number): Promise<void> {
     const wanted = this.added + count;
     await Promise.race([this.#working, until(() => this.added >= wanted, `${count} more additions`, DEADLINE_MS)]);
   }
 
-  /** Ends the callers, and checks the counter. */
+  /** Stops the callers, and checks the counter. */
   async verify(): Promise<void> {
     this.#isOver = true;
     await this.#working;

@@ -1,4 +1,4 @@
-/** Fake servers and clients on simulated time: limits of time can be tested exactly, however busy the machine is. */
+/** Fake servers and clients on simulated time, so that timeouts can be tested exactly even on a busy machine. */
 
 import { Client, type ConnectOptions } from '../../../src/client/index.ts';
 import {
@@ -21,7 +21,7 @@ export class SimulatedServers {
     this.#network = new SimulatedNetwork({ scheduler: this.scheduler, random: streamOf(seed, 'network') });
   }
 
-  /** Servers `s1:9001`, `s2:9001` and so on, each on a machine of its own. The first one leads. */
+  /** Starts servers `s1:9001`, `s2:9001` and so on, each on a separate machine. The first is the leader. */
   static async start(count: number, seed = 1): Promise<SimulatedServers> {
     const servers = new SimulatedServers(seed);
     const addresses = Array.from({ length: count }, (_, i) => `s${i + 1}:9001`);
@@ -42,7 +42,7 @@ export class SimulatedServers {
     return this.list.reduce((sum, server) => sum + server.connections, 0);
   }
 
-  /** For so long nothing passes between the client and the servers. */
+  /** Partitions the client from the servers for this long. */
   async outage(ms: number): Promise<void> {
     const machines = this.addresses.map(address => address.split(':')[0]!);
     this.#network.partition(['client'], machines);
@@ -67,7 +67,7 @@ export class SimulatedServers {
     return this.scheduler.run(work, limitMs);
   }
 
-  /** For who connects to the servers. */
+  /** The host from which clients connect to the servers. */
   get clientHost(): SimulatedHost {
     return this.#host('client');
   }

@@ -1,4 +1,4 @@
-/** What the client promises, as tests that run against any server: ours, and the real dqlite. */
+/** The client's guarantees, as tests that run against both dqlite-node and C dqlite. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -25,14 +25,14 @@ import { until, within } from '../wait.ts';
 
 export interface SuiteServer {
   readonly address: string;
-  /** Version 0.1.0 and C dqlite know less: no NULL in BOOLEAN columns, no declared types. */
+  /** Version 0.1.0 and C dqlite support neither NULL in BOOLEAN columns nor declared types. */
   readonly isOurs: boolean;
   readonly stop: () => Promise<void>;
 }
 
 const DEADLINE_MS = 15_000;
 
-/** A query that takes long and gives rows all the time. */
+/** A long query that returns rows continuously. */
 const ENDLESS =
   'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c) SELECT x, zeroblob(100) AS filler FROM c';
 const COUNTING = 'WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c WHERE x < ?) SELECT x FROM c';
@@ -78,7 +78,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     void test(`${name}: ${title}`, () => within(work(), title, 60_000));
   };
 
-  /** A client of a database of its own, with a table. */
+  /** Returns a client of a new database with one table. */
   async function fresh(options: Partial<ConnectOptions> = {}): Promise<Client> {
     const client = await connect({ servers: [server.address], database: `db ${databases++}`, ...options });
     await client.exec('CREATE TABLE t (id INTEGER PRIMARY KEY, v)');
@@ -144,7 +144,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       assert.deepEqual(await query.with({ integers: 'bigint' }), [{ big: value }]);
       assert.deepEqual(await query.with({ integers: 'string' }), [{ big: String(value) }]);
     }
-    // The connection is in step after that.
+    // The connection is still in sync.
     assert.deepEqual(await db.sql`SELECT 1 AS one`, [{ one: 1 }]);
     assert.deepEqual(await db.sql`SELECT typeof(${-0}) AS a, typeof(${1}) AS b, typeof(${2n}) AS c`, [
       { a: 'real', b: 'integer', c: 'integer' },
@@ -294,7 +294,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
       await client.exec('CREATE TABLE drift (id)');
       await client.exec('INSERT INTO drift VALUES (1)');
       const remove = client.exec('DELETE FROM "drift" WHERE "expired_at" > ?', [5]);
-      // C dqlite takes it for a string, which is more than any number.
+      // C dqlite treats it as a string, which is greater than any number.
       if (server.isOurs) await rejects(remove, { code: 'SQLITE', message: /no such column/, committed: false });
       else assert.equal((await remove).rowsAffected, 1);
       await using loose = await connect({ servers: [server.address], database: 'loose.db', doubleQuotedStrings: true });
@@ -320,7 +320,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
 
   suiteTest('binds named parameters', async () => {
     await using client = await fresh();
-    // SQLite numbers a name where it first stands. One name with two marks is two parameters with one value.
+    // SQLite numbers a name at its first occurrence. One name with two prefixes is two parameters with one value.
     assert.deepEqual(await client.query('SELECT :b AS b, @a AS a, :b AS c, $a AS d', { a: 1, b: 'x' }), [
       { b: 'x', a: 1, c: 'x', d: 1 },
     ]);
@@ -421,7 +421,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     await rejects(client.query('SELEC 1'), { code: 'SQLITE', message: /near "SELEC": syntax error/ });
     await rejects(client.query('SELECT * FROM missing'), { code: 'SQLITE', message: /no such table: missing/ });
     await rejects(client.query("SELECT json('{')"), { code: 'SQLITE', message: /malformed JSON/ });
-    // A script: what ran before stays, and nobody can say more.
+    // A script's earlier statements stay committed, so its outcome is reported as unknown.
     await rejects(client.exec('INSERT INTO t (id) VALUES (2); INSERT INTO t (id) VALUES (1)'), {
       code: 'SQLITE',
       committed: 'unknown',
@@ -476,7 +476,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     });
     insert.close();
     await assert.rejects(insert.run([1]), { code: 'CLOSED' });
-    // More than a connection keeps.
+    // More statements than a connection caches.
     const many = Array.from({ length: 250 }, (_, i) => client.prepare(`SELECT ${i} AS i`));
     for (const [i, statement] of many.entries()) assert.deepEqual(await statement.query(), [{ i }]);
     for (const [i, statement] of many.entries()) assert.deepEqual(await statement.query(), [{ i }]);
@@ -585,7 +585,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     );
     await rejects(leaked!.sql`DELETE FROM t`, { code: 'CLOSED' });
     assert.deepEqual(await values(client), kept);
-    // What nobody waited for belongs to it all the same.
+    // A statement that is not awaited is still part of the transaction.
     await client.transaction(async transaction => void transaction.exec('DELETE FROM t'));
     assert.deepEqual(await values(client), []);
     await rejects(
@@ -927,7 +927,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     assert.equal(await idleAfter(own => own.sql`INSERT INTO t (v) VALUES (${2})`), 1);
     assert.equal(await idleAfter(own => own.transaction(inner => inner.exec('UPDATE t SET v = 3'))), 1);
     assert.equal(await idleAfter(own => rejects(own.exec('INSERT INTO t (id) VALUES (1)'), { code: 'SQLITE' })), 1);
-    // A stream that nobody reads to its end.
+    // A stream that is not read to its end.
     assert.equal(await idleAfter(own => own.query(COUNTING, [20_000])[Symbol.asyncIterator]().next()), 1);
     assert.deepEqual(await values(client), [3]);
 
@@ -1041,7 +1041,7 @@ export function clientSuite(name: string, start: () => Promise<SuiteServer>, can
     for (const { v } of rows) assert.equal(v, 1, 'no transaction in part');
     for (const id of certain) assert.ok(found.has(id), `${id} was acknowledged`);
     for (const id of found) assert.ok(certain.has(id) || possible.has(id), `${id} was refused`);
-    // No transaction is open anywhere: all connections write.
+    // No transaction is left open, so all connections can write.
     await Promise.all(Array.from({ length: 8 }, (_, i) => client.exec('INSERT INTO t (id) VALUES (?)', [-1 - i])));
   });
 

@@ -1,4 +1,4 @@
-/** Clusters of our nodes on this machine: in this process, where each can be cut off from others, or as processes. */
+/** Local clusters of our nodes: either in this process, where each node can be partitioned, or as child processes. */
 
 import assert from 'node:assert/strict';
 import path from 'node:path';
@@ -28,7 +28,7 @@ export interface Address {
   readonly address: string;
 }
 
-/** What can be done with any cluster. */
+/** Operations that all kinds of cluster share. */
 export abstract class AnyCluster {
   readonly scope: Scope;
   abstract readonly members: readonly Pick<Address, 'address'>[];
@@ -57,7 +57,7 @@ export abstract class AnyCluster {
     return client;
   }
 
-  /** Waits until all given nodes have the same database, byte for byte, and gives it. */
+  /** Waits until the database is byte-identical on all given nodes, and returns it. */
   async same(database: string, members: AnyCluster['members'] = this.members): Promise<Uint8Array> {
     const { admin } = this;
     let first: Uint8Array = new Uint8Array();
@@ -116,7 +116,7 @@ export class CuttableNet implements Net {
     });
   }
 
-  /** Returns a function that tells whether this text has arrived since, from a client or a member. */
+  /** Returns a function that checks whether this text has since arrived from a client or a member. */
   await(text: string): () => boolean {
     this.#awaited = text;
     this.#hasArrived = false;
@@ -170,7 +170,7 @@ export class Member implements Address {
   readonly directory: string;
   readonly net: CuttableNet;
   readonly warnings: string[] = [];
-  /** What was logged as information. */
+  /** Messages logged at the info level. */
   readonly news: string[] = [];
   readonly #options: MemberOptions;
   #node: Node | undefined = undefined;
@@ -233,7 +233,7 @@ export class TestCluster extends AnyCluster {
     });
   }
 
-  /** Founds a cluster of that many voters; its nodes end with the test, which fails if one of them has failed. */
+  /** Bootstraps a cluster with this many voters. Its nodes stop when the test ends, and the test fails if one of them has failed. */
   static async start(scope: Scope, voters: number, options: MemberOptions = {}): Promise<TestCluster> {
     const cluster = new TestCluster(scope, options);
     await cluster.prepare().then(member => member.start());
@@ -253,7 +253,7 @@ export class TestCluster extends AnyCluster {
     return this.#all.filter(({ isRunning }) => isRunning);
   }
 
-  /** A node that does not run yet and belongs to no cluster. */
+  /** Creates a node that is not running and belongs to no cluster. */
   async prepare(): Promise<Member> {
     const address = `127.0.0.1:${await freePort()}`;
     const id = BigInt(this.#all.length + 1);
@@ -270,7 +270,7 @@ export class TestCluster extends AnyCluster {
     return member;
   }
 
-  /** The node that leads, once there is one, and one only that the others know of. */
+  /** Waits until there is exactly one leader that the others know of, and returns it. */
   async leader(among: () => readonly Member[] = () => this.running): Promise<Member> {
     let leader: Member | undefined;
     await until(() => (leader = among().find(({ node }) => node.isLeader)) !== undefined, 'a node leads', DEADLINE_MS);
@@ -295,7 +295,7 @@ export class TestCluster extends AnyCluster {
     for (const { net } of this.#all) net.mend();
   }
 
-  /** All nodes that run have applied what the leader has committed. */
+  /** Waits until all running nodes have applied what the leader has committed. */
   async caughtUp(): Promise<void> {
     await until(
       async () => {
@@ -336,7 +336,7 @@ export class ServedCluster extends AnyCluster {
     return cluster;
   }
 
-  /** A new voter; the first one founds the cluster. */
+  /** Adds a voter. The first one bootstraps the cluster. */
   async join(address: string): Promise<ServedMember> {
     const id = BigInt(this.members.length + 1);
     const directory = path.join(temporaryDirectory(this.scope), 'data');
@@ -360,7 +360,7 @@ export class ServedCluster extends AnyCluster {
   }
 }
 
-/** Where each member answers HTTP, if the cluster was started with `--http`. */
+/** Returns each member's HTTP address, if the cluster was started with `--http`. */
 export async function httpAddresses(cluster: ServedCluster): Promise<string[]> {
   const lines = cluster.members.map(({ server }) => server.child.line(/^http /, DEADLINE_MS));
   return (await Promise.all(lines)).map(line => line.slice('http '.length));
@@ -368,7 +368,7 @@ export async function httpAddresses(cluster: ServedCluster): Promise<string[]> {
 
 // --- A load -------------------------------------------------------------------------------------------------------
 
-/** Writers that number what they write, and know what they were told of each number. */
+/** Writers that number their writes, and record the reported outcome of each. */
 export class NumberedWrites {
   readonly #client: Client;
   readonly #acknowledged: string[] = [];
@@ -393,7 +393,7 @@ export class NumberedWrites {
         await client.exec('CREATE TABLE IF NOT EXISTS written (number TEXT, payload TEXT)');
         isThere = true;
       } catch (error) {
-        // A busy machine may elect another leader just now.
+        // On a busy machine, the leader may change at this point.
         if (!(error instanceof DqliteError) || error.committed !== 'unknown') throw error;
       }
     }
@@ -408,7 +408,7 @@ export class NumberedWrites {
     return this.#doubtful.length;
   }
 
-  /** Resolves when so many more writes are acknowledged. */
+  /** Resolves when this many more writes are acknowledged. */
   more(count: number): Promise<void> {
     const wanted = this.acknowledged + count;
     return until(() => this.acknowledged >= wanted, `${count} more writes`, DEADLINE_MS);
@@ -419,7 +419,7 @@ export class NumberedWrites {
     await this.#finished;
   }
 
-  /** What was acknowledged is there once, what had no effect is not, what is in doubt is there once or not. */
+  /** Checks that acknowledged writes exist exactly once, rejected ones do not exist, and in-doubt ones exist at most once. */
   async verify(): Promise<void> {
     const rows = await this.#client.sql<{ number: string }>`SELECT number FROM written`;
     const found = new Map<string, number>();

@@ -1,4 +1,4 @@
-/** Databases as their users see them: filling them in stages, and reading all of it, from any dqlite node. */
+/** Fills databases in stages and reads their full content, as a client of any dqlite node. */
 
 import assert from 'node:assert/strict';
 import { forkInstantly } from '../../../src/recovery/index.ts';
@@ -16,7 +16,7 @@ export interface Content {
 
 const PRAGMAS = ['user_version', 'application_id', 'auto_vacuum', 'page_size'];
 
-/** Reads a database to the last value, and checks its integrity. */
+/** Reads a whole database, and checks its integrity. */
 export async function readContent(address: string, database: string): Promise<Content> {
   const client = await Connection.open(address, database);
   assert.deepEqual(await client.values('PRAGMA integrity_check'), [['ok']], `${database} is whole`);

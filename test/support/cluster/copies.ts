@@ -6,13 +6,13 @@ import path from 'node:path';
 import { C_DIRECTORIES } from '../paths.ts';
 import { temporaryDirectory, type Scope } from '../temporary.ts';
 
-/** A copy of a fixture: a folder, or what is in an archive. */
+/** Copies a fixture, which is a directory or the content of an archive. */
 export function copyOf(scope: Scope, fixture: string): string {
   const copy = temporaryDirectory(scope);
   if (fixture.endsWith('.tar.gz')) {
     execFileSync('tar', ['-xzf', path.join(C_DIRECTORIES, fixture), '-C', copy]);
     const [only, ...others] = readdirSync(copy);
-    // Some archives hold one folder, some the files.
+    // Some archives contain one directory, and others contain the files directly.
     return others.length === 0 ? path.join(copy, only!) : copy;
   }
   cpSync(path.join(C_DIRECTORIES, fixture), copy, { recursive: true });

@@ -1,4 +1,4 @@
-/** A cluster as the documentation has it: each node has one command, with the same `--join` list, for every start. */
+/** A cluster set up as documented: each node always starts with the same command, and all have the same `--join` list. */
 
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
@@ -50,7 +50,7 @@ export class JoiningNode {
     await this.child.end(DEADLINE_MS);
   }
 
-  /** The disk is lost with the process. */
+  /** Kills the process and erases its disk. */
   async wipe(): Promise<void> {
     await this.kill();
     rmSync(this.directory, { recursive: true });
@@ -58,11 +58,11 @@ export class JoiningNode {
 }
 
 interface JoiningOptions {
-  /** The commands of the nodes say `--id 1`, `--id 2` and so on. */
+  /** The nodes start with `--id 1`, `--id 2` and so on. */
   readonly hasIds?: boolean;
-  /** Further options of all nodes. */
+  /** Additional options for all nodes. */
   readonly args?: readonly string[];
-  /** What others dial instead of the first node, and where that node listens. */
+  /** The first node's advertised address, and its bind address. */
   readonly firstAddress?: string;
   readonly firstBind?: string;
 }
@@ -82,7 +82,7 @@ export class JoiningCluster {
     });
   }
 
-  /** Starts that many nodes, which wait to be founded. */
+  /** Starts this many nodes, which wait to be bootstrapped. */
   static async start(scope: Scope, count: number, options: JoiningOptions = {}): Promise<JoiningCluster> {
     const addresses = options.firstAddress === undefined ? [] : [options.firstAddress];
     while (addresses.length < count) addresses.push(`127.0.0.1:${await freePort()}`);
@@ -91,7 +91,7 @@ export class JoiningCluster {
     return cluster;
   }
 
-  /** Starts that many nodes, and founds their cluster. */
+  /** Starts this many nodes, and bootstraps their cluster. */
   static async found(scope: Scope, count: number, options: JoiningOptions = {}): Promise<JoiningCluster> {
     const cluster = await JoiningCluster.start(scope, count, options);
     const { code, stderr } = await dqliteNode(scope, 'found', '-s', cluster.addresses[0]!);
@@ -111,7 +111,7 @@ export class JoiningCluster {
     return this.members(isSo, `${count} voters`);
   }
 
-  /** Waits until the members are like this. */
+  /** Waits until the members satisfy a condition. */
   async members(isSo: (servers: readonly Server[]) => boolean, what: string): Promise<readonly Server[]> {
     let servers: readonly Server[] = [];
     try {
@@ -122,7 +122,7 @@ export class JoiningCluster {
     return servers;
   }
 
-  /** Waits until a node is a member, and has a role, by its own account. */
+  /** Waits until a node reports that it is a member and has a role. */
   async joined(node: JoiningNode): Promise<void> {
     try {
       await node.child.line(/this node belongs to the cluster/, DEADLINE_MS);

@@ -1,4 +1,4 @@
-/** A cluster whose members are nodes of ours and C nodes, each a process of its own. */
+/** A cluster of our nodes and C nodes, each in a separate process. */
 
 import assert from 'node:assert/strict';
 import { mkdtempSync, writeFileSync } from 'node:fs';
@@ -15,7 +15,7 @@ import { until } from '../wait.ts';
 
 export type Kind = 'c' | 'ours';
 
-/** The timing is that of the C nodes: an election comes 3 to 6 seconds after silence, and may come to nothing. */
+/** With the C nodes' timing, an election starts after 3 to 6 seconds of silence, and may fail. */
 const ELECTION_MS = 30_000;
 const CATCH_UP_MS = 20_000;
 const CRASH_MS = 5000;
@@ -37,7 +37,7 @@ export class Member {
     this.address = address;
   }
 
-  /** The log of this process, for messages of failures. */
+  /** The log of this process, for failure messages. */
   get said(): string {
     const { stdout, stderr, process } = this.process.child;
     const { exitCode, signalCode } = process;
@@ -50,7 +50,7 @@ export class MixedCluster {
   readonly members: Member[] = [];
   readonly base: string;
   readonly #scope: Scope;
-  /** Options of nodes of ours. */
+  /** Options for our nodes. */
   readonly #args: readonly string[];
   #nextId = FIRST_ID;
 
@@ -60,7 +60,7 @@ export class MixedCluster {
     this.base = temporaryDirectory(scope);
   }
 
-  /** A cluster of these kinds, all of them voters; the first one has founded it and leads. */
+  /** Starts a cluster with voters of these kinds. The first bootstraps it and is the leader. */
   static async start(scope: Scope, kinds: readonly Kind[], args: readonly string[] = []): Promise<MixedCluster> {
     const cluster = new MixedCluster(scope, args);
     for (const kind of kinds) await cluster.join(kind);
@@ -75,7 +75,7 @@ export class MixedCluster {
     return administer({ servers: this.addresses, acquireTimeoutMs: ELECTION_MS });
   }
 
-  /** Starts a node and makes it a voter of the cluster, or the founder of one. */
+  /** Starts a node, which joins the cluster as a voter or bootstraps it. */
   async join(kind: Kind, at?: string): Promise<Member> {
     const address = at ?? (await freeAddress());
     const { base, members, addresses } = this;
@@ -99,13 +99,13 @@ export class MixedCluster {
     return member;
   }
 
-  /** Starts a node of ours in the folder of an address. */
+  /** Starts one of our nodes in the data directory for an address. */
   private serve(id: bigint, address: string, bind: string = address): Promise<ServedNode> {
     const directory = dataFolder(this.base, address);
     return serve(this.#scope, { directory, id, address, bind, args: this.#args });
   }
 
-  /** Founds the cluster with a node of ours that all others, and clients, reach through a proxy. */
+  /** Bootstraps the cluster with one of our nodes, which other nodes and clients reach through a proxy. */
   async foundBehindProxy(): Promise<{ readonly member: Member; readonly proxy: StoppableProxy }> {
     const address = await freeAddress();
     const bind = await freeAddress();
@@ -115,7 +115,7 @@ export class MixedCluster {
     return { member, proxy };
   }
 
-  /** Waits until a server is a voter, in the eyes of the leader. */
+  /** Waits until the leader reports a server as a voter. */
   async isVoter(address: string): Promise<void> {
     await this.eventually(`${address} is a voter`, async () => (await this.#roleOf(address)) === 'voter');
   }
@@ -124,7 +124,7 @@ export class MixedCluster {
     return (await this.admin.servers()).find(server => server.address === address)?.role;
   }
 
-  /** A C node stays a spare in a cluster of two, and otherwise makes itself a voter while it is asked to be one. */
+  /** A C node stays a spare in a cluster of two. In a larger one, it promotes itself, which races with this request. */
   async #promote(address: string): Promise<void> {
     await this.eventually(`${address} becomes a voter`, async () => {
       const server = (await this.admin.servers()).find(one => one.address === address);
@@ -134,7 +134,7 @@ export class MixedCluster {
     });
   }
 
-  /** Waits for what comes with time, also through elections. */
+  /** Waits for a condition, even across elections. */
   async eventually(what: string, isSo: () => Promise<boolean>, deadlineMs: number = ELECTION_MS): Promise<void> {
     let last: unknown;
     try {
@@ -178,7 +178,7 @@ export class MixedCluster {
     return server.id;
   }
 
-  /** Hands the leadership to a member. */
+  /** Transfers leadership to a member. */
   async transfer(member: Member): Promise<void> {
     try {
       await this.admin.transfer(await this.idOf(member));
@@ -189,14 +189,14 @@ export class MixedCluster {
   }
 
   /**
-   * Makes another member the leader, by transfer or, if it comes to that, by an election: now and then Debian's node
-   * dies of a segmentation fault when it hands over under load, also to another of its kind.
+   * Makes another member the leader, by transfer or, failing that, by election. Debian's node sometimes segfaults when it
+   * transfers leadership under load, even to another C node.
    */
   async handOver(from: Member, to: Member): Promise<void> {
     try {
       await this.admin.transfer(await this.idOf(to));
     } catch (error) {
-      // The connection is lost a little before the end of the process is known.
+      // The connection is lost shortly before the process exit is reported.
       const isLost = error instanceof DqliteError && error.code === 'CONNECTION';
       if (from.kind !== 'c' || !isLost) throw error;
       const { signal } = await from.process.child.end(CRASH_MS);
@@ -215,20 +215,20 @@ export class MixedCluster {
     await this.kill(member);
   }
 
-  /** Ends a process as a power failure would. Its member stays in the configuration. */
+  /** Kills a process abruptly, as in a power failure. Its member stays in the configuration. */
   async kill(member: Member): Promise<void> {
     await member.process.kill();
     this.members.splice(this.members.indexOf(member), 1);
   }
 
-  /** Kills a node of ours and starts it again. */
+  /** Kills and restarts one of our nodes. */
   async restart(member: Member): Promise<void> {
     const id = await this.idOf(member);
     await member.process.kill();
     member.process = await this.serve(id, member.address);
   }
 
-  /** Ends a member's process and lets the other kind of node go on with its directory. */
+  /** Stops a member's process, and starts the other implementation on its directory. */
   async exchange(member: Member): Promise<Member> {
     const servers = await this.admin.servers();
     const self = servers.find(({ address }) => address === member.address)!;
@@ -252,14 +252,14 @@ export class MixedCluster {
     return successor;
   }
 
-  /** A client that looks for the leader among the members of this moment. */
+  /** Returns a client that searches for the leader among the current members. */
   async client(database: string, servers: readonly string[] = this.addresses): Promise<Client> {
     const db = await connect({ servers, database, acquireTimeoutMs: ELECTION_MS });
     this.#scope.after(() => db.close({ timeoutMs: 100 }));
     return db;
   }
 
-  /** Waits until all members hold the same rows, and gives them as SQL. */
+  /** Waits until all members have the same rows, and returns them as SQL. */
   async sameEverywhere(database: string): Promise<string> {
     const texts = new Map<string, string>();
     try {

@@ -1,6 +1,6 @@
 /**
- * A real node of one voter in this process: its own directory, a free port, and a view of its inside that no client
- * has. Whoever starts one says when it ends (`t.after`, `after`); then it must be quiet: nothing of a client is left.
+ * A real single-voter node in this process, with its own directory, a free port, and access to its internals. The caller closes
+ * it (`t.after`, `after`), and no client state may remain at that point.
  */
 
 import assert from 'node:assert/strict';
@@ -20,7 +20,7 @@ import { Connection, type ConnectOptions } from '../client/connection.ts';
 import { TestHost } from '../faults/host.ts';
 import { until, within } from '../wait.ts';
 
-/** What C dqlite's examples were captured from, so that answers are byte-identical. */
+/** The id of the node that C dqlite's examples were captured from, so that responses are byte-identical. */
 export const NODE_ID = 0x2dc171858c3155ben;
 export const NODE_ADDRESS = '127.0.0.1:19001';
 
@@ -90,7 +90,7 @@ export class TestNode {
     const log: LogRecord[] = [];
     const create = Engine.create;
     let engine: Engine | undefined;
-    // The node keeps its engine to itself; it is caught while it is made.
+    // The node's engine is private, so this captures it at creation.
     Engine.create = async (...list) => {
       Engine.create = create;
       engine = await create.apply(Engine, list);
@@ -113,21 +113,21 @@ export class TestNode {
     return this.node.boundAddress;
   }
 
-  /** A connection that has said which protocol it speaks. */
+  /** Returns a connection that has sent the protocol version. */
   async raw(options?: ConnectOptions): Promise<Connection> {
     const connection = await Connection.connect(this.address, options);
     this.#connections.push(connection);
     return connection;
   }
 
-  /** A connection with a database. */
+  /** Returns a connection with an open database. */
   async connect(database: string, options?: ConnectOptions): Promise<Connection> {
     const connection = await this.raw(options);
     await connection.open(database);
     return connection;
   }
 
-  /** Several of them. */
+  /** Returns several such connections. */
   async connectMany(database: string, count: number): Promise<Connection[]> {
     const connections: Connection[] = [];
     for (let i = 0; i < count; i++) connections.push(await this.connect(database));
@@ -140,12 +140,12 @@ export class TestNode {
     return database;
   }
 
-  /** Waits until the node has noticed that clients are gone. */
+  /** Waits until the node has detected that clients have disconnected. */
   connectionCount(count: number, deadlineMs?: number): Promise<void> {
     return until(() => this.node.metrics().connections === count, `${count} connections`, deadlineMs);
   }
 
-  /** Waits until so many writes wait for the lock of a database. */
+  /** Waits until this many writes are queued for a database's lock. */
   queued(name: string, count: number): Promise<void> {
     return until(() => this.database(name).lock.waiting === count, `${count} queued writes`);
   }
@@ -154,7 +154,7 @@ export class TestNode {
     return this.log.filter(({ level }) => level === 'error' || level === 'fatal');
   }
 
-  /** All clients leave; nothing of them may be left. */
+  /** Disconnects all clients, and checks that they leave no state behind. */
   async quiet(): Promise<void> {
     this.host.files.release();
     for (const connection of this.#connections) connection.close();
@@ -163,7 +163,7 @@ export class TestNode {
     const { engine } = this;
     for (const { store, key } of engine.databases.values()) {
       await until(() => store.newest === store.committed, `all of ${key} committed`);
-      // A snapshot may be on its way: it reads an old version.
+      // A snapshot in progress may still be reading an old version.
       await until(() => !store.hasImagesToRecycle && store.retainedImages === 0, `old versions of ${key} recycled`);
     }
     for (const { key, lock, sessions } of engine.databases.values()) {
@@ -180,7 +180,7 @@ export class TestNode {
     assert.equal(sqlite.vfs.internalError, undefined, 'no callback failed');
   }
 
-  /** Ends the node, which must have been quiet and well. */
+  /** Stops the node, which must be idle and healthy. */
   async close(): Promise<void> {
     try {
       await this.quiet();
@@ -191,7 +191,7 @@ export class TestNode {
     if (!this.#expectErrors) assert.deepEqual(this.errors(), []);
   }
 
-  /** Ends the node as it is and starts another one on its directory. */
+  /** Stops the node in its current state, and starts another on its directory. */
   async restart(options: StartOptions = {}): Promise<TestNode> {
     await this.quiet();
     await within(this.node.close(), 'the end of the node');
@@ -208,7 +208,7 @@ function recorder(log: LogRecord[]): Logger {
   return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error'), fatal: at('fatal') };
 }
 
-/** The next step of any statement fails as a trap in WebAssembly does. */
+/** Makes the next step of any statement fail like a WebAssembly trap. */
 export function breakSqlite({ engine }: TestNode): void {
   const { sqlite } = engine;
   const trap = new Error('unreachable');

@@ -1,4 +1,4 @@
-/** The real dqlite, as Debian packages it: a C node, and the shell. */
+/** C dqlite as Debian packages it: a C node and the shell. */
 
 import assert from 'node:assert/strict';
 import { accessSync, constants, mkdirSync } from 'node:fs';
@@ -11,13 +11,13 @@ import { freePort } from '../ports.ts';
 import type { Scope } from '../temporary.ts';
 import { Connection } from '../client/connection.ts';
 
-/** The id of a node that founds a cluster by itself. */
+/** The id of a node that bootstraps a cluster by itself. */
 export const FOUNDER_ID = 0x2dc171858c3155ben;
 
 const START_MS = 15_000;
 const STOP_MS = 20_000;
 
-/** Throws unless all programs are installed: a suite that is run to meet them must not pass without. */
+/** Throws unless all programs are installed, so that a suite that tests against them cannot pass without them. */
 export function needPrograms(...programs: readonly string[]): void {
   const folders = (process.env['PATH'] ?? '').split(path.delimiter);
   const isInstalled = (program: string): boolean =>
@@ -43,7 +43,7 @@ export async function compileCNode(scope: Scope, directory: string): Promise<str
   return program;
 }
 
-/** The folder below `base` in which the demo's node of an address keeps its data. */
+/** Returns the data directory, below `base`, of the demo node with this address. */
 export function dataFolder(base: string, address: string): string {
   const folder = path.join(base, address);
   mkdirSync(folder, { recursive: true });
@@ -68,14 +68,14 @@ export class CNode {
     const api = `127.0.0.1:${await freePort()}`;
     const child = new Child(scope, 'dqlite-demo', ['--api', api, '--db', address, '--dir', base]);
     const node = new CNode(child, address, api);
-    // Its HTTP server comes last: only then does it know what to do with a signal.
+    // Its HTTP server starts last, and only then does it handle signals.
     await node.#until(async () => (await node.#leads()) && (await answers(api)), 'leads');
     return node;
   }
 
   /**
-   * Starts one that belongs to a cluster, or is to join it: it adds itself, and makes itself a voter as long as there
-   * are fewer than three. Waits until it has found the leader.
+   * Starts a node that belongs to a cluster or joins it. The node adds itself, and promotes itself if there are fewer than
+   * three voters. Waits until it has found the leader.
    */
   static async join(scope: Scope, base: string, address: string, cluster: readonly string[] = []): Promise<CNode> {
     const api = `127.0.0.1:${await freePort()}`;
@@ -124,7 +124,7 @@ export class CNode {
   }
 }
 
-/** Whether an HTTP server answers, whatever. */
+/** Whether an HTTP server responds, with any status. */
 function answers(address: string): Promise<boolean> {
   return new Promise(resolve => {
     http

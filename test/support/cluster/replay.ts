@@ -1,4 +1,4 @@
-/** A data directory without a node: the databases come out as files that any SQLite opens. */
+/** Exports the databases of a data directory as plain SQLite files, without a node. */
 
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
@@ -8,7 +8,10 @@ import { nodeHost, silentLogger } from '../../../src/base/host/index.ts';
 import { Log } from '../../../src/core/log/index.ts';
 import { replay as replayLog } from '../../../src/recovery/index.ts';
 
-/** Writes each database of a directory into `target`, under its name. Gives the names. The directory is opened as a start does. */
+/**
+ * Writes each database of a directory into `target` under its name, and returns the names. Opens the directory as a starting
+ * node does.
+ */
 export async function replay(directory: string, target: string): Promise<string[]> {
   const host = nodeHost();
   const log = await Log.open({ ...host, directory, logger: silentLogger });

@@ -9,7 +9,7 @@ import { ROOT } from '../paths.ts';
 import type { Scope } from '../temporary.ts';
 import { until } from '../wait.ts';
 
-/** Takes the place of the command line's `main.js`, for `serve` only. */
+/** Replaces the CLI's `main.js`, for `serve` only. */
 export const PAGED_MAIN: string = path.join(ROOT, 'dist/test/support/cluster/paged-node.js');
 
 const DEADLINE_MS = 60_000;

@@ -1,4 +1,4 @@
-/** A node of ours in a child process, started by the real command line. */
+/** One of our nodes in a child process, started by the real CLI. */
 
 import { existsSync } from 'node:fs';
 import path from 'node:path';
@@ -10,7 +10,7 @@ import type { Scope } from '../temporary.ts';
 export interface ServeOptions extends ChildOptions {
   readonly directory: string;
   readonly id?: bigint;
-  /** What the directory knows the node as. Tests that dial the bound address need none. */
+  /** The node's address as stored in its directory. Tests that dial the bound address can omit it. */
   readonly address?: string;
   /** Default: any port of 127.0.0.1, unless `address` is given. */
   readonly bind?: string;
@@ -36,14 +36,14 @@ export class ServedNode {
     return Number(this.address.slice(this.address.lastIndexOf(':') + 1));
   }
 
-  /** Ends it with a signal. Fails unless it ends as a stopped node does, with code 0. */
+  /** Stops it with a signal. Fails unless it exits cleanly with code 0. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     this.child.signal(signal);
     const { code, signal: by } = await this.child.end();
     if (code !== 0) throw new Error(`the node ended with ${code ?? by} after ${signal}:\n${this.child.stderr}`);
   }
 
-  /** Ends it as a power failure of the process would: kill -9. */
+  /** Kills it abruptly with kill -9. */
   async kill(): Promise<Exit> {
     this.child.signal('SIGKILL');
     return this.child.end();
@@ -56,7 +56,7 @@ export function isFirstStart(id: bigint, directory: string): boolean {
   return !isUsed && !FOUNDER_IDS.includes(id);
 }
 
-/** What `dqlite-node` is given. */
+/** Returns the arguments for `dqlite-node`. */
 export function serveArguments({ id = 1n, address, bind, directory, args = [] }: ServeOptions): string[] {
   const listen = bind ?? (address === undefined ? '127.0.0.1:0' : undefined);
   return [
@@ -75,12 +75,12 @@ export async function serve(scope: Scope, options: ServeOptions): Promise<Served
   return new ServedNode(child, line.slice('ready '.length), performance.now() - startMs);
 }
 
-/** Starts a node that is expected to end by itself. */
+/** Starts a node that is expected to exit by itself. */
 export function serveAndFail(scope: Scope, options: ServeOptions): Promise<Finished> {
   return run(scope, process.execPath, [MAIN, ...serveArguments(options)], options);
 }
 
-/** Runs the command line to its end. */
+/** Runs the CLI to completion. */
 export function dqliteNode(scope: Scope, ...args: string[]): Promise<Finished> {
   return run(scope, process.execPath, [MAIN, ...args]);
 }

@@ -1,15 +1,15 @@
-/** A client that writes row after row through whatever happens to the cluster, and knows what was acknowledged. */
+/** A client that keeps writing rows through any cluster fault, and records which were acknowledged. */
 
 import assert from 'node:assert/strict';
 import { DqliteError, type Client } from '../../../src/client/index.ts';
 import { until } from '../wait.ts';
 
-/** Its rows are the numbers from 0 on, in a table of its own database. */
+/** Writes the numbers from 0 upward to a table in a separate database. */
 export class SteadyWriter {
   readonly acknowledged: number[] = [];
-  /** Whether it took effect is not known. */
+  /** Writes whose outcome is unknown. */
   readonly doubtful: Set<number> = new Set();
-  /** Refused, without effect. */
+  /** Writes that were rejected and had no effect. */
   readonly refused: Set<number> = new Set();
   readonly errors: string[] = [];
   /** The longest time between two acknowledgements. */
@@ -47,13 +47,13 @@ export class SteadyWriter {
     }
   }
 
-  /** Resolves when so many more rows are acknowledged. */
+  /** Resolves when this many more rows are acknowledged. */
   async more(count: number, deadlineMs: number = 30_000): Promise<void> {
     const target = this.acknowledged.length + count;
     await until(() => this.acknowledged.length >= target, `${count} more rows`, deadlineMs);
   }
 
-  /** Ends, and compares with what is there: everything that was acknowledged, nothing that was refused, nothing else. */
+  /** Stops, and checks that the table has every acknowledged row, no rejected row, and no unexpected row. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     await this.#finished;

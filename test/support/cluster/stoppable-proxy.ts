@@ -1,4 +1,4 @@
-/** Stands before a server: what others dial instead of it. What they send can be held back, as by a network that fails. */
+/** A proxy in front of a server. It can hold back incoming traffic, like a failing network. */
 
 import net from 'node:net';
 import type { Scope } from '../temporary.ts';
@@ -12,7 +12,7 @@ export class StoppableProxy {
     this.address = address;
   }
 
-  /** `target` may be any server of this machine, also one that is not there yet. */
+  /** `target` may be any local server, even one that has not started yet. */
   static async listen(scope: Scope, address: string, target: string): Promise<StoppableProxy> {
     const proxy = new StoppableProxy(address);
     const server = net.createServer({ noDelay: true }, socket => proxy.#accept(socket, target));
@@ -27,13 +27,13 @@ export class StoppableProxy {
     return proxy;
   }
 
-  /** Nothing reaches the server any more, until `release`. What it sends itself, on connections of its own, goes out. */
+  /** Blocks all traffic to the server until `release`. Connections that the server opens are not affected. */
   hold(): void {
     this.#isHolding = true;
     for (const socket of this.#connections) socket.pause();
   }
 
-  /** Ends all connections. What was held back is lost. */
+  /** Closes all connections, and discards the held data. */
   cut(): void {
     for (const socket of this.#connections) socket.destroy();
   }

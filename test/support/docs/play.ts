@@ -1,6 +1,6 @@
 /**
- * Plays guides from top to bottom: starts their nodes, runs their commands in a new folder, compiles their programs
- * against this package as others see it, and runs them. What they print must be what the guides say.
+ * Runs guides from top to bottom: starts their nodes, runs their commands in a new directory, compiles their programs against
+ * this package's public API, and runs them. The output must match the guides.
  */
 
 import assert from 'node:assert/strict';
@@ -16,16 +16,16 @@ import { commandsOf, type Block } from './readme.ts';
 import { temporaryDirectory } from '../temporary.ts';
 
 export interface Guide {
-  /** The folder for its programs, below `dist`. */
+  /** The directory for its programs, below `dist`. */
   readonly name: string;
   readonly blocks: readonly Block[];
   /** Programs that cannot run in a test. */
   readonly onlyCompiled?: readonly Block[];
-  /** The server of programs that use `db` without making it: the guide says once that this is meant. */
+  /** The server for programs that use `db` without creating it. The guide states this convention once. */
   readonly server: string;
   /** Files that the guide assumes, by their relative paths. */
   readonly files?: Readonly<Record<string, string>>;
-  /** What is printed now in place of a text of the guide. */
+  /** The current output that replaces a text in the guide. */
   readonly corrections?: Readonly<Record<string, string>>;
 }
 
@@ -44,7 +44,7 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
   const corrected = (text: string): string =>
     Object.entries(corrections).reduce((all, [from, to]) => all.replaceAll(from, to), text);
   let printed = '';
-  /** Those that wait for their cluster. */
+  /** Nodes that are waiting for their cluster. */
   const joining: Child[] = [];
   for (const block of blocks) {
     const { where } = block;
@@ -83,7 +83,7 @@ export async function play(t: TestContext, guide: Guide): Promise<void> {
   }
 }
 
-/** Other programs may use the ports in the guides, so free ones take their place. */
+/** Other programs may use the ports in the guides, so they are replaced with free ones. */
 async function portMap({ blocks, server }: Guide): Promise<(text: string) => string> {
   const ports = new Map<string, number>();
   const texts = [server, ...blocks.map(({ text }) => text)].join('\n');
@@ -99,7 +99,7 @@ function completed(text: string, server: string): string {
   return `import { connect } from 'dqlite-node/client'; ${opening} ${text}\nawait db.close();\n`;
 }
 
-/** Inside `dist`, so that the package's name means the package. Fails with what the compiler says. */
+/** Compiles inside `dist`, so that the package name resolves to this package. Fails with the compiler's output. */
 async function compile(
   t: TestContext,
   { name, blocks, onlyCompiled = [], server }: Guide,
@@ -115,8 +115,8 @@ async function compile(
     compiled.set(block, path.join(folder, `${file}.js`));
   }
   assert.ok(compiled.size > 5, `${compiled.size} programs were found`);
-  // What a project has that says nothing about libraries; the package's own declarations are checked too.
-  // Drizzle's declarations have errors. Those of this package are checked in test/stress/package.test.ts.
+  // Uses the default libraries. Declarations are not checked, because Drizzle's have errors. test/stress/package.test.ts checks
+  // those of this package.
   const skipLibCheck = true;
   const compilerOptions = { target: 'es2022', module: 'nodenext', types: [], strict: true, rootDir: '.', skipLibCheck };
   writeFileSync(path.join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, include: ['*.ts'] }));

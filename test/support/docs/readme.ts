@@ -1,4 +1,4 @@
-/** The pieces of the guides: fenced blocks with their languages, and the words of command lines. */
+/** Parses guides into fenced blocks with their languages, and command lines into words. */
 
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -8,8 +8,8 @@ export interface Block {
   /** The document and the first line of its content, such as `README.md:12`. */
   readonly where: string;
   /**
-   * `ts` is compiled and run, `sh` run, `text` what the `sh` before it prints. `console` is for commands that cannot
-   * run in a test, or never end: only their words are checked.
+   * `ts` is compiled and run, `sh` is run, and `text` is the output of the preceding `sh`. `console` is for commands that
+   * cannot run in a test or never exit: only their words are checked.
    */
   readonly language: string;
   readonly text: string;
@@ -25,7 +25,7 @@ export function blocksOf(document: string, root: string = ROOT): Block[] {
   }));
 }
 
-/** The commands of a block, each as its words; `&&` is between two. Quotes are those of a POSIX shell. */
+/** Returns the commands of a block, each split into words. `&&` separates commands, and quoting follows the POSIX shell. */
 export function commandsOf({ text }: Block): string[][] {
   return text
     .trim()

@@ -48,7 +48,7 @@ export class Runbook {
     for (const [, name, value] of definitions!.text.matchAll(DEFINITION)) this.variables[name!] = this.local(value!);
   }
 
-  /** The places of the blocks that were not played. */
+  /** The locations of the blocks that have not been run. */
   get remaining(): string[] {
     return this.#blocks.map(({ where }) => where);
   }
@@ -62,8 +62,8 @@ export class Runbook {
   }
 
   /**
-   * Plays the next block, which must contain `expected`, and compares its output with the `text` block after it.
-   * Returns the output of all its commands.
+   * Runs the next block, which must contain `expected`, and compares its output with the `text` block after it. Returns the
+   * output of all its commands.
    */
   async play(expected: string, exitCode = 0): Promise<string> {
     const { where, text } = this.#blocks.shift()!;
@@ -99,7 +99,7 @@ export class Runbook {
     return this.serve(this.#nodes.get(directory)!.command);
   }
 
-  /** Ends the nodes of these directories, by default all. Returns what each one has logged. */
+  /** Stops the nodes of these directories, by default all. Returns the log of each. */
   async stop(signal: NodeJS.Signals, directories: readonly string[] = [...this.#nodes.keys()]): Promise<string[]> {
     const children = directories.map(directory => this.#nodes.get(directory)!.child);
     for (const child of children) child.signal(signal);

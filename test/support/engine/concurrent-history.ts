@@ -59,7 +59,7 @@ const MAKERS: readonly Maker[] = [
 /** These change the database outside of concurrent transactions. */
 const ALONE: readonly number[] = [0, 1, 2, 3, 4, 5, 6, 7, 17];
 
-/** At the COMMIT, or when a statement before it has needed the lock. */
+/** Reported at COMMIT, or by an earlier statement that needed the lock. */
 const CONFLICT: ReadonlySet<number> = new Set([517, 516]);
 const NEEDS_LOCK = /^(?:CREATE|PRAGMA)/;
 
@@ -70,11 +70,11 @@ interface Answered extends Step {
 class Player {
   readonly client: EngineClient;
   readonly random: SeededRandom;
-  /** Of the reference: this client's counters. */
+  /** This client's counters in the reference. */
   counters: ClientCounters = { lastInsertId: 0n, changes: 0, totalChanges: 0 };
   steps: Answered[] = [];
   isOpen = false;
-  /** Of the reference: reads the version on which the open transaction has begun. */
+  /** A reference connection that reads the version on which the open transaction began. */
   readonly snapshot: SqlConnection;
 
   constructor(client: EngineClient, seed: number, snapshot: SqlConnection) {
@@ -83,7 +83,7 @@ class Player {
     this.snapshot = snapshot;
   }
 
-  /** The next statement: all answers so far decide. */
+  /** Returns the next statement, which depends on all responses so far. */
   next(): Step {
     let hash = this.random.uint32();
     for (const { outcome } of this.steps)
@@ -115,7 +115,7 @@ export class ConcurrentHistory {
     run(this.#serial, SCHEMA);
   }
 
-  /** Plays transactions until `count` have ended. Rejects with what differs. */
+  /** Runs transactions until `count` have ended. Rejects on a mismatch. */
   static async play(seed: number, count: number): Promise<Counts> {
     const history = new ConcurrentHistory(await EngineWorld.create(), await World.create());
     try {
@@ -172,7 +172,7 @@ export class ConcurrentHistory {
     return !NEEDS_LOCK.test(step.sql);
   }
 
-  /** Returns whether the client can go on: after a conflict another one takes its place. */
+  /** Returns whether the client can continue. After a conflict, another client replaces it. */
   #commit(player: Player): boolean {
     try {
       return this.#commitAndCompare(player);
@@ -191,7 +191,7 @@ export class ConcurrentHistory {
     }
     this.counts.committed++;
     const steps = [exec('BEGIN'), ...player.steps, { ...exec('COMMIT'), outcome }];
-    // A transaction that has only read happened when it began. Other statements may have failed to compile.
+    // A read-only transaction is serialized at its start. Other statements may have failed to compile.
     const isRead = player.steps.every(
       ({ sql, outcome: answer }) =>
         /^(?:SELECT|SAVEPOINT|RELEASE|ROLLBACK)/.test(sql) || (answer.kind === 'failure' && answer.code === 1),
@@ -203,7 +203,7 @@ export class ConcurrentHistory {
     return false;
   }
 
-  /** Returns whether the client can go on. A row that was not inserted after all has left its rowid in the counters. */
+  /** Returns whether the client can continue. A rolled-back insert leaves its rowid in the counters. */
   #alone(player: Player): boolean {
     const step = MAKERS[player.random.pick(ALONE)]!(player.random);
     const outcome = this.#ask(player, step);
@@ -213,7 +213,7 @@ export class ConcurrentHistory {
     return outcome.kind !== 'failure';
   }
 
-  /** Runs on the plain connection what the client has run, and compares the answers. */
+  /** Replays the client's statements on the plain connection, and compares the results. */
   #repeat(player: Player, steps: readonly (Step | Answered)[], serial: SqlConnection = this.#serial): void {
     serial.loadCounters(player.counters);
     for (const step of steps) {

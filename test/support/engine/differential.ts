@@ -1,7 +1,7 @@
 /**
- * The same random statements on a node of ours, by way of the protocol, and in Debian's `sqlite3` program: each must
- * have the same rows, the same error, the same changes() and last_insert_rowid(), and in the end the databases are
- * the same. The versions differ (3.54.1 here, 3.40.1 there): what differs rightly is in `KNOWN`, with the reason.
+ * Runs the same random statements on our node, over the wire protocol, and in Debian's `sqlite3` program. Rows, errors,
+ * changes(), last_insert_rowid() and the final databases must match. The SQLite versions differ (3.54.1 in the node, 3.40.1 in
+ * Debian), so `KNOWN` lists the legitimate differences with their reasons.
  */
 
 import { writeFileSync } from 'node:fs';
@@ -32,7 +32,7 @@ export interface Batch {
   readonly excused: readonly string[];
 }
 
-/** A difference between right answers. */
+/** A difference between two correct results. */
 interface Known {
   readonly why: string;
   readonly applies: (statement: string, ours: string, theirs: string, inTransaction: boolean) => boolean;
@@ -45,7 +45,7 @@ const KNOWN: readonly Known[] = [
       ours !== theirs && /\b(avg|sum|total)\(/.test(statement) && sameButForRounding(ours, theirs),
   },
   {
-    // Seen only later: by a read, or in the end.
+    // The difference shows only in a later read or in the final comparison.
     why: 'inside a transaction, SQLite keeps the rows before the one that a STRICT table refuses',
     applies: (_, ours, theirs, inTransaction) =>
       inTransaction && ours === theirs && ours.startsWith('error: cannot store '),
@@ -61,7 +61,7 @@ const KNOWN: readonly Known[] = [
 
 const REAL = /\breal -?[\d.]+(?:e[+-]?\d+)?/g;
 
-/** Whether two outputs are the same but for the last digits of reals. */
+/** Whether two outputs are equal except for the last digits of reals. */
 function sameButForRounding(one: string, other: string): boolean {
   if (one.replaceAll(REAL, 'real') !== other.replaceAll(REAL, 'real')) return false;
   const realsOf = (text: string): number[] => (text.match(REAL) ?? []).map(real => Number(real.slice('real '.length)));
@@ -70,7 +70,7 @@ function sameButForRounding(one: string, other: string): boolean {
 }
 
 const STATEMENTS = 120;
-/** After every so many batches' statements: a part of them is sent by PREPARE and EXEC or QUERY. */
+/** One in this many statements is sent with PREPARE and EXEC or QUERY. */
 const PREPARED_EVERY = 3;
 
 /** Runs the batch of a seed on both sides. `folder` is for files. */
@@ -108,7 +108,7 @@ export async function runBatch(scope: Scope, address: string, folder: string, se
       return done({ seed, position, statement: statement.literal, ours: ours[position]!, theirs });
     }
     excused.push(known.why);
-    // The databases may go different ways from here.
+    // The databases may diverge from here.
     return done(undefined);
   }
   const ownDump = await dumpOurs(scope, client, database, path.join(folder, database));
@@ -138,16 +138,16 @@ async function runOurs(client: Connection, statement: Statement, prepare: boolea
   }
 }
 
-/** An outcome in words that can be compared. */
+/** Formats an outcome for comparison. */
 function print(outcome: Outcome, { isQuery, isOrdered, sql }: Statement): string {
   const counters = `changes, last id: ${outcome.counters?.map(printValue).join(', ')}`;
   if (outcome.error !== undefined) return `error: ${outcome.error}\n${counters}`;
   if (!isQuery) return counters;
   let rows = outcome.rows.map(row => row.map(printValue).join(' | '));
-  // 3.40 returns what was given, 3.54 what was stored: an integer in a REAL column comes back as it went in there.
+  // 3.40 returns the input value and 3.54 the stored value, so in 3.40 an integer in a REAL column is returned as an integer.
   if (sql.includes(' RETURNING ')) rows = rows.map(row => row.replaceAll(/\breal (-?\d+)(?= \||$)/g, '$1'));
   if (!isOrdered) rows.sort();
-  // The program prints names only in front of rows.
+  // The program prints column names only if there are rows.
   return [...(rows.length === 0 ? [] : [outcome.columns.join(' | ')]), ...rows, counters].join('\n');
 }
 
@@ -157,7 +157,7 @@ function printValue(value: Value): string {
     case 'bigint':
       return String(value);
     case 'number':
-      // Stock SQLite prints no sign of a zero.
+      // Stock SQLite prints zero without a sign.
       return `real ${value === 0 ? 0 : value}`;
     case 'string':
       return JSON.stringify(value);
@@ -168,12 +168,12 @@ function printValue(value: Value): string {
   }
 }
 
-/** The text of the database as DUMP gives it, made by the same program. */
+/** Fetches the database with DUMP, and converts it to text with the same program. */
 async function dumpOurs(scope: Scope, client: Connection, database: string, file: string): Promise<string> {
   const answer = await client.call({ kind: 'dump', name: encodeUtf8(database) });
   if (answer.kind !== 'files') throw new Error(`${answer.kind} in answer to DUMP`);
   const bytes = answer.files[0]!.content.slice();
-  // Not in WAL mode: then the program needs no further files.
+  // Turn off WAL mode, so that the program needs no other files.
   bytes[18] = 1;
   bytes[19] = 1;
   writeFileSync(file, bytes);

@@ -1,7 +1,6 @@
 /**
- * An engine and its gateways between two things that a test holds in its hands: bytes of clients on the one side, a log
- * and a leadership on the other. No sockets, no disk, no time but what the test lets pass, so everything that a client
- * could be told has been told when `turn` returns.
+ * An engine and its gateways, with the test in control of both sides: the clients' bytes, and the log and leadership. There are
+ * no sockets or disks, and only the test advances time, so every possible response has been delivered when `turn` returns.
  */
 
 import assert from 'node:assert/strict';
@@ -34,7 +33,7 @@ import {
 import { SimulatedThreads } from '../../../src/base/simulation/index.ts';
 import { encoded, plain, requests, type Bound, type Plain } from '../client/connection.ts';
 
-/** Leadership was lost with what was proposed on its way. */
+/** Leadership was lost while a proposal was in flight. */
 const leadershipLost = (): SqlError => new SqlError(10_506, 'leadership lost');
 
 /** How long an append waits for more lock holders. */
@@ -43,7 +42,7 @@ export const HOLD_MS = 4;
 /** Time stands still until the test moves it. */
 class HeldClock implements Clock {
   nowMs = 1000;
-  /** Each look at the clock finds it so much later: everything seems to take long. */
+  /** Each read advances the clock by this much, so everything appears to be slow. */
   tickMs = 0;
   #deferred: (() => void)[] = [];
   readonly #timers = new Set<{ readonly dueMs: number; readonly callback: () => void }>();
@@ -66,7 +65,7 @@ class HeldClock implements Clock {
     this.#deferred.push(callback);
   }
 
-  /** Runs what was deferred, and what that defers. Gives whether there was anything. */
+  /** Runs deferred callbacks, including those that they defer. Returns whether there were any. */
   turn(): boolean {
     const deferred = this.#deferred;
     this.#deferred = [];
@@ -87,18 +86,18 @@ class HeldClock implements Clock {
   }
 }
 
-/** How a request was answered: by the last message of its answer. */
+/** The outcome of a request, according to the last message of its response. */
 export type Outcome =
   | { readonly kind: 'result'; readonly lastInsertId: bigint; readonly changes: number }
   | { readonly kind: 'rows'; readonly columns: readonly string[]; readonly rows: Plain[][] }
   | { readonly kind: 'failure'; readonly code: number; readonly message: string }
   | { readonly kind: 'other'; readonly name: string; readonly statement?: number };
 
-/** A connection: requests go in and answers come out as bytes. */
+/** A connection that exchanges requests and responses as bytes. */
 export class EngineClient {
   readonly #parser = new FrameParser(2 ** 30);
   readonly #gateway: Gateway;
-  /** Answers that were not taken, the oldest first. */
+  /** Unconsumed responses, oldest first. */
   readonly answers: Outcome[] = [];
   #rows: WireValue[][] = [];
   busy = false;
@@ -107,7 +106,7 @@ export class EngineClient {
   /** Bytes that the client has not read. */
   pendingBytes = 0;
 
-  /** `user`: the name under which the client has its rights. */
+  /** `user`: the name that determines the client's permissions. */
   constructor(node: GatewayNode, user: string) {
     this.#gateway = new Gateway(this, node, false, { user, peer: 'a test' });
   }
@@ -128,7 +127,7 @@ export class EngineClient {
     this.send(requests.querySql(sql, ...values));
   }
 
-  /** The one answer that has come. */
+  /** Consumes the only pending response. */
   take(): Outcome {
     assert.equal(this.answers.length, 1, 'one answer');
     return this.answers.shift()!;
@@ -144,7 +143,7 @@ export class EngineClient {
     this.#gateway.drained();
   }
 
-  /** The client sends no more. */
+  /** The client half-closes the connection. */
   end(): void {
     this.#gateway.ended();
   }
@@ -216,7 +215,7 @@ export function copySnapshot(from: EngineWorld, sink: SnapshotSink): void {
   snapshot.release();
 }
 
-/** A command on its way. */
+/** A proposed command that is not committed yet. */
 interface Proposed {
   readonly index: number;
   readonly data: Uint8Array;
@@ -232,12 +231,12 @@ export class EngineWorld implements Replicator {
   readonly proposed: Proposed[] = [];
   /** Commands that are committed. */
   readonly log: Uint8Array[] = [];
-  /** Whether leadership is known without asking; else `confirm` answers. */
+  /** Whether a lease confirms leadership. Otherwise the test must call `confirm`. */
   lease = true;
   canPropose = true;
-  /** What the last proposal said of those who were served since the one before. */
+  /** Whether, at the last proposal, all clients served since the previous one were waiting for its commit. */
   allClientsWait: boolean | undefined = undefined;
-  /** What was logged as an error. To be emptied by tests that cause some. */
+  /** Logged errors. Tests that cause errors must clear this. */
   readonly errors: string[];
   readonly #asked: ((leads: boolean) => void)[] = [];
   #lastIndex = 0;
@@ -283,14 +282,14 @@ export class EngineWorld implements Replicator {
     throw error;
   }
 
-  /** An engine that leads. */
+  /** Creates a leader engine. */
   static async create(options?: Partial<EngineOptions>): Promise<EngineWorld> {
     const world = await EngineWorld.following(options);
     world.lead();
     return world;
   }
 
-  /** An engine that leads, with all its runners. All reads run on them, unless `options` has another `maxFastMs`. */
+  /** Creates a leader engine with all its runners. All reads run on them, unless `options` sets `maxFastMs`. */
   static async withRunners(options?: Partial<EngineOptions>): Promise<EngineWorld> {
     const world = await EngineWorld.following({ ...options, maxFastMs: 0 }, undefined, true);
     world.lead();
@@ -302,7 +301,7 @@ export class EngineWorld implements Replicator {
     return world;
   }
 
-  /** An engine that leads, and runs all writes that can run on other threads there. */
+  /** Creates a leader engine that runs all eligible writes on other threads. */
   static async withWriters(options?: Partial<EngineOptions>): Promise<EngineWorld> {
     const world = await EngineWorld.withRunners({ maxFastMs: 10, maxFastWriteMs: 0, ...options });
     const client = world.connect('first');
@@ -312,7 +311,7 @@ export class EngineWorld implements Replicator {
     return world;
   }
 
-  /** `prepare`: is done with the engine before it is started. */
+  /** `prepare` is called with the engine before it starts. */
   static async following(
     options: Partial<EngineOptions> = {},
     prepare?: (engine: Engine) => Promise<void>,
@@ -375,7 +374,7 @@ export class EngineWorld implements Replicator {
     this.engine.startLeading();
   }
 
-  /** What was proposed may be lost or kept: here it is lost. */
+  /** Real proposals may be lost or kept. Here they are lost. */
   loseLeadership(): void {
     this.proposed.length = 0;
     this.engine.stopLeading(leadershipLost);
@@ -404,7 +403,7 @@ export class EngineWorld implements Replicator {
     return database;
   }
 
-  /** Lets everything happen that needs neither log nor time. */
+  /** Runs all pending work that needs neither the log nor time. */
   turn(): void {
     while (this.clock.turn());
   }
@@ -426,7 +425,7 @@ export class EngineWorld implements Replicator {
     }
   }
 
-  /** Applies what another engine has committed, from the first command that is not applied yet on. */
+  /** Applies another engine's committed commands, starting at the first unapplied one. */
   follow(leader: EngineWorld): void {
     for (const data of leader.log.slice(this.log.length)) this.apply(data);
   }
@@ -437,7 +436,7 @@ export class EngineWorld implements Replicator {
     this.log.push(data);
   }
 
-  /** Commits until there is nothing left to. */
+  /** Commits until nothing is pending. */
   settle(): void {
     for (;;) {
       this.turn();
@@ -453,7 +452,7 @@ export class EngineWorld implements Replicator {
     }
   }
 
-  /** Answers those who ask whether this node leads. Gives whether there were any. */
+  /** Resolves the pending leadership checks. Returns whether there were any. */
   confirm(leads: boolean): boolean {
     const asked = this.#asked.splice(0);
     for (const confirmed of asked) confirmed(leads);
@@ -461,7 +460,7 @@ export class EngineWorld implements Replicator {
     return asked.length > 0;
   }
 
-  /** Runs a text for one client, to its answer. */
+  /** Runs SQL for one client, and returns the response. */
   exec(client: EngineClient, sql: string, ...values: readonly Bound[]): Outcome {
     client.exec(sql, ...values);
     this.settle();
@@ -476,7 +475,7 @@ export class EngineWorld implements Replicator {
     return answer.rows;
   }
 
-  /** Ends the engine, which must be well. */
+  /** Closes the engine, which must be healthy. */
   close(): void {
     assert.deepEqual(this.errors, []);
     assert.equal(this.engine.sqlite.vfs.internalError, undefined, 'no callback failed');

@@ -1,4 +1,4 @@
-/** What `interleaving.ts` knows of a client and of its request, and how answers are compared. */
+/** The client and request state of `interleaving.ts`, and the comparison of responses. */
 
 import assert from 'node:assert/strict';
 import type { Session } from '../../../src/core/engine/index.ts';
@@ -7,7 +7,7 @@ import { utf8, type Row } from '../../../src/core/sqlite/sqlite.test.helpers.ts'
 import type { Plain } from '../client/connection.ts';
 import type { EngineClient, Outcome } from './engine-world.ts';
 
-/** A request: statements of a script, or one with rows. */
+/** A request: the statements of a script, or a single query. */
 export interface Operation {
   readonly isQuery: boolean;
   readonly statements: readonly string[];
@@ -15,16 +15,16 @@ export interface Operation {
   position: number;
   /** Compiled, waiting for the lock. */
   waiting: SqlStatement | undefined;
-  /** The oldest version of the reference that a read may be of. */
+  /** The oldest reference version that a read may see. */
   from: number;
-  /** The newest version that the answer stands on. */
+  /** The newest version that the response depends on. */
   mark: number;
   /** The first version that it has made, 0 if none. */
   own: number;
   outcome: Outcome | undefined;
   /** The version on which a client had been told that it holds the write lock, when this request was sent. */
   readonly locked: number;
-  /** A read outside of a transaction: judged when its answer is there. */
+  /** A read outside a transaction, which is checked when its response arrives. */
   isFree: boolean;
   /** It did not compile. */
   isUnknown: boolean;
@@ -34,7 +34,7 @@ export interface Operation {
 export interface Sent {
   readonly text: string;
   readonly values: readonly number[];
-  /** Of a prepared statement. */
+  /** The id of a prepared statement. */
   readonly id?: number;
 }
 
@@ -46,7 +46,7 @@ interface Prepared {
 export class Client {
   readonly number: number;
   real: EngineClient;
-  /** What the engine knows of it. */
+  /** Its session in the engine. */
   session: Session;
   /** Its connection on the reference. */
   plain: SqlConnection;
@@ -57,7 +57,7 @@ export class Client {
   counters: ClientCounters;
   /** The statements of its latest transaction, with its counters and the committed version when that began. */
   transaction: { readonly statements: string[]; readonly counters: ClientCounters; readonly from: number } | undefined;
-  /** By text. */
+  /** Keyed by SQL. */
   prepared: Map<string, Prepared> = new Map();
 
   constructor(number: number, real: EngineClient, session: Session, plain: SqlConnection) {
@@ -69,13 +69,13 @@ export class Client {
   }
 }
 
-/** The text with parameters as what they stand for. */
+/** Returns the SQL with its parameters replaced by their values. */
 export function withValues(text: string, values: readonly number[]): string {
   let position = 0;
   return text.replaceAll('?', () => String(values[position++]));
 }
 
-/** Reads of which nothing depends on the connection alone, so that any state may be the right one. */
+/** Whether this is a read that does not depend on connection state, so that any version may be the correct one. */
 export function isFree(sql: string): boolean {
   return /^(?:SELECT|PRAGMA|WITH)/.test(sql);
 }
@@ -101,7 +101,7 @@ function describeValue(value: Plain): string {
 export function describe(outcome: Outcome): string {
   switch (outcome.kind) {
     case 'failure':
-      // Whatever has aborted it.
+      // The cause of an abort is not compared.
       return outcome.code === 516 ? '516' : `failure ${outcome.code} ${outcome.message}`;
     case 'result':
       return `result ${outcome.lastInsertId} ${outcome.changes}`;
@@ -116,7 +116,7 @@ export function countersOf({ lastInsertId, changes, totalChanges }: SqlConnectio
   return { lastInsertId, changes, totalChanges };
 }
 
-/** In a transaction that has not looked at anything. */
+/** Whether the client is in a transaction that has not read anything. */
 export function isUnfixed({ plain }: Client): boolean {
   return !plain.autocommit && plain.file.pin === undefined;
 }

@@ -1,6 +1,6 @@
 /**
- * The same statements on plain SQLite connections, one for each client, one after the other: in the order of arrival,
- * but for those who wait for the write lock. Every transaction is a version that can be looked at later.
+ * Runs the same statements serially on plain SQLite connections, one per client. They run in arrival order, except those that
+ * wait for the write lock. Every transaction creates a version that can be read later.
  */
 
 import {
@@ -26,7 +26,7 @@ export class Reference {
   readonly #world: World;
   readonly #lock: () => Lock;
   readonly #note: (line: string) => void;
-  /** Who holds the write lock, and who waits for it. */
+  /** The holder of the write lock, and the clients that wait for it. */
   #owner: Client | undefined = undefined;
   readonly #queue: Client[] = [];
   /** The schema cookies at which the statements that wait were compiled. */
@@ -34,7 +34,7 @@ export class Reference {
   #granting = false;
   /** Its versions: some numbers are never used. */
   readonly #written = new Set<number>();
-  /** The version that statements look at, if not the newest. */
+  /** The version that statements read, if not the newest. */
   looksAt: number | undefined = undefined;
   failures = 0;
   queued = 0;
@@ -53,12 +53,12 @@ export class Reference {
     return this.#world.store;
   }
 
-  /** Whether a version can be looked at. */
+  /** Whether a version is readable. */
   has(version: number): boolean {
     return this.#written.has(version) && version >= this.store.committed;
   }
 
-  /** Makes what is there before the clients come. */
+  /** Creates the initial state, before clients connect. */
   setUp(sql: string): void {
     const connection = this.#world.connect();
     run(connection, sql);
@@ -66,14 +66,14 @@ export class Reference {
     connection.close();
   }
 
-  /** A client has gone: its connection is closed. */
+  /** Closes the connection of a client that has disconnected. */
   left(client: Client): void {
     const position = this.#queue.indexOf(client);
     if (position !== -1) this.#queue.splice(position, 1);
     if (this.#owner === client) this.#passOn();
   }
 
-  /** Goes back to a version. No connection is open. */
+  /** Rolls back to a version. No connection is open. */
   undo(version: number): void {
     this.#queue.length = 0;
     this.#owner = undefined;
@@ -85,7 +85,7 @@ export class Reference {
   connect(): SqlConnection {
     const connection = this.#world.connect({ hasWritePermit: false });
     const { file } = connection;
-    // Statements look at the newest version, or at one that the test chooses.
+    // Statements read the newest version, or one that the test chooses.
     Object.defineProperty(file, 'version', { get: () => file.pin?.version ?? this.looksAt ?? this.store.newest });
     return connection;
   }
@@ -173,9 +173,9 @@ export class Reference {
   }
 
   /**
-   * Whether the engine says that the transaction's snapshot is old where the reference would not: there a statement that
-   * was taken back may have made a version. Then it neither waits nor has the lock, and its transaction is open.
-   * Definitions are not asked: they may find that there is nothing to do. See below.
+   * Whether the engine considers the transaction's snapshot stale although the reference would not: in the engine, a
+   * rolled-back statement may have created a version. The client then neither waits for nor holds the lock, and its transaction
+   * stays open. DDL is excluded, because it may be a no-op. See below.
    */
   #isOldThere({ plain, session }: Client, sql: string, mustWait: boolean): boolean {
     if (plain.file.lock !== LOCK_SHARED || plain.isWriting || !/^(?:INSERT|REPLACE|UPDATE|DELETE|WITH)/.test(sql))
@@ -185,7 +185,7 @@ export class Reference {
     return session.client.inTransaction && lock.owner !== session;
   }
 
-  /** The same for definitions, before the engine has got to anything else. */
+  /** The same for DDL, before the engine has run anything else. */
   #isOldDefinition({ plain, session }: Client, sql: string): boolean {
     if (plain.file.lock !== LOCK_SHARED || plain.isWriting || !/^(?:CREATE|DROP|ALTER)/.test(sql)) return false;
     const { database } = session.client;
@@ -199,14 +199,14 @@ export class Reference {
     const { newest } = this.store;
     if (plain.autocommit) client.transaction = { statements: [], counters: client.counters, from: operation.from };
     client.transaction!.statements.push(operation.statements[operation.position]!);
-    // What compiling does on the side does not count.
+    // Discard the side effects of compilation.
     plain.loadCounters(client.counters);
     plain.file.hasWritePermit = true;
     try {
       const rows = toPlain(stepAll(statement));
       if (operation.isQuery) operation.outcome = { kind: 'rows', columns: [], rows };
     } finally {
-      // What alone changes nothing may have looked at what is committed.
+      // A single statement that changes nothing may have read the committed version.
       const isRead = !hasLock && plain.autocommit && operation.statements.length === 1;
       if (!isRead) operation.mark = Math.max(operation.mark, newest);
       if (this.store.newest !== newest) {
@@ -226,13 +226,13 @@ export class Reference {
     }
   }
 
-  /** A transaction is a version, and a batch of its own. */
+  /** Each transaction is one version and one batch. */
   #published(): void {
     this.store.seal();
     this.#written.add(this.store.newest);
   }
 
-  /** The lock is free: those who wait get it one after the other. */
+  /** Grants the released lock to the waiting clients in order. */
   #passOn(): void {
     this.#owner = undefined;
     if (this.#granting) return;
@@ -241,7 +241,7 @@ export class Reference {
       for (let next = this.#queue.shift(); next !== undefined; next = this.#queue.shift()) {
         this.#note(`   ${next.number} gets the lock`);
         this.#resume(next);
-        // What it does may set it.
+        // The resumed client may have become the owner.
         if ((this.#owner as Client | undefined) !== undefined) break;
       }
     } finally {

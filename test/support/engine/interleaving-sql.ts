@@ -1,6 +1,6 @@
 /**
- * Random statements for clients that get in each other's way: few rows and few values, so that they meet, and
- * everything whose effect depends on the connection, on a transaction or on the statement before.
+ * Random statements for contending clients. They use few rows and values, so that they conflict, and cover everything whose
+ * effect depends on the connection, the transaction or the previous statement.
  */
 
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
@@ -30,7 +30,7 @@ export const SCHEMA = `
 
 const CONFLICTS = ['', '', '', 'OR IGNORE ', 'OR REPLACE ', 'OR ABORT ', 'OR FAIL ', 'OR ROLLBACK '];
 
-/** A statement that gives no rows. */
+/** A statement that returns no rows. */
 export function change(random: SeededRandom): string {
   const small = (limit = 9): number => random.below(limit);
   const b = (): number => (random.chance(0.3) ? 20 + small(6) : random.below(random.chance(0.1) ? 60 : 20));
@@ -79,7 +79,7 @@ export function change(random: SeededRandom): string {
   ])();
 }
 
-/** A statement that changes the schema, or what all see of the database. */
+/** A statement that changes the schema or other database-wide state. */
 export function definition(random: SeededRandom): string {
   const number = random.below(3);
   return random.pick([
@@ -96,7 +96,7 @@ export function definition(random: SeededRandom): string {
   ]);
 }
 
-/** A query, whose rows have an order. */
+/** A query with ordered rows. */
 export function query(random: SeededRandom): string {
   return random.pick([
     'SELECT * FROM t ORDER BY id',
@@ -123,7 +123,7 @@ export function query(random: SeededRandom): string {
   ]);
 }
 
-/** A write that gives rows. */
+/** A write that returns rows. */
 export function returning(random: SeededRandom): string {
   const number = random.below(9);
   return random.pick([
@@ -135,7 +135,7 @@ export function returning(random: SeededRandom): string {
   ]);
 }
 
-/** A statement that leaves something on the client's connection. */
+/** A statement that sets connection state. */
 export function setting(random: SeededRandom): string {
   return random.pick([
     'CREATE TEMP TABLE IF NOT EXISTS mine (a)',

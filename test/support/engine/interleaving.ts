@@ -53,7 +53,7 @@ export class Interleaving {
   readonly #world: EngineWorld;
   readonly #reference: Reference;
   readonly #clients: Client[] = [];
-  /** The reference's newest version by the engine's, where no transaction is open in a group. */
+  /** Maps the engine's newest version to the reference's, at points where no group has an open transaction. */
   readonly #versions = new Map<number, number>();
   readonly #trace: string[];
   /** The newest version of the reference on which a client was told that it holds the write lock. */
@@ -69,8 +69,8 @@ export class Interleaving {
   }
 
   /**
-   * Plays `steps` steps of a seed. With runners, half of the reads run on them, with `writes` also half of the writes.
-   * Rejects with what differs.
+   * Runs `steps` steps of a seed. With runners, half of the reads run on them, and with `writes` also half of the writes.
+   * Rejects on a mismatch.
    */
   static async play(
     seed: number,
@@ -120,7 +120,7 @@ export class Interleaving {
     }
     const [first] = this.#clients;
     assert.equal(this.#world.exec(first!.real, SCHEMA).kind, 'result');
-    // The counters of the one who has made the schema are like everybody's.
+    // Replace the client that created the schema, so that all clients start with the same counters.
     this.#replace(first!);
     this.#synchronize();
     this.#world.lease = this.#seed % 3 !== 0;
@@ -135,7 +135,7 @@ export class Interleaving {
     for (const client of this.#clients)
       assert.equal(client.operation, undefined, `client ${client.number} is answered`);
     for (const client of this.#clients) {
-      // A full-text table keeps what its connection has read of it.
+      // A full-text table caches what its connection has read from it.
       this.#replace(client);
       this.#run(client, true, ['PRAGMA integrity_check']);
     }
@@ -163,7 +163,7 @@ export class Interleaving {
   #request(client: Client): void {
     const random = this.#random;
     const isOpen = !client.plain.autocommit;
-    // A connection that meets a full-text table for the first time fixes the version of its transaction by that.
+    // A connection's first access to a full-text table pins the version of its transaction.
     if (isOpen && this.#hasModules && isUnfixed(client)) return this.#run(client, true, ['SELECT count(*) FROM t']);
     if (client.aborted && random.chance(0.6)) return this.#run(client, false, ['ROLLBACK']);
     if (!isOpen && this.#seed % 4 < 2 && random.chance(0.5)) return this.#run(client, false, ['BEGIN IMMEDIATE']);
@@ -182,10 +182,10 @@ export class Interleaving {
     if (random.chance(0.04)) return this.#prepare(client);
     if (random.chance(0.3)) return this.#run(client, true, [this.#known(() => query(random))]);
     if (random.chance(0.06)) return this.#run(client, true, [returning(random)]);
-    // So does a schema that has to be read again.
+    // So does a schema reload.
     const mayDefine = !this.#clients.some(isUnfixed);
     if (mayDefine && random.chance(0.04)) return this.#run(client, false, [definition(random)]);
-    // One client makes its connection its own.
+    // One client is likely to get a dedicated connection.
     if (!isOpen && random.chance(client.number === 0 ? 0.15 : 0.01)) return this.#run(client, false, [setting(random)]);
     if (!isOpen && mayDefine && random.chance(0.01)) return this.#run(client, false, ['VACUUM']);
     if (random.chance(0.1)) {
@@ -197,7 +197,7 @@ export class Interleaving {
     this.#run(client, random.chance(0.1), [this.#known(() => change(random))]);
   }
 
-  /** Modules come in half of the runs. */
+  /** Half of the runs use virtual table modules. */
   get #hasModules(): boolean {
     return this.#seed % 2 === 1;
   }
@@ -205,13 +205,13 @@ export class Interleaving {
   #known(make: () => string): string {
     for (;;) {
       const sql = make();
-      // A full-text table writes what it has gathered, and counts it, when a transaction ends or a savepoint begins.
+      // A full-text table flushes and counts its pending changes when a transaction ends or a savepoint begins.
       if (this.#hasModules) return sql.replaceAll(/(?:total_)?changes\(\)/g, '0');
       if (!/\b[fg]\b/.test(sql)) return sql;
     }
   }
 
-  /** What is compiled now runs later, perhaps on another schema. */
+  /** A statement prepared now runs later, possibly on a different schema. */
   #prepare(client: Client): void {
     const isQuery = this.#random.chance(0.4);
     const { text } = this.#parametrized(this.#known(() => (isQuery ? query(this.#random) : change(this.#random))));
@@ -224,10 +224,10 @@ export class Interleaving {
     this.#collect();
   }
 
-  /** A text with some of its numbers as parameters. */
+  /** Replaces some numbers in the SQL with parameters. */
   #parametrized(sql: string): Sent {
     const values: number[] = [];
-    // In a schema there are none, and 1 behind ORDER BY is no number.
+    // DDL cannot have parameters, and a number after ORDER BY is a column position.
     if (/CREATE|ALTER|ORDER BY \d|PRAGMA/.test(sql)) return { text: sql, values };
     const text = sql.replaceAll(/(?<![\w'.-])\d{1,9}(?![\w'.])/g, digits => {
       if (this.#random.chance(0.6)) return digits;
@@ -266,7 +266,7 @@ export class Interleaving {
     this.#endLongWrites();
     this.#reference.advance(client);
     this.#synchronize();
-    // What does not compile waits until everything is committed, and would run later than in this order.
+    // A statement that fails to compile waits until everything is committed, and would run out of order.
     if (operation.isUnknown && real.answers.length === 0) this.#settle();
     // The same for schemas that are not committed yet.
     else if (this.#schemaIsMoving) this.#settle();
@@ -297,9 +297,9 @@ export class Interleaving {
     this.#collect(preparing);
   }
 
-  /** A client goes, and another one comes. */
+  /** Disconnects a client, and connects a new one. */
   #leave(client: Client): void {
-    // What has run together with others may run again without it: nobody would know.
+    // Its write group may run again without its write, which the test could not observe.
     if (client.operation !== undefined && client.operation.waiting === undefined) this.#settle();
     this.#note(`${client.number} leaves`);
     client.real.close();
@@ -324,12 +324,12 @@ export class Interleaving {
     this.#reference.left(client);
   }
 
-  /** The write that is on its way fails, and with it all that was executed since. */
+  /** Fails the write in flight, and everything that was executed after it. */
   #undo(): void {
     const world = this.#world;
-    // Reads on runners are of committed versions: they go on.
+    // Reads on runners use committed versions, so they continue.
     if (world.engine.readRunners !== undefined) this.#turn();
-    // Who only has to know whether this node leads is not concerned.
+    // Requests that wait only for a leadership check are not affected.
     while (world.confirm(true)) this.#synchronize();
     this.#collect();
     const base = this.#versions.get(world.database(NAME).store.committed);
@@ -353,7 +353,7 @@ export class Interleaving {
     this.#settle();
   }
 
-  /** Another node leads for a while. It may have got what was proposed, as a whole. */
+  /** Another node is the leader for a while. It may have received the whole proposal. */
   #loseLeadership(): void {
     const world = this.#world;
     const { store } = world.database(NAME);
@@ -371,7 +371,7 @@ export class Interleaving {
     const open = this.#clients.map(({ operation }) => operation);
     this.#takeBack(base, (answer, { number }) => {
       assert.ok(answer.kind === 'failure', 'nothing is acknowledged');
-      // "Not leader" says that it was not done.
+      // "Not leader" guarantees that the request had no effect.
       const own = open[number]?.own ?? 0;
       if (answer.code === 10_250 && own > 0 && proposed !== undefined) assert.ok(own > proposed, 'not even proposed');
       else assert.ok(answer.code === 10_250 || answer.code === 10_506, answer.message);
@@ -381,12 +381,15 @@ export class Interleaving {
     this.#synchronize();
   }
 
-  /** The reference goes back to a version; whoever waits was told. Gives the clients that must connect again. */
+  /**
+   * Rolls the reference back to a version, after the waiting clients have got their responses. Returns the clients that must
+   * reconnect.
+   */
   #takeBack(base: number, told: (answer: Outcome, client: Client) => void): Client[] {
     const unsure: Client[] = [];
     for (const client of this.#clients) {
       const { plain, real, operation } = client;
-      // Answers that had come before are judged as always.
+      // Earlier responses are checked as usual.
       if (operation !== undefined) {
         assert.equal(real.answers.length, 1, `client ${client.number} is told`);
         told(real.answers.shift()!, client);
@@ -403,11 +406,11 @@ export class Interleaving {
     for (const client of this.#clients) {
       client.plain = this.#reference.connect();
     }
-    // Their connections are lost with what is only theirs; and of whoever was told nobody knows the counters.
+    // Clients with connection state have lost it, and the counters of those that got an error are unknown.
     return this.#clients.filter(client => client.sticky || unsure.includes(client));
   }
 
-  /** That of the client that has connected last. */
+  /** Returns the session of the client that connected last. */
   #newSession(): Session {
     return [...(this.#world.database(NAME).sessions as Set<Session>)].at(-1)!;
   }
@@ -436,14 +439,14 @@ export class Interleaving {
     }
   }
 
-  /** Notes which version of the reference the engine's newest one is. */
+  /** Records which reference version corresponds to the engine's newest one. */
   #synchronize(): void {
     this.#endLongWrites();
     const { store, hasGroup } = this.#world.database(NAME);
     if (!hasGroup) this.#versions.set(store.newest, this.#reference.store.newest);
     const committed = this.#versions.get(store.committed);
     if (committed === undefined) return;
-    // Versions that reads may still be of stay.
+    // Keep the versions that reads may still see.
     const needed = this.#clients.flatMap(({ operation, plain, transaction }) => [
       operation?.from ?? Infinity,
       plain.autocommit ? Infinity : transaction!.from,
@@ -460,7 +463,7 @@ export class Interleaving {
     return newest;
   }
 
-  /** Judges the answers that have come. */
+  /** Checks the responses that have arrived. */
   #collect(preparing?: Client): void {
     for (const client of this.#clients) {
       const { operation, real } = client;
@@ -495,7 +498,7 @@ export class Interleaving {
     return { ...outcome, changes: 0 };
   }
 
-  /** BEGIN, SAVEPOINT and ROLLBACK alone tell nothing, nor does a COMMIT of nothing. */
+  /** A lone BEGIN, SAVEPOINT or ROLLBACK reveals no data, nor does a COMMIT without a transaction. */
   #needsCommit({ statements }: Operation, outcome: Outcome): boolean {
     const [first = '', ...others] = statements;
     const isSilent =
@@ -503,7 +506,7 @@ export class Interleaving {
     return others.length > 0 || !isSilent.test(first);
   }
 
-  /** An answer that has not waited for a commit must be one that a committed version has too. */
+  /** A response that did not wait for a commit must also be correct for a committed version. */
   #compareEarly(client: Client, { isQuery, statements }: Operation, answer: Outcome, committed: number): void {
     const [sql] = statements as [string];
     const mayBeEarly = client.plain.isWriting && statements.length === 1 && answer.kind !== 'failure';
@@ -556,11 +559,11 @@ export class Interleaving {
     assert.fail(`${sql}: ${describe(answer)} is none of\n${[...seen].join('\n')}`);
   }
 
-  /** In the end both hold the same. */
+  /** Checks that both have the same final content. */
   #compareAll(): void {
     const real = this.#world.connect(NAME);
     const plain = this.#reference.connect();
-    // In how many pieces a full-text index lies depends on the transactions.
+    // The number of segments in a full-text index depends on the transactions.
     const tables = run(
       plain,
       "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'f\\__%' ESCAPE '\\'",
@@ -577,7 +580,7 @@ export class Interleaving {
   }
 }
 
-/** A planted error: autocommit reads on runners read the newest version, which may not be committed. */
+/** A planted bug: autocommit reads on runners read the newest version, which may not be committed. */
 function readNewest(world: EngineWorld): void {
   const runners = world.engine.readRunners!;
   const start = runners.start.bind(runners);

@@ -22,7 +22,7 @@ export interface Statement {
   /** With the parameters as literals. */
   readonly literal: string;
   readonly isQuery: boolean;
-  /** The order of the rows is determined. */
+  /** Whether the row order is deterministic. */
   readonly isOrdered: boolean;
 }
 
@@ -85,7 +85,7 @@ export class SqlGenerator {
   #names = 0;
   #values: Bound[] = [];
   #inTransaction = false;
-  /** Definitions cannot have parameters. */
+  /** DDL cannot have parameters. */
   #isDefinition = false;
   readonly #triggered = new Set<string>();
 
@@ -230,7 +230,7 @@ export class SqlGenerator {
     return `CREATE VIEW ${name} AS SELECT ${list} FROM ${source.name} WHERE ${this.#condition(references(source), 1)}`;
   }
 
-  /** Counters are what triggers change: their result does not depend on the order of rows. */
+  /** Triggers change counters, so that their result does not depend on row order. */
   #createTrigger(): string {
     const random = this.#random;
     const table = this.#anyTable();
@@ -356,7 +356,7 @@ export class SqlGenerator {
     const sets = [random.pick(columns)].map(
       ({ name, type }) => `${name} = ${this.#expression(references(table), type, 2)}`,
     );
-    // Unique columns make the outcome of several rows depend on their order: one row, mostly.
+    // With unique columns, the outcome for several rows depends on their order, so this usually updates one row.
     return { table, sql: `UPDATE${this.#conflict()} ${table.name} SET ${sets.join(', ')} WHERE id = ${this.#id()}` };
   }
 
@@ -367,7 +367,7 @@ export class SqlGenerator {
   }
 
   #returning({ table, sql }: Change): { sql: string; isQuery: boolean; isOrdered: boolean } {
-    // 3.40 takes RETURNING for a trigger, and inserts into views that have none.
+    // 3.40 treats RETURNING as a trigger, and so allows inserts into views that have none.
     if (table.isView || !this.#random.chance(0.2)) return effect(sql);
     const list = table.columns.map(({ name }) => name).join(', ');
     return { sql: `${sql} RETURNING ${list}, typeof(id) AS kind`, isQuery: true, isOrdered: false };
@@ -465,7 +465,7 @@ export class SqlGenerator {
     }
   }
 
-  /** What groups and distinct rows can be formed by: equal values must look equal. */
+  /** Returns a key for GROUP BY and DISTINCT. Equal values must print identically. */
   #groupKey(table: Table): string {
     const typed = table.columns.filter(
       ({ type, isGenerated }) => type === 'INTEGER' || (type === 'TEXT' && !isGenerated),
@@ -628,7 +628,7 @@ export class SqlGenerator {
     ]);
   }
 
-  /** Pragmas that tell about the schema, and checks. */
+  /** Pragmas that inspect the schema or run checks. */
   #inspect(): { sql: string; isQuery: boolean; isOrdered: boolean } {
     const random = this.#random;
     const { name } = this.#table();
@@ -645,7 +645,7 @@ export class SqlGenerator {
     return { sql, isQuery: true, isOrdered: false };
   }
 
-  /** Something that cannot be right. */
+  /** Returns an invalid statement. */
   #mistake(): { sql: string; isQuery: boolean; isOrdered: boolean } {
     const random = this.#random;
     const { name } = this.#table();
@@ -671,7 +671,7 @@ export class SqlGenerator {
 
   #value(type: Type): string {
     if (this.#random.chance(0.12)) return 'NULL';
-    // Now and then of another type: what affinity makes of it is what matters.
+    // Sometimes use another type, to test affinity conversion.
     const of = this.#random.chance(0.1) ? this.#random.pick(TYPES) : type;
     return this.#random.chance(0.6) ? this.#parameter(this.#plain(of)) : literalOf(this.#plain(of));
   }
@@ -721,7 +721,7 @@ interface Change {
   readonly sql: string;
 }
 
-/** Sent as a FLOAT also if it is whole. */
+/** Sent as a FLOAT even if it is a whole number. */
 function float(value: number): Bound {
   return { type: valueType.float, value };
 }

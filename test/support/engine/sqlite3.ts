@@ -1,4 +1,4 @@
-/** Debian's `sqlite3` program as a reference: it runs a batch of statements and tells the outcome of each. */
+/** Debian's `sqlite3` program as a reference: it runs a batch of statements and reports the outcome of each. */
 
 import assert from 'node:assert/strict';
 import { run } from '../child.ts';
@@ -20,11 +20,11 @@ const MARK = '~~~';
 
 export interface Reference {
   readonly outcomes: readonly Outcome[];
-  /** The database in the end, as text. */
+  /** The final database, as text. */
   readonly dump: string;
 }
 
-/** Runs statements on a database in memory; after each one asks for changes() and last_insert_rowid(). */
+/** Runs statements on an in-memory database, and queries changes() and last_insert_rowid() after each. */
 export async function runSqlite3(scope: Scope, statements: readonly string[]): Promise<Reference> {
   const lines = ['.mode quote', '.headers on', 'PRAGMA foreign_keys = ON;'];
   const startOf = new Map<number, number>();
@@ -56,7 +56,7 @@ export async function runSqlite3(scope: Scope, statements: readonly string[]): P
   return { outcomes, dump: dumpOf(sections.at(-1)!) };
 }
 
-/** The output of `.dump`, without what says nothing about the database. */
+/** Returns the output of `.dump` without the lines that do not describe the database. */
 export function dumpOf(text: string): string {
   return text
     .split('\n')
@@ -64,7 +64,7 @@ export function dumpOf(text: string): string {
     .join('\n');
 }
 
-/** Rows as `.mode quote` prints them: every value is an SQL literal, rows end with a line. */
+/** Parses the output of `.mode quote`: each value is an SQL literal, and each row ends with a newline. */
 export function parseQuoted(text: string): Value[][] {
   const rows: Value[][] = [];
   let row: Value[] = [];

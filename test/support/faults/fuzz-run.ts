@@ -1,6 +1,6 @@
 /**
- * Hostile clients against a node, and a good client beside them that must notice nothing. Afterwards nothing of the
- * hostile ones may be left: no connection, lock, statement, page version, temporary file, memory.
+ * Runs hostile clients against a node, while a well-behaved client must be unaffected. The hostile clients must leak no
+ * connection, lock, statement, page version, temporary file or memory.
  */
 
 import assert from 'node:assert/strict';
@@ -16,17 +16,17 @@ import { until } from '../wait.ts';
 const MIB = 2 ** 20;
 const CLIENTS_PER_ROUND = 40;
 const AT_ONCE = 12;
-/** Rounds until everything has been used once, and memory is what it will be. */
+/** Rounds until everything has been used once and memory use is stable. */
 const WARM_UP_ROUNDS = 3;
-/** What the JavaScript heap and buffers outside of it may have more than after the warm-up. */
+/** How much the JavaScript heap and external buffers may grow after the warm-up. */
 const MAX_GROWTH = 32 * MIB;
-/** The database of the good client. */
+/** The database of the well-behaved client. */
 const CONTROL = 'control';
 /** Short: endless statements are frequent here. */
 const MAX_STEP_MS = 50;
-/** The node ends a short statement too, if the machine gives it no processor for `MAX_STEP_MS`. */
+/** The node also cancels a short statement if it gets no CPU time for `MAX_STEP_MS`. */
 const MAX_ATTEMPTS = 20;
-/** Longer than a member may take to catch up. A good client that waits as long for one answer is hindered. */
+/** Longer than a member may take to catch up. A well-behaved client that waits this long for a response counts as blocked. */
 const DEADLINE_MS = 60_000;
 
 export interface FuzzReport {
@@ -40,7 +40,7 @@ export interface FuzzReport {
   readonly sqliteHeapBytes: number;
 }
 
-/** Asks again if the time limit has ended the statement, which then has had no effect. */
+/** Retries if the time limit canceled the statement, in which case it had no effect. */
 async function repeated<T>(ask: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt++) {
     try {
@@ -52,7 +52,7 @@ async function repeated<T>(ask: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Reads and writes all the time, and knows what it must find. */
+/** Reads and writes continuously, and verifies the results. */
 class Control {
   requests = 0;
   maxLatencyMs = 0;
@@ -98,7 +98,7 @@ class Control {
     this.#connection.close();
   }
 
-  /** Returns how many rows are left in a transaction that deletes all, and is rolled back. */
+  /** Deletes all rows in a transaction and rolls it back. Returns the row count seen after the delete. */
   async #deleteForNow(): Promise<unknown> {
     const connection = this.#connection;
     await connection.exec('BEGIN');
@@ -130,8 +130,8 @@ function memoryBytes(): number {
 }
 
 /**
- * All members and databases of the hostile clients are deleted: what is left after that is a leak. Who has asked for a
- * member to become a voter waits for the answer as long as the member may take to catch up.
+ * Deletes all members and databases of the hostile clients. Anything that remains is a leak. A request to promote a member to
+ * voter stays pending for as long as the member may take to catch up.
  */
 async function clean(node: TestNode): Promise<void> {
   const strangers = node.node.configuration.servers.filter(({ id }) => id !== NODE_ID);
@@ -176,8 +176,8 @@ async function round(node: TestNode, seed: number, counts: { sent: number; recei
 }
 
 /**
- * Runs the rounds of the seeds, then of further ones from `next` on until the time is over. An error names the seed, or
- * all seeds if something is left after the last round.
+ * Runs a round for each seed, then for further seeds from `next` until time runs out. An error names the seed, or all seeds if
+ * there is a leak after the last round.
  */
 export async function fuzz(seeds: readonly number[], next: number | undefined, seconds: number): Promise<FuzzReport> {
   const node = await TestNode.start({ engine: { ...smallLimits, busyTimeoutMs: 200, maxStepMs: MAX_STEP_MS } });

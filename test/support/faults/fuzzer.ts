@@ -1,7 +1,6 @@
 /**
- * Hostile clients, by seed: sessions as a good client would send them, bent in every way that comes to mind, cut off,
- * sent in pieces, reset, left alone, or never read. What a session sends depends on the seed alone; when its bytes
- * arrive does not.
+ * Seeded hostile clients. Valid sessions are mutated in many ways, truncated, fragmented, reset, abandoned, or never read. The
+ * seed determines what a session sends, but not when its bytes arrive.
  */
 
 import net from 'node:net';
@@ -20,7 +19,7 @@ import {
 import { encoded, message, parameters, requests, words, type Bound } from '../client/connection.ts';
 import { turns } from '../wait.ts';
 
-/** The databases that sessions name before they are bent. */
+/** The databases that sessions use before mutation. */
 const FUZZED: readonly string[] = ['fuzz-0', 'fuzz-1', 'fuzz-2'];
 
 const SQL = [
@@ -62,7 +61,7 @@ const VALUES: readonly Bound[] = [
   ...[new Uint8Array(0), new Uint8Array(5000)],
 ];
 
-/** Who says to be a peer is not one of the members that other sessions may have added. */
+/** The id of a fake peer. It differs from those of the members that other sessions may have added. */
 export const STRANGER = 77n;
 
 /** Lengths, counts and ids at which decoders have been known to fail. */
@@ -84,7 +83,7 @@ const EDGES = [
 ] as const;
 const ODD_WORDS = [0, 1, 2, 3, 1000, 2 ** 17, 2 ** 25, 2 ** 25 + 1, 2 ** 29, 2 ** 32 - 1] as const;
 
-/** One request as it should be. */
+/** One valid request. */
 function request(random: SeededRandom): Buffer {
   const sql = random.pick(SQL);
   const values = Array.from({ length: sql.split('?').length - 1 }, () => random.pick(VALUES));
@@ -143,7 +142,7 @@ function request(random: SeededRandom): Buffer {
   }
 }
 
-/** Commands that no leader writes: pages out of nowhere, a size that lies, names and formats that nobody knows. */
+/** Commands that no leader writes: arbitrary pages, a wrong size, and unknown names and formats. */
 function command(random: SeededRandom): Uint8Array {
   const name = random.pick([encodeUtf8(random.pick(FUZZED)), new Uint8Array(600).fill(110), new Uint8Array(0)]);
   const data = new Uint8Array(framesSize(name, 1));
@@ -154,10 +153,7 @@ function command(random: SeededRandom): Uint8Array {
   return data;
 }
 
-/**
- * A message as a peer would send it, who is no member, about a cluster in a term like `near`. `servers` are named in
- * snapshots and changes.
- */
+/** A message from a peer that is not a member, with a term close to `near`. Snapshots and configuration changes list `servers`. */
 export function peerMessage(random: SeededRandom, near = 1, servers: readonly RaftServer[] = []): Buffer {
   const number = (): number => (random.chance(0.5) ? near + random.below(3) : Number(random.pick(EDGES) % 2n ** 53n));
   const [term, previousIndex, lastIndex, lastTerm] = [number(), number(), number(), number()];
@@ -217,7 +213,7 @@ function session(random: SeededRandom): Buffer[] {
 
 type Bend = (stream: Buffer, random: SeededRandom) => Buffer;
 
-/** A place where a word begins. */
+/** A word-aligned offset. */
 function wordAt(stream: Buffer, random: SeededRandom): number {
   return 8 * random.below(Math.max(1, stream.length >> 3));
 }
@@ -265,7 +261,7 @@ function stream(random: SeededRandom): Buffer {
     const moved = random.chance(0.5) ? messages[from]! : messages.splice(from, 1)[0]!;
     messages.splice(random.below(messages.length + 1), 0, moved);
   }
-  // A header that lies: type, schema, size.
+  // A header with a wrong type, schema or size.
   for (let lies = random.chance(0.3) ? 1 + random.below(3) : 0; lies > 0; lies--) {
     const header = messages[1 + random.below(messages.length - 1)];
     if (header === undefined || header.length < 16) continue;
@@ -280,7 +276,7 @@ function stream(random: SeededRandom): Buffer {
   return bytes;
 }
 
-/** Whatever was sent, what comes back is messages of the protocol. */
+/** Checks that the responses are valid protocol messages, whatever was sent. */
 class AnswerCheck {
   readonly #parser = new FrameParser(2 ** 31);
   readonly #legacy: boolean;
@@ -297,7 +293,7 @@ class AnswerCheck {
       if (type === responseType.rows) {
         const reader = new RowsReader(body);
         while (reader.row() !== undefined);
-        // SERVERS has two forms, and what was asked is not known here.
+        // SERVERS has two forms, and the request is not known here.
       } else if (type !== responseType.servers) {
         decodeResponse(type, schema, body, this.#legacy ? 'legacyServer' : undefined);
       }
@@ -305,9 +301,9 @@ class AnswerCheck {
   }
 }
 
-/** A client that reads late lets so many turns pass after it has sent everything, at most. */
+/** The maximum number of turns that a late reader waits after it has sent everything. */
 const LATE_TURNS = 100;
-/** A client that stays does so at most this long: it may wait for an answer that never comes. */
+/** The maximum number of turns that a client stays connected, because its response may never come. */
 const STAY_TURNS = 300;
 
 export interface Attack {
@@ -315,7 +311,7 @@ export interface Attack {
   readonly received: number;
 }
 
-/** One hostile client, from its connection to its end. Throws what is wrong with the answers. */
+/** Runs one hostile client from connect to disconnect. Throws if a response is invalid. */
 export async function attack(address: string, random: SeededRandom): Promise<Attack> {
   const bytes = stream(random);
   const legacy = bytes.length >= 8 && bytes.readBigUInt64LE() === protocolVersion.legacy;

@@ -1,7 +1,4 @@
-/**
- * The real host with two handles for tests: writes to the disk can be held back, and time can be put forward. What
- * is not touched works as always.
- */
+/** The real host with two controls: tests can hold back disk writes and advance time. Everything else works as usual. */
 
 import { nodeHost, sameBytes } from '../../../src/base/host/node.ts';
 import type {
@@ -26,7 +23,7 @@ interface PendingTimer {
   readonly real: Timer;
 }
 
-/** Goes like the real clock, and in leaps or not at all when told to. */
+/** Follows the real clock, but can jump or freeze on request. */
 export class LeapingClock implements Clock {
   readonly #clock: Clock;
   readonly #timers = new Set<PendingTimer>();
@@ -43,7 +40,7 @@ export class LeapingClock implements Clock {
     return (this.#frozenMs ?? this.#clock.monotonicMs()) + this.#aheadMs;
   }
 
-  /** Each look at the clock finds it so much later: everything seems to take long. */
+  /** Each read advances the clock by this much, so everything appears to be slow. */
   hurry(ms: number): void {
     this.#hurryMs = ms;
   }
@@ -52,7 +49,7 @@ export class LeapingClock implements Clock {
     return this.#clock.wallMs() + this.#aheadMs;
   }
 
-  /** For whoever reads it, time stands still but for leaps: nothing depends on how fast this machine is. */
+  /** Freezes the reported time except for jumps, so that nothing depends on the speed of this machine. */
   freeze(): void {
     this.#frozenMs ??= this.#clock.monotonicMs();
   }
@@ -79,7 +76,7 @@ export class LeapingClock implements Clock {
     this.#clock.defer(callback);
   }
 
-  /** Puts time forward; what becomes due on the way happens in its order. */
+  /** Advances time, and fires the timers that become due, in order. */
   leap(ms: number): void {
     const endMs = this.monotonicMs() + ms;
     for (;;) {
@@ -104,9 +101,9 @@ const SEGMENT = /[\\/]open-\d+$/;
 export class HeldFiles implements Files {
   readonly #files: Files;
   #held: (() => void)[] | undefined = undefined;
-  /** Writes of log entries that were asked for. */
+  /** The number of requested writes of log entries. */
   writes = 0;
-  /** Makes the next writes fail with what it gives. */
+  /** Subsequent writes fail with the error that this function returns. */
   fault: (() => Error | undefined) | undefined = undefined;
 
   constructor(files: Files) {
@@ -118,26 +115,26 @@ export class HeldFiles implements Files {
     this.#held ??= [];
   }
 
-  /** Lets the writes that wait happen, and all later ones. */
+  /** Releases the pending writes and all later ones. */
   release(): void {
     const held = this.#held ?? [];
     this.#held = undefined;
     for (const proceed of held) proceed();
   }
 
-  /** Lets the writes that wait now happen; later ones wait. */
+  /** Releases the pending writes. Later ones are held. */
   releaseOnce(): void {
     const held = this.#held ?? [];
     this.#held = [];
     for (const proceed of held) proceed();
   }
 
-  /** Writes that wait. */
+  /** The number of held writes. */
   get waiting(): number {
     return this.#held?.length ?? 0;
   }
 
-  /** Resolves when a write waits. */
+  /** Resolves when a write is being held. */
   stuck(): Promise<void> {
     return until(() => this.waiting > 0, 'a write that is held back');
   }
@@ -146,7 +143,7 @@ export class HeldFiles implements Files {
     const file = await this.#files.open(path, options);
     const write = file.write.bind(file);
     file.write = async (pieces, offset) => {
-      // The log also writes zeros in advance, and the node its id file, some seconds after its start.
+      // The log also preallocates with zeros, and the node writes its id file a few seconds after startup.
       if (SEGMENT.test(path) && pieces.some(piece => piece.some(byte => byte !== 0))) this.writes++;
       if (this.#held !== undefined) await new Promise<void>(resolve => this.#held!.push(resolve));
       const failure = this.fault?.();
@@ -185,7 +182,7 @@ export class HeldFiles implements Files {
   }
 }
 
-/** Knows the connections that were accepted. */
+/** Tracks accepted connections. */
 export class WatchedNet implements Net {
   readonly #net: Net;
   readonly accepted: Set<Connection> = new Set();
@@ -215,7 +212,7 @@ export class WatchedNet implements Net {
     return this.#net.connect(address, timeoutMs);
   }
 
-  /** Bytes that the operating system has not taken, of all connections. */
+  /** Bytes that the operating system has not accepted yet, across all connections. */
   get pendingBytes(): number {
     let bytes = 0;
     for (const connection of this.accepted) bytes += connection.pendingBytes;

@@ -16,9 +16,9 @@ export interface KillOptions {
 }
 
 export interface KillReport {
-  /** Of every start, from the process' start to `ready`. */
+  /** The duration of each start, from process launch to `ready`. */
   readonly startMs: number[];
-  /** The same for empty directories, each measured beside some of them. */
+  /** The same for empty directories, measured alongside some of those starts. */
   readonly emptyStartMs: number[];
   readonly acknowledged: number;
   readonly refused: number;
@@ -30,12 +30,12 @@ export interface KillReport {
 }
 
 const ACKNOWLEDGED_BEFORE_KILL_MS = 30_000;
-/** Rounds with one start of an empty directory. */
+/** Start an empty directory once in this many rounds. */
 const EMPTY_EVERY = 3;
-/** A tiny threshold makes snapshots so frequent that one is always under way. */
+/** A tiny threshold makes snapshots so frequent that one is always in progress. */
 const TINY_THRESHOLD = ['--snapshot-threshold', '16', '--snapshot-trailing', '4'];
 
-/** Resolves when a file whose name begins so appears in a folder. */
+/** Resolves when a file with this prefix appears in a directory. */
 function appearance(directory: string, prefix: string): Promise<void> {
   return new Promise(resolve => {
     const watcher = watch(directory, (_event, name) => {
@@ -46,7 +46,7 @@ function appearance(directory: string, prefix: string): Promise<void> {
   });
 }
 
-/** Makes a snapshot take long enough to be met. */
+/** Makes snapshots slow enough for a kill to interrupt one. */
 async function addBallast(address: string, database: string): Promise<void> {
   const client = await Connection.open(address, database);
   await client.exec('CREATE TABLE ballast (bytes BLOB)');
@@ -54,7 +54,7 @@ async function addBallast(address: string, database: string): Promise<void> {
   client.close();
 }
 
-/** Every second kill falls into a snapshot; the others after a random number of acknowledged transactions. */
+/** Every second kill happens during a snapshot. The others follow a random number of acknowledged transactions. */
 export async function killOverAndOver(scope: Scope, options: KillOptions): Promise<KillReport> {
   const { directory, kills, seed, writers = 16 } = options;
   const random = new SeededRandom(seed);

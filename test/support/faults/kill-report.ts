@@ -1,4 +1,4 @@
-/** What killing a node over and over must have shown. */
+/** Checks the results of killing a node repeatedly. */
 
 import assert from 'node:assert/strict';
 import type { TestContext } from 'node:test';
@@ -7,10 +7,10 @@ import { median } from '../median.ts';
 import { killOverAndOver } from './kill-cycle.ts';
 import { temporaryDirectory } from '../temporary.ts';
 
-/** The goal for a start; on a machine that is busy with other things, so many times what empty directories take then. */
+/** The target startup time. On a busy machine, the target is a multiple of the startup time with an empty directory. */
 const TYPICAL_START_MS = 1000;
 const TYPICAL_TIMES = 4;
-/** How much longer a single one may take. */
+/** How many times longer a single start may take. */
 const LONGEST_TIMES = 3;
 
 export async function testKills(t: TestContext, kills: number): Promise<void> {

@@ -16,7 +16,7 @@ import { SQLITE_BUSY_SNAPSHOT, SQLITE_IOERR_LEADERSHIP_LOST } from '../../../src
 import { within } from '../wait.ts';
 import { Ended, Failure, Connection, type Bound } from '../client/connection.ts';
 
-/** `sent`: in doubt, as long as nobody has looked. */
+/** `sent`: the outcome is unknown until it is verified. */
 type State = 'sent' | 'committed' | 'absent';
 
 interface Transaction {
@@ -60,16 +60,16 @@ const DELETE = 'DELETE FROM entry WHERE writer = ? AND sequence = ?';
 const MIN_ROWS = 2;
 const MAX_ROWS = 5;
 const PIPELINE = 4;
-/** Every so many transactions one deletes the rows of an earlier one. */
+/** One in this many transactions deletes the rows of an earlier one. */
 const DELETE_EVERY = 4;
 const DELETE_BACK = 3;
 
 export class Ledger {
   readonly databases: readonly string[];
-  /** Failures that a load must not meet. */
+  /** Unexpected failures during the load. */
   readonly failures: string[] = [];
   acknowledged = 0;
-  /** Transactions refused with 517, which the client is to try again. */
+  /** Transactions rejected with 517, which the client should retry. */
   refused = 0;
   readonly #writers: readonly Writer[];
   readonly #payloadBytes: number;
@@ -94,7 +94,7 @@ export class Ledger {
     }
   }
 
-  /** Resolves when so many more transactions are acknowledged. */
+  /** Resolves when this many more transactions are acknowledged. */
   acknowledgements(count: number, deadlineMs: number): Promise<void> {
     const reached = new Promise<void>(resolve =>
       this.#waiting.push({ count: this.acknowledged + count, reached: resolve }),
@@ -102,7 +102,7 @@ export class Ledger {
     return within(reached, `${count} acknowledged transactions`, deadlineMs);
   }
 
-  /** Starts all writers. They end when their connections do, or `stop` is called. */
+  /** Starts all writers. They stop when their connections close or `stop` is called. */
   async load(address: string): Promise<Load> {
     const clients = await Promise.all(this.#writers.map(({ database }) => Connection.open(address, database)));
     const load = new Load();
@@ -195,12 +195,12 @@ export class Ledger {
     return transaction;
   }
 
-  /** Notes what a transaction's last request was answered. */
+  /** Records the response to a transaction's last request. */
   async #settled(transaction: Transaction, answer: Promise<unknown>): Promise<void> {
     try {
       await answer;
     } catch (error) {
-      // Leadership was lost: whether it is committed is unknown. Everything else is a promise that it is not.
+      // After lost leadership, the outcome is unknown. Any other failure guarantees that the transaction was not committed.
       if (error instanceof Failure && error.code !== SQLITE_IOERR_LEADERSHIP_LOST) transaction.state = 'absent';
       throw error;
     }
@@ -225,7 +225,7 @@ export class Ledger {
     return bytes;
   }
 
-  /** Reads everything and compares. Gives the number of transactions that were in doubt, and how many of them are there. */
+  /** Reads and verifies all data. Returns how many transactions had an unknown outcome, and how many of those were committed. */
   async verify(address: string): Promise<{ readonly doubtful: number; readonly found: number; readonly rows: number }> {
     assert.deepEqual(this.failures, []);
     let doubtful = 0;
@@ -252,7 +252,7 @@ export class Ledger {
     return { doubtful, found, rows: total };
   }
 
-  /** All is settled: what is there must be exactly what is committed. */
+  /** All outcomes are known, so the stored rows must match the committed transactions exactly. */
   #compare(writer: Writer, own: ReadonlyMap<bigint, WireRow[]>, counters: readonly WireRow[]): void {
     const { number, transactions } = writer;
     const committed = transactions.filter(({ state }) => state === 'committed');
@@ -304,7 +304,7 @@ function grouped(rows: readonly WireRow[]): Map<bigint, Map<bigint, WireRow[]>> 
   return writers;
 }
 
-/** Decides what was in doubt by what is there. */
+/** Resolves unknown outcomes from the stored rows. */
 function settle({ number, transactions }: Writer, own: ReadonlyMap<bigint, WireRow[]>): void {
   let missing: number | undefined;
   for (const transaction of transactions) {

@@ -1,6 +1,6 @@
 /**
- * Clients that send a query and do not read the answer, while others write. Each holds the version that it began to
- * read: what the writers replace since then must not pile up, and the writers must not notice.
+ * Clients that send a query and do not read the response, while others write. Each pins the version that it began to read. The
+ * pages that writers replace afterwards must not accumulate, and the writers must be unaffected.
  */
 
 import assert from 'node:assert/strict';
@@ -12,11 +12,11 @@ import { temporaryDirectory } from '../temporary.ts';
 import { Connection, requests } from '../client/connection.ts';
 
 const WRITERS = 6;
-/** Before the readers come. */
+/** The time before the readers start. */
 const CALM_SECONDS = 2;
 /** Rows of 1 kB that are rewritten again and again. */
 const ROWS = 2000;
-/** Three more readers every so many seconds, with an older version than the next. */
+/** Three more readers start at this interval, so each group holds an older version than the next. */
 const READERS_EVERY_SECONDS = 2;
 const MAX_RSS = 700 * 2 ** 20;
 const MIB = 2 ** 20;
@@ -33,7 +33,7 @@ const LONG_READ = `SELECT number, v FROM t, generation LIMIT ${20 * ROWS}`;
 const ENDLESS_READ =
   'WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT i, (SELECT v FROM t WHERE id = 1) FROM n';
 
-/** One writer replaces a whole table at once, the others rows of another one. */
+/** One writer replaces a whole table at once. The others replace rows in a second table. */
 async function write(client: Connection, writer: number, counts: number[], state: { over: boolean }): Promise<void> {
   for (let row = writer; !state.over; row = (row + WRITERS) % ROWS) {
     if (writer === 0) await client.exec('UPDATE generation SET number = number + 1');
@@ -42,7 +42,7 @@ async function write(client: Connection, writer: number, counts: number[], state
   }
 }
 
-/** A query of which nothing is read for now. What it gives in the end is what it saw in the beginning. */
+/** Starts a query without reading its result. It must eventually return the data as of its start. */
 async function stalledRead(address: string): Promise<() => Promise<void>> {
   const client = await Connection.open(address, 'x.db', { deadlineMs: 300_000 });
   const answer = client.values(LONG_READ);
@@ -64,7 +64,7 @@ async function endlessRead(address: string): Promise<() => Promise<void>> {
   return async () => client.close();
 }
 
-/** A transaction that has read something, and is then forgotten. */
+/** A transaction that reads something and is then abandoned. */
 async function forgottenTransaction(address: string): Promise<() => Promise<void>> {
   const client = await Connection.open(address, 'x.db');
   await client.exec('BEGIN');
@@ -76,8 +76,8 @@ async function forgottenTransaction(address: string): Promise<() => Promise<void
 }
 
 /**
- * `minRate`: the share of their rate that the writers must keep. In a few seconds the other work of the machine decides
- * about it, so short tests only want that the writers go on.
+ * `minRate`: the fraction of their throughput that the writers must keep. Over a few seconds, other load on the machine
+ * dominates it, so short tests require only that the writers make progress.
  */
 export async function watchSlowReaders(
   t: TestContext,
@@ -95,7 +95,7 @@ export async function watchSlowReaders(
   const resident: number[] = [];
   let before = 0;
   for (let second = 0; second < CALM_SECONDS + seconds; second++) {
-    // The one place where time itself is waited for: a rate is something per second.
+    // This is the only fixed delay, because measuring a rate takes real time.
     await pass(1000);
     const total = counts.reduce((sum, count) => sum + count, 0);
     rates[readers.length === 0 ? 'calm' : 'stalled'].push(total - before);

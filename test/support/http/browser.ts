@@ -1,4 +1,4 @@
-/** A page in Chromium without a window, steered through its DevTools protocol. */
+/** A page in headless Chromium, controlled through the DevTools protocol. */
 
 import { spawn, spawnSync } from 'node:child_process';
 import type { Readable, Writable } from 'node:stream';
@@ -7,7 +7,7 @@ import { until, within } from '../wait.ts';
 
 const PROGRAM = 'chromium';
 
-/** Why tests with a browser must be skipped; false: they need not be. */
+/** The reason to skip browser tests, or false if they can run. */
 export const withoutBrowser: string | false =
   spawnSync(PROGRAM, ['--version']).status === 0 ? false : 'there is no Chromium';
 
@@ -30,7 +30,7 @@ export class Page {
   readonly #answers = new Map<number, (message: Message) => void>();
   #session: string | undefined = undefined;
   #lastId = 0;
-  /** Exceptions and breaches of the content security policy. */
+  /** Exceptions and content security policy violations. */
   readonly complaints: string[] = [];
 
   private constructor(input: Writable, output: Readable) {
@@ -43,7 +43,7 @@ export class Page {
     });
   }
 
-  /** Opens an empty page. The browser ends with the test. */
+  /** Opens an empty page. The browser closes when the test ends. */
   static async open(scope: Scope): Promise<Page> {
     const args = ['--headless', '--disable-gpu', '--disable-quic', '--no-first-run', '--disable-background-networking'];
     args.push('--disable-component-update', '--disable-sync', '--remote-debugging-pipe', '--hide-scrollbars');
@@ -67,7 +67,7 @@ export class Page {
   #received({ id, method, params, ...answer }: Message): void {
     if (id !== undefined) this.#answers.get(id)?.(answer);
     const { source } = (params?.['entry'] ?? {}) as { source?: string };
-    // A request that the node has refused is no mistake of the page.
+    // A request that the node has rejected is not a bug in the page.
     const isMistake = method === 'Log.entryAdded' && source !== 'network';
     if (method === 'Runtime.exceptionThrown' || isMistake) this.complaints.push(JSON.stringify(params));
   }
@@ -98,7 +98,7 @@ export class Page {
     await until(() => this.evaluate<boolean>(expression), what);
   }
 
-  /** Waits until the page shows a text. */
+  /** Waits until the page shows matching text. */
   async shows(text: RegExp): Promise<void> {
     let seen = '';
     const isSeen = async (): Promise<boolean> => {
@@ -130,7 +130,7 @@ export class Page {
     await this.send('Emulation.setEmulatedMedia', { features });
   }
 
-  /** Resolves with a picture as PNG. */
+  /** Resolves with a PNG screenshot. */
   async picture(): Promise<Buffer> {
     const { data } = await this.send('Page.captureScreenshot', { format: 'png' });
     return Buffer.from(data as string, 'base64');

@@ -17,10 +17,10 @@ export const options: { readonly skip: string | false } = { skip: withoutBrowser
 /** The modifier key in Chromium's protocol. */
 export const CONTROL = 2;
 
-/** The program of axe-core, which finds what people with disabilities cannot use. */
+/** The source of axe-core, which finds accessibility problems. */
 const axeSource = async (): Promise<string> => (await load<{ default: { source: string } }>('axe-core')).default.source;
 
-/** No part of the page may stick out at any size, and axe-core finds nothing in light and in dark. */
+/** The page must not overflow at any size, and must pass axe-core in light and dark mode. */
 export async function fits(page: Page, name: string): Promise<void> {
   if (await page.evaluate('window.axe === undefined')) await page.evaluate(`${await axeSource()};undefined`);
   for (const [size, screen] of Object.entries(SCREENS)) {

@@ -1,4 +1,4 @@
-/** Speaks HTTP with a node as any client would. */
+/** A plain HTTP client for a node. */
 
 import assert from 'node:assert/strict';
 import http from 'node:http';
@@ -7,7 +7,7 @@ import { TestNode } from '../cluster/node.ts';
 /** Writes wait for the lock for as long as a busy machine may take to end an abandoned transaction. */
 export const PATIENT = { engine: { busyTimeoutMs: 60_000 } };
 
-/** Starts a node that answers HTTP, and returns the address for that. */
+/** Starts a node that serves HTTP, and returns its HTTP address. */
 export async function httpNode(t: { after(work: () => Promise<void>): void }, tokens?: string[]): Promise<string> {
   const node = await TestNode.start({ http: { address: '127.0.0.1:0', tokens }, ...PATIENT });
   t.after(() => node.close());
@@ -25,7 +25,7 @@ export interface Question {
   readonly method?: string;
   readonly headers?: http.OutgoingHttpHeaders;
   readonly body?: string | Uint8Array;
-  /** Ends the connection. */
+  /** Aborts the connection. */
   readonly signal?: AbortSignal;
 }
 
@@ -82,7 +82,7 @@ export async function pipeline(address: string, requests: readonly object[], bat
   return JSON.parse(text) as Pipeline;
 }
 
-/** The results of requests on a stream of their own. */
+/** Runs requests on a new stream, and returns their results. */
 export async function results(address: string, ...requests: object[]): Promise<readonly Result[]> {
   return (await pipeline(address, [...requests, { type: 'close' }])).results.slice(0, -1);
 }

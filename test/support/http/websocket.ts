@@ -1,4 +1,4 @@
-/** A client of Hrana over WebSocket that shows each message. */
+/** A Hrana WebSocket client that exposes each message. */
 
 import assert from 'node:assert/strict';
 import http from 'node:http';
@@ -34,7 +34,7 @@ export class HranaClient {
     t.after(() => this.socket.terminate());
   }
 
-  /** Sends messages in one piece, as soon as the connection is open. */
+  /** Sends messages in a single write, as soon as the connection is open. */
   async send(...messages: object[]): Promise<void> {
     if (this.socket.readyState === 0) await new Promise<void>(resolve => this.socket.on('open', resolve));
     for (const message of messages) this.socket.send(JSON.stringify(message), { binary: false });
@@ -51,7 +51,7 @@ export class HranaClient {
     return { type: 'request', request_id: ++this.#last, request };
   }
 
-  /** The answer to one request, when nothing else is under way. */
+  /** Returns the response to one request. No other request may be in flight. */
   async ask(request: object): Promise<Message> {
     await this.send(this.request(request));
     const answer = await this.next();

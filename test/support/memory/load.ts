@@ -1,4 +1,4 @@
-/** Fills the databases of a node, and keeps it busy with reads and writes of them. */
+/** Fills the databases of a node, and keeps it busy with reads and writes. */
 
 import { connect, type Client } from '../../../src/client/index.ts';
 
@@ -38,8 +38,8 @@ async function fillOne(address: string, database: string, bytes: number): Promis
 }
 
 /**
- * Fills `count` databases with `bytes` together, all at once: one half in transactions with parameters, the other half
- * by INSERT ... SELECT. Returns the size of the databases in bytes.
+ * Fills `count` databases concurrently with `bytes` in total: half in transactions with parameters, and half with INSERT ...
+ * SELECT. Returns the size of the databases in bytes.
  */
 export async function fill(address: string, count: number, bytes: number): Promise<number> {
   const sizes = await Promise.all(

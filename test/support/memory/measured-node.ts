@@ -1,4 +1,4 @@
-/** A node in a process of its own, started by `dqlite-node serve` or embedded in a program, and its memory. Linux only. */
+/** Measures the memory of a node in a separate process, started by `dqlite-node serve` or embedded in an application. Linux only. */
 
 import { spawn, type ChildProcess } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -7,14 +7,14 @@ import { NodeProcess } from '../../../scripts/bench/cluster.ts';
 import { freePort } from '../ports.ts';
 
 const EMBEDDING = fileURLToPath(new URL('../../../scripts/bench/embedding.js', import.meta.url));
-/** What resets the peak (`VmHWM`) of a process when it is written to its `clear_refs`. */
+/** Writing this to a process's `clear_refs` resets its peak memory (`VmHWM`). */
 const RESET_PEAK = '5';
 
 const MIB = 1024 * 1024;
 /** Without a limit, the size of the page cache would depend on the machine. */
 const MAX_MEMORY = String(512 * MIB);
 
-/** The most memory that a node may have beside databases of this size, in bytes: while clients use it, and after a start. */
+/** The memory limits in bytes for a node with databases of this size: under load, and after startup. */
 export const busyLimit = (databaseBytes: number): number => 1.7 * databaseBytes + 300 * MIB;
 export const startLimit = (databaseBytes: number): number => 1.4 * databaseBytes + 200 * MIB;
 
@@ -55,7 +55,7 @@ export class MeasuredNode {
     });
   }
 
-  /** Stops it. Resolves when the process has ended. */
+  /** Stops the node. Resolves when the process has exited. */
   async stop(): Promise<void> {
     const child = this.#child!;
     if (child.exitCode !== null || child.signalCode !== null) return;
@@ -69,12 +69,12 @@ export class MeasuredNode {
     await this.#start();
   }
 
-  /** Bytes of memory that the process has now. */
+  /** The current resident memory of the process, in bytes. */
   get residentBytes(): number {
     return this.#status('VmRSS');
   }
 
-  /** The most that it has had since the last call. */
+  /** The peak resident memory since the last call. */
   takePeakBytes(): number {
     const peak = this.#status('VmHWM');
     writeFileSync(`/proc/${this.#child!.pid}/clear_refs`, RESET_PEAK);

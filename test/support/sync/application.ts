@@ -53,14 +53,14 @@ function answer(order: SyncOrder): SyncAnswer {
   }
 }
 
-// The main thread blocks, so it could not pass orders on to the worker.
+// The main thread blocks, so it could not forward commands to the worker.
 const input = isMainThread ? process.stdin : new Socket({ fd: 3 });
 const output = isMainThread ? process.stdout : input;
 if (isMainThread) {
   process.on('SIGTERM', () => process.exit());
   if (hasWorker) new Worker(new URL(import.meta.url), { argv: process.argv.slice(2) }).unref();
 }
-// This starts the node. If no leader answers, the first order fails in the same way.
+// This starts the node. If no leader responds, the first command fails in the same way.
 answer({ statements: [] });
 createInterface({ input })
   .on('line', line => output.write(`${JSON.stringify(answer(JSON.parse(line) as SyncOrder))}\n`))

@@ -12,7 +12,7 @@ export interface SyncSetup {
   /** The compiled package whose driver the application loads. */
   readonly folder: string;
   readonly options: ClusterOptions;
-  /** A worker thread takes orders too, on file descriptor 3. */
+  /** A worker thread also accepts commands, on file descriptor 3. */
   readonly hasWorker?: boolean;
 }
 
@@ -23,7 +23,7 @@ export interface SyncOrder {
   readonly database?: string;
   readonly statements: readonly SyncStatement[];
   readonly isTransaction?: boolean;
-  /** A transaction waits so long after its first statement. */
+  /** A transaction pauses this long after its first statement. */
   readonly pauseMs?: number;
   /** The only statement is a script for `exec`. */
   readonly isScript?: boolean;

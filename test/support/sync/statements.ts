@@ -1,4 +1,4 @@
-/** Random statements for a synchronous database, whose answers must be those of SQLite. */
+/** Random statements for a synchronous database, whose results must match SQLite's. */
 
 import type { SeededRandom } from '../../../src/base/lib/random.ts';
 
@@ -57,7 +57,7 @@ export function nextStatement(random: SeededRandom, inTransaction: boolean): str
     () => `PRAGMA table_info(${table()})`,
     () => pick('PRAGMA integrity_check', 'PRAGMA foreign_key_check'),
     () => `PRAGMA recursive_triggers = ${random.below(2)}`,
-    // Outside of a transaction it has an effect on the next one only as long as nothing else is read.
+    // Outside a transaction, this PRAGMA affects the next transaction only if nothing is read in between.
     () => (inTransaction ? 'PRAGMA defer_foreign_keys = ON' : 'SELECT 1'),
     () => pick('SELEC 1', `SELECT nothing FROM ${table()}`, 'INSERT INTO nowhere VALUES (1)'),
   )();

@@ -1,6 +1,6 @@
 /**
- * A program with the synchronous driver, for tests: it opens `app.db` with what the environment says, and runs the
- * orders that come as lines of JSON. Each answer is a line of JSON too.
+ * A test application with the synchronous driver. It opens `app.db` with settings from the environment, and runs commands that
+ * arrive as JSON lines. Each response is also a JSON line.
  */
 
 import { createInterface } from 'node:readline';
@@ -11,16 +11,16 @@ export interface SyncOrder {
   readonly sql?: string;
   /** The name of a function that doubles its argument. */
   readonly defines?: string;
-  /** Runs the statement when the process ends. */
+  /** Runs the statement when the process exits. */
   readonly isLast?: boolean;
-  /** The process of the leader, which is killed in a transaction. */
+  /** The process id of the leader, which is killed during a transaction. */
   readonly kills?: number;
   /** That transaction begins and ends with these statements, not with those of `transaction()`. */
   readonly byHand?: readonly [begin: string, end: string];
   readonly values?: readonly (string | number)[];
-  /** Runs the statement so often, with the number of the run as its last value. */
+  /** Runs the statement this many times, with the run number as its last parameter. */
   readonly times?: number;
-  /** Each run is a transaction, which also reads: its number must be that of all rows before it. */
+  /** Each run is a transaction that also reads: its number must equal the count of earlier rows. */
   readonly counts?: boolean;
 }
 
@@ -34,7 +34,7 @@ export interface SyncAnswer {
 
 const db = new Database('app.db');
 
-/** Goes on after each error, as programs do that expect some. Returns what became of each step. */
+/** Continues after each error, like an application that expects errors. Returns the outcome of each step. */
 function loseTransaction(leader: number, byHand: SyncOrder['byHand']): SyncAnswer {
   const codes: string[] = [];
   const step = (work: () => unknown): void => {
@@ -65,7 +65,7 @@ function loseTransaction(leader: number, byHand: SyncOrder['byHand']): SyncAnswe
     step(() => db.prepare(byHand[1]).run());
   }
   codes.push(`${db.inTransaction}`);
-  // Programs send it after each failed COMMIT.
+  // Applications send this after each failed COMMIT.
   if (byHand !== undefined) step(() => db.exec('ROLLBACK'));
   step(() => insert.run('after'));
   return { codes };

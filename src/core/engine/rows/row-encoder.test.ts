@@ -12,11 +12,11 @@ before(async () => {
   world = await World.create();
 });
 
-/** Integers in two forms: a whole REAL kept as one, and with the text it was made from. */
+/** SQLite's value flags for a whole REAL that is stored as an integer, and for an unexpanded zeroblob. */
 const WHOLE_REAL = 0x20;
 const ZEROS = 0x400;
 
-/** The row that the statement stands on, by way of the wire. */
+/** Encodes the statement's current row, and decodes it again. */
 function encoded(statement: SqlStatement): WireValue[] {
   const encoder = new RowEncoder(statement, 1e6);
   encoder.refresh(false);
@@ -30,7 +30,7 @@ function encoded(statement: SqlStatement): WireValue[] {
   return row;
 }
 
-/** What a value of SQLite's is on the wire: a text ends at its first NUL. */
+/** Returns an SQLite value as it appears on the wire, where text ends at its first NUL. */
 function asOnWire(value: Value): Value {
   return typeof value === 'string' ? value.split('\0', 1)[0]! : value;
 }
@@ -40,7 +40,7 @@ function plain({ value }: WireValue): Value {
   return value instanceof Uint8Array ? Buffer.from(value) : (value as Value);
 }
 
-/** Compares every row of a statement with what SQLite's own functions say of it. */
+/** Compares every row of a statement with the values that SQLite's API returns. */
 function compare(statement: SqlStatement): void {
   let rows = 0;
   while (statement.step() === SQLITE_ROW) {

@@ -1,4 +1,4 @@
-/** Reads that ask for more time, or less. */
+/** Reads that request a longer or shorter time limit. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -46,7 +46,7 @@ function messageOf(name: string): RaftMessage {
   return event.message;
 }
 
-/** C's message without what it leaves uninitialised: the last 8 bytes of the header, 3 bytes of each entry. */
+/** C's message without its uninitialized bytes: the last 8 bytes of the header, and 3 bytes of each entry. */
 function withoutGarbage(name: string): Buffer {
   const bytes = bytesOf(name);
   const headerSize = Number(bytes.readBigUInt64LE(8));

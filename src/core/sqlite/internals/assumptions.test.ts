@@ -1,4 +1,7 @@
-/** One test for each assumption about SQLite's build that README.md lists. Another version is tried too, so that all that it breaks is seen. */
+/**
+ * One test for each assumption about SQLite's build that README.md lists. The tests also run on a different version, to show
+ * every assumption that it breaks.
+ */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -28,7 +31,7 @@ interface Prepared {
   finalize(): void;
 }
 
-/** The module as it comes, with a database in its memory. */
+/** The unmodified module, with an in-memory database. */
 class Build extends WasmInstance {
   readonly #out: Pointer = this.out;
   #db: Pointer = 0;

@@ -57,7 +57,7 @@ test('statements keep working while the SQLite heap grows', async () => {
   const before = heap.size;
   let growths = 0;
   for (let size = 100_000, last = before; size < 30_000_000; size *= 2, last = heap.size) {
-    // Allocates while it reads and writes pages, sorts, and hands over rows.
+    // Allocates while it reads and writes pages, sorts, and returns rows.
     run(connection, `INSERT INTO t VALUES (${size}, zeroblob(${size}))`);
     const rows = run(connection, 'SELECT a, length(hex(b)) FROM t ORDER BY b DESC');
     assert.ok(rows.every(([a, length]) => Number(length) === 2 * Number(a)));

@@ -11,7 +11,7 @@ test('a BEGIN that fails leaves no transaction at the leader', () => {
     calls.push(values);
     if (values[0] === 'begin') throw new Error('the copy was lost');
   };
-  // The leader has begun it before the error.
+  // The leader began the transaction before the error.
   const handle = { call, inTransaction: true } as unknown as DatabaseHandle;
   const transaction = new LocalTransaction(handle, { hasReplica: true } as unknown as LocalConnection);
   assert.throws(() => transaction.begin(true), /the copy was lost/);

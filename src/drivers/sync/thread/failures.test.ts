@@ -1,4 +1,4 @@
-/** Errors say what the program can do. */
+/** Error messages explain what the application can do next. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -7,7 +7,7 @@ test('a mirror that has received no data yet blocks calls and is reported as beh
   const { clock } = nodeHost();
   const unused = (): never => assert.fail('the entry is known');
   const copy = new Mirror({ clock, maxBytes: 4096, follow: unused, client: unused }, () => {});
-  // The timers of the copy do not keep the process alive.
+  // The mirror's timers do not keep the process alive.
   const alive = clock.setTimer(5000, () => {}, true);
   const startMs = clock.monotonicMs();
   await copy.catchUp(startMs + 50, 7);

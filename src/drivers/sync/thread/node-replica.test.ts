@@ -7,7 +7,7 @@ import { NodeReplica } from './node-replica.ts';
 
 const { clock } = nodeHost();
 
-/** Asks a leader that answers with an error, for up to 200 ms. Returns how often it was asked, and how long that took. */
+/** Polls a leader that responds with an error, for up to 200 ms. Returns the number of requests and the elapsed time. */
 async function catchUp(code: ErrorCode): Promise<{ asked: number; ms: number }> {
   let asked = 0;
   const token = (): Promise<string> => {

@@ -1,4 +1,4 @@
-/** A transaction that is lost with its leader leaves nothing behind, also if the program goes on. */
+/** A transaction that is lost with its leader has no effect, even if the application continues. */
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
@@ -9,7 +9,7 @@ import { SQLITE_CONSTRAINT } from '../../../base/lib/sqlite-codes.ts';
 import { OpenDatabases, type NodeAccess } from './databases.ts';
 import { DriverSession } from './session.ts';
 
-/** A client that notes what runs. Its connection breaks at a statement with the word `lost`. */
+/** A client that records its statements. Its connection breaks at a statement that contains the word `lost`. */
 /** A leader without optional features. */
 const leader = { supports: () => false };
 
@@ -36,7 +36,7 @@ test('after losing its leader, a transaction rejects all statements until it is 
   await assert.rejects(session.script('INSERT INTO a VALUES (4); INSERT INTO a VALUES (5)'), isRefused);
   await assert.rejects(session.run('COMMIT', []), isRefused);
   assert.equal(session.inTransaction, false);
-  // Programs send it after a COMMIT that has failed.
+  // Applications send this after a failed COMMIT.
   await session.run('ROLLBACK', []);
   assert.equal(session.inTransaction, false);
   await session.run('INSERT INTO a VALUES (6)', []);
@@ -71,7 +71,7 @@ test('a statement that fails midway is treated as a possible write', async () =>
   const session = new DriverSession(client, nodeHost(), 1, false);
   await assert.rejects(session.script('INSERT INTO a VALUES (1); INSERT INTO a VALUES (1)'), /UNIQUE/);
   assert.ok(session.takeEffects().needsCatchUp);
-  // Without a leader, nobody could say when it is here, and reads must go on.
+  // Without a leader there is no way to know when the write has reached this replica, and reads must continue.
   await assert.rejects(session.script('INSERT INTO a VALUES (2)'), /broke/);
   assert.ok(!session.takeEffects().needsCatchUp);
 });

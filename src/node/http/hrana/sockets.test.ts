@@ -38,7 +38,7 @@ test('an unsolicited pong is harmless while the leader is unresponsive', async t
   client.send('{"type":"hello"}', { binary: false });
   await isConnecting;
   client.pong(Buffer.from('x'));
-  // The node stops, and reads on until the client has answered the close message.
+  // The stopping node keeps reading until the client has responded to the close message.
   sockets.closeIdle();
   assert.equal((await once(client, 'close'))[0], 1012);
 });

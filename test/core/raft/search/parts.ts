@@ -93,7 +93,7 @@ export class NodeState {
   }
 }
 
-/** The messages on their way from one node to another, oldest first. */
+/** The messages in flight from one node to another, oldest first. */
 export class Link {
   readonly id: number;
   readonly messages: readonly Message[];

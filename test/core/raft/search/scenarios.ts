@@ -1,4 +1,4 @@
-/** The first states and the bounds of the exhaustive search. */
+/** The initial states and the bounds of the exhaustive search. */
 
 import type { Budget, Scenario } from './search.ts';
 

@@ -21,7 +21,7 @@ const BUDGETS = [
   'reads',
   'changes',
   'transfers',
-  /** Reports that the leader's process is gone, true or not, and elections that start before the timeout. */
+  /** True or false reports that the leader's process is down, and elections that start before the timeout. */
   'suspicions',
   'campaigns',
   'armings',
@@ -45,7 +45,7 @@ export interface Scenario {
 
 export interface Result {
   readonly states: number;
-  /** The states of the single nodes, added up. */
+  /** The sum of the individual nodes' state counts. */
   readonly nodeStates: number;
   /** The number of steps to the most distant state. */
   readonly depth: number;
